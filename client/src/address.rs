@@ -58,7 +58,7 @@ mod tests {
         assert!(address("kafka://a:9092").unwrap_err().contains("not kafka"));
     }
     #[test]
-    fn this_machine_has_several_names() {
+    fn loopback_addresses_are_recognized() {
         for ours in ["localhost:1", "a.localhost:1", "127.0.0.1:1", "127.9.9.9:1", "[::1]:1"] {
             assert!(is_loopback(ours), "{ours}");
         }

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_gives_up_before_its_caller() {
+    fn broker_timeout_is_shorter_than_client_timeout() {
         let call = Call::new(Method::PUT, "/v1/topics/t");
         assert_eq!(call.target(Duration::from_secs(3)), "/v1/topics/t");
         let call = call.timed();

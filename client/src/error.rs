@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_repeated_only_if_it_is_certainly_not_there() {
+    fn write_is_retried_only_if_definitely_not_appended() {
         let not_appended = r#","outcome":"not_appended""#;
         let unknown = r#","outcome":"unknown""#;
         let post = |status, body: &str| refused(Method::POST, status, body);
@@ -385,14 +385,14 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_repeated_whenever_that_helps() {
+    fn read_is_retried_on_any_retriable_error() {
         assert!(refused(Method::GET, 504, &body(true, "")).worth_repeating());
         assert!(refused(Method::HEAD, 503, "").worth_repeating());
         assert!(!refused(Method::HEAD, 404, "").worth_repeating());
     }
 
     #[test]
-    fn an_answer_that_is_not_ours_names_who_gave_it() {
+    fn error_for_a_non_ottla_response_names_the_server() {
         let error = refused(Method::POST, 502, "<html>");
         assert_eq!(error.to_string(), "b:1 responded with 502 Bad Gateway");
         let error = refused(Method::POST, 400, "this port speaks https, not http\n");
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_tls_is_found_below_others() {
+    fn tls_error_is_found_in_the_source_chain() {
         let tls = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
         let inner = std::io::Error::new(std::io::ErrorKind::InvalidData, tls.clone());
         assert_eq!(tls_error(&std::io::Error::other(inner)), Some(&tls));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_said_comes_before_that_it_said_nothing_later() {
+    fn earlier_broker_error_is_reported_before_a_later_timeout() {
         let refusal = refused(Method::PUT, 503, &body(true, r#","outcome":"not_appended""#));
         let unknown = refused(Method::PUT, 504, &body(true, r#","outcome":"unknown""#));
         let told = unknown.after(Some(refusal.clone()), false);
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn out_of_range_says_what_is_there() {
+    fn out_of_range_error_reports_the_available_offsets() {
         let body = r#"{"error_code":41601,"message":"m","log_start_offset":2,"high_watermark":5}"#;
         let error = refused(Method::GET, 416, body);
         assert!(error.is_out_of_range());

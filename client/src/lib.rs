@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_that_answered_is_asked_first_next_time() {
+    fn last_responding_broker_is_tried_first() {
         let client = client(&["a:1", "b:1", "c:1"]);
         client.prefer("c:1");
         assert_eq!(client.order(None), ["c:1", "b:1", "a:1"]);
@@ -393,14 +393,14 @@ mod tests {
     }
 
     #[test]
-    fn brokers_are_learned_once() {
+    fn discovered_brokers_are_deduplicated() {
         let client = client(&["a:1"]);
         client.learn(["a:1".to_owned(), "b:1".to_owned()]);
         assert_eq!(client.order(None), ["a:1", "b:1"]);
     }
 
     #[test]
-    fn pauses_grow_to_a_bound() {
+    fn retry_backoff_grows_up_to_a_limit() {
         let mut backoff = Backoff::default();
         let pauses: Vec<_> = (0..7).map(|_| backoff.next(None).as_millis()).collect();
         assert_eq!(pauses, [50, 100, 200, 400, 800, 1000, 1000]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_that_hangs_is_left_for_the_next_one_and_asked_again() {
+    async fn client_skips_a_hung_broker_and_retries_it_later() {
         let (hangs, lives) = (listen().await, listen().await);
         let servers = [&hangs, &lives].map(|listener| listener.local_addr().unwrap().to_string());
         let client = Client::new(&servers, Duration::from_mins(5));
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_broker_said_is_told_though_the_time_is_up_while_it_is_asked_again() {
+    async fn broker_error_is_reported_when_the_retry_times_out() {
         let listener = listen().await;
         let server = listener.local_addr().unwrap().to_string();
         let client = Client::new(&[server], Duration::from_secs(1));
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_goes_unencrypted_only_to_this_machine_or_if_http_is_written_out() {
+    async fn plaintext_password_requires_loopback_or_explicit_http() {
         let user = Security::user_of("alice:secret");
         let security = Security { user, ..Security::default() };
         let open = |server: &str| {
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_ends_connections_is_told_from_one_where_nobody_listens() {
+    async fn closed_connection_is_distinguished_from_refused_connection() {
         let listener = listen().await;
         let server = listener.local_addr().unwrap().to_string();
         let ending = async {
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_that_is_not_there_fails_at_once() {
+    async fn unreachable_cluster_fails_immediately() {
         let client = client(&["127.0.0.1:1"]);
         let error = client.call(&Call::get("/v1/cluster")).await.unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_is_what_runs_now_or_ran_lately() {
+    fn system_load_is_the_maximum_of_runnable_tasks_and_load_average() {
         assert_eq!(wanting("0.25 0.50 0.40 18/300 4711\n"), Some(18.0));
         assert_eq!(wanting("12.50 0.50 0.40 2/300 4711\n"), Some(12.5));
         assert_eq!(wanting("no load"), None);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_ends_with_its_condition_or_with_the_last_objection() {
+    async fn wait_returns_on_success_or_times_out_with_the_last_error() {
         let (mut long, mut none) =
             (Patience::of(Duration::from_mins(1)), Patience::of(Duration::ZERO));
         let mut looks = 0;

@@ -34,7 +34,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_is_read(seed: u64, workload in workloads()) {
+    fn written_values_round_trip(seed: u64, workload in workloads()) {
         let shape = shape(seed, workload);
         let (bytes, events) = written(&shape);
         let mut reader = Reader::open(bytes.as_slice()).unwrap();

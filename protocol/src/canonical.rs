@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn json_that_means_the_same_is_written_the_same() {
+    fn equivalent_json_has_the_same_canonical_form() {
         for (json, expected) in [
             (r#""\u00e9""#, r#""é""#),
             (r#""é""#, r#""é""#),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_tells_how_deep_json_is() {
+    fn scan_reports_json_nesting_depth() {
         for (json, depth) in [("1", 0), ("[]", 1), (r#"{"a":["[[["],"b":{}}"#, 2), (r#""[\"[""#, 0)]
         {
             assert_eq!(look(json).depth, depth, "{json}");
@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn blanks_and_escapes_make_no_difference(value in any_json()) {
+        fn whitespace_and_escapes_do_not_affect_canonical_json(value in any_json()) {
             let compact = value.to_string();
             let loose = serde_json::to_string_pretty(&value).unwrap();
             let ascii = escaped(&loose);

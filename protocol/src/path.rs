@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_segment_of_a_path_holds_any_text() {
+    fn path_segment_can_encode_any_text() {
         assert_eq!(segment("a-1.b_~").to_string(), "a-1.b_~");
         assert_eq!(segment("a/b ü?").to_string(), "a%2Fb%20%C3%BC%3F");
     }

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_spelling_of_a_time_is_read() {
+    fn every_timestamp_format_is_parsed() {
         const MORNING: i64 = 1_795_248_000_000;
         for (text, expected) in [
             ("1795248000000", MORNING),
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused_with_the_reason() {
+    fn invalid_timestamp_is_rejected_with_a_reason() {
         for (text, part) in [
             ("", "neither"),
             ("noon", "neither"),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_written_in_every_year_of_four_digits() {
+    fn timestamps_are_formatted_for_every_four_digit_year() {
         for (ms, expected) in [
             (0, Some("1970-01-01T00:00:00Z")),
             (1_795_248_000_500, Some("2026-11-21T08:00:00.5Z")),
@@ -125,12 +125,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn what_is_written_is_read(ms in -62_135_596_800_000..253_402_300_800_000_i64) {
+        fn written_values_round_trip(ms in -62_135_596_800_000..253_402_300_800_000_i64) {
             assert_eq!(parse(&format(ms).unwrap()), Ok(ms));
         }
 
         #[test]
-        fn no_text_panics(text in "[0-9TtZz:+., -]{0,30}|.{0,20}") {
+        fn arbitrary_text_does_not_panic_the_json_splitter(text in "[0-9TtZz:+., -]{0,30}|.{0,20}") {
             let _either = parse(&text);
         }
     }

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_groups_are_counted_and_a_few_named() {
+    fn leadership_message_counts_all_groups_and_names_the_first_few() {
         let led: Vec<(String, Term)> = (0..6).map(|p| (format!("t-{p}"), Term::new(1))).collect();
         assert_eq!(many(&led), "leads 6 more groups: t-0, t-1, t-2, t-3, …");
     }

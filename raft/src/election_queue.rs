@@ -84,7 +84,7 @@ mod tests {
     const MOST: u64 = 128;
 
     #[test]
-    fn a_few_groups_stand_at_once_and_go_on_standing() {
+    fn groups_within_the_limit_all_campaign_in_every_round() {
         let mut queue = ElectionQueue::new(TURN);
         let (few, now) = (groups(0..MOST), Instant::now());
         assert_eq!(count(&queue.admit(&few, now)), MOST);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn many_groups_stand_in_batches_with_those_that_prefer_this_node_first() {
+    fn elections_are_batched_with_preferred_leader_groups_first() {
         let mut queue = ElectionQueue::new(TURN);
         let now = Instant::now();
         let first = queue.admit(&groups(0..1000), now);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_found_a_leader_makes_place() {
+    fn group_that_elects_a_leader_frees_its_election_slot() {
         let mut queue = ElectionQueue::new(TURN);
         let (all, now) = (groups(0..1000), Instant::now());
         let first = queue.admit(&all, now);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_group_has_its_turn_though_none_finds_a_leader() {
+    fn no_group_is_starved_when_no_election_succeeds() {
         let mut queue = ElectionQueue::new(TURN);
         let (all, start) = (groups(0..1000), Instant::now());
         let mut had_turn = BTreeSet::new();

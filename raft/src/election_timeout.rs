@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_node_with_few_groups_waits_for_the_election_timeout() {
+    fn stable_node_with_few_groups_uses_the_base_election_timeout() {
         let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         assert_eq!(after(&mut patience, &mut now, 100, &mut elections, 0), ELECTION_MIN);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_this_node_did_not_run_is_no_silence() {
+    fn local_pause_does_not_count_as_leader_silence() {
         let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         after(&mut patience, &mut now, 1, &mut elections, 0);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn unrest_adds_patience_until_it_is_calm() {
+    fn frequent_elections_extend_the_timeout_until_they_stop() {
         let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         assert_eq!(after(&mut patience, &mut now, 200, &mut elections, 1), ELECTION_MIN * 4);

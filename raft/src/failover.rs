@@ -179,17 +179,17 @@ mod tests {
     }
 
     #[test]
-    fn every_living_voter_has_a_turn_of_its_own() {
+    fn each_surviving_voter_gets_a_distinct_failover_rank() {
         assert_eq!(turns(0, 3), [Some((0, 2)), Some((1, 2)), None]);
     }
 
     #[test]
-    fn the_next_group_begins_with_another_voter() {
+    fn failover_order_rotates_between_groups() {
         assert_eq!(turns(1, 3), [Some((1, 2)), Some((0, 2)), None]);
     }
 
     #[test]
-    fn who_does_not_vote_has_no_turn() {
+    fn non_voter_has_no_failover_rank() {
         let voters = [1, 2].map(NodeId).into();
         assert_eq!(turn(GroupId::ZERO, NodeId(3), NodeId(1), &voters), None);
     }

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_has_lost_what_it_acknowledged_is_told_of_until_it_has_it_again() {
+    fn follower_loss_of_acked_entries_and_its_recovery_are_reported_once() {
         let mut follower = AcknowledgedEntries::default();
         let index = Index::new;
         assert_eq!(follower.lacks(index(9)), None, "the leader is probing for the log end");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn each_follower_is_told_of_once_and_the_first_is_known() {
+    fn each_follower_ack_is_reported_once_and_the_first_is_recorded() {
         let (followers, heard) = (Followers::default(), Arc::new(Heard::default()));
         let note = |entries: RangeInclusive<u64>, follower| {
             let (began, took) = (Instant::now(), Duration::ZERO);

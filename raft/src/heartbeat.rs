@@ -295,7 +295,7 @@ mod tests {
     const FOLLOWS: Role = Role::Following { term: TERM, leader: Some(NodeId(2)) };
 
     #[test]
-    fn a_leader_beats_in_its_turn() {
+    fn leader_sends_heartbeats_only_in_its_scheduled_round() {
         let (heartbeat, now) = (Heartbeat::default(), Instant::now());
         for role in [LEADS, Role::Taking { term: TERM }] {
             assert_eq!(heartbeat.act(role, false, now), HeartbeatAction::Rest);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_of_a_follower_runs_unless_its_leader_was_heard() {
+    fn follower_election_timer_runs_unless_a_heartbeat_arrived() {
         let heartbeat = Heartbeat::default();
         let before = Instant::now();
         for role in [FOLLOWS, Role::Electing { term: TERM }] {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_of_a_new_group_leaves_it_to_the_preferred_leader_for_a_while() {
+    fn new_group_replica_delays_its_election_for_the_preferred_leader() {
         let now = Instant::now();
         let act = |heartbeat: &Heartbeat| heartbeat.act(FOLLOWS, true, now);
         assert_eq!(act(&Heartbeat::waiting(Duration::ZERO)), HeartbeatAction::RunClock);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn at_rest_beats_are_less_than_an_election_timeout_apart() {
+    fn idle_heartbeat_interval_is_below_the_election_timeout() {
         for (heartbeat, election_min, expected) in
             [(150, 600, 3), (100, 600, 4), (300, 600, 1), (250, 500, 1), (1, 2, 1)]
         {
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn each_group_at_rest_has_one_turn() {
+    fn each_idle_group_gets_one_heartbeat_round_per_cycle() {
         for group in (0..1000).map(GroupId::new) {
             assert_eq!((0..3).filter(|round| is_turn(*round, group, 3)).count(), 1);
             assert!((0..9).all(|round| is_turn(round, group, 1)));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_groups_that_one_node_leads_are_spread_over_the_rounds() {
+    fn idle_heartbeats_are_spread_evenly_over_the_rounds() {
         for every in 1..=10 {
             for at_rest in 2..=5 {
                 let led = || (0..1000).map(|place| GroupId::new(7 + place * every));
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_settles_after_a_while() {
+    fn applied_index_becomes_settled_after_a_delay() {
         let (heartbeat, start) = (Heartbeat::default(), Instant::now());
         let at = |count: u32| start + SETTLED_AFTER * count;
         heartbeat.settle(Some(Index::new(7)), at(0));

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_entry_is_back_replaced_or_not_there_yet() {
+    fn lost_entry_is_classified_as_recovered_replaced_or_pending() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions {
             dir: dir.path().to_owned(),

@@ -63,7 +63,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_replica_has_an_id_of_its_own(node in 1..=NodeId::MAX.0, incarnation: u32) {
+        fn member_round_trips_through_its_raft_id(node in 1..=NodeId::MAX.0, incarnation: u32) {
             let member = Member { node: NodeId(node), incarnation };
             prop_assert_eq!(Member::of(member.raft_id()), member);
             prop_assert_eq!(Member::founder(member.node).raft_id(), node);

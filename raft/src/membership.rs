@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_follows_from_what_the_group_has() {
+    fn next_membership_step_depends_on_the_current_configuration() {
         let member = |id| Member::founder(NodeId(id));
         let joint =
             CurrentMembership { next: Some(set(&[1, 2, 4])), ..present(&[1, 2, 3, 4], &[]) };
@@ -316,7 +316,7 @@ mod tests {
     proptest! {
         /// If all replicas catch up, a group reaches any target membership from any starting membership and leader.
         #[test]
-        fn every_membership_is_reached(
+        fn membership_steps_converge_to_any_target(
             voters in prop::collection::btree_set(1..6_u64, 1..5),
             learners in prop::collection::btree_set(1..6_u64, 0..3),
             wanted in prop::collection::btree_set(1..6_u64, 1..5),
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_has_left_its_group_changes_nothing_more() {
+    fn removed_leader_makes_no_further_membership_changes() {
         let [left, stays] = [1, 2].map(|node| Member::founder(NodeId(node)));
         let members = Membership::of_voters([stays]);
         let present =

@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_that_is_never_due_is_refused() {
+    fn election_timeout_max_below_min_is_rejected() {
         let timing = Timing { election_max: Duration::from_millis(100), ..Timing::default() };
         let error = config("t-0", timing).unwrap_err();
         assert!(error.to_string().contains("600"), "{error}");

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_purged_up_to_the_last_end_below_the_log_start() {
+    fn purge_point_is_the_last_segment_end_below_the_log_start() {
         let ends = ends(&[(9, 10), (19, 20), (29, 30)]);
         let all = checkpoints(&[9, 19, 29]);
         assert_eq!(index(purge_point(&ends, &all, watermark(9, 40))), None);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_without_a_checkpoint_is_passed_over() {
+    fn purge_skips_a_segment_end_without_a_checkpoint() {
         let ends = ends(&[(9, 10), (19, 20)]);
         assert_eq!(index(purge_point(&ends, &checkpoints(&[9]), watermark(40, 40))), Some(9));
     }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_applied_is_not_purged() {
+    fn unapplied_entries_are_not_purged() {
         let ends = ends(&[(99, 0), (101, 0), (102, 0)]);
         let all = checkpoints(&[99, 101, 102]);
         assert_eq!(index(purge_point(&ends, &all, watermark(0, 0))), Some(99));

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_majority_is_made_of_voters_that_confirmed_lately() {
+    async fn quorum_counts_only_recently_confirmed_voters() {
         let lately = Duration::from_secs(1);
         let follower = |node| Follower {
             member: Member::founder(NodeId(node)),

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn any_role_follows_when_it_hears_of_a_newer_term() {
+    fn any_role_becomes_follower_on_a_newer_term() {
         for role in every_role() {
             let after = role.on(Event::Follows { term: NEW, leader: None });
             assert_eq!(after, Role::Following { term: NEW, leader: None });
@@ -148,48 +148,48 @@ mod tests {
     }
 
     #[test]
-    fn any_role_stands_in_a_newer_term() {
+    fn any_role_becomes_candidate_when_campaigning_in_a_newer_term() {
         for role in every_role() {
             assert_eq!(role.on(Event::Stands { term: NEW }), Role::Electing { term: NEW });
         }
     }
 
     #[test]
-    fn any_role_that_wins_a_newer_term_takes_it() {
+    fn any_role_that_wins_a_newer_term_begins_leader_takeover() {
         for role in every_role() {
             assert_eq!(role.on(Event::Wins { term: NEW }), Role::Taking { term: NEW });
         }
     }
 
     #[test]
-    fn a_candidate_that_wins_takes() {
+    fn winning_candidate_begins_leader_takeover() {
         let role = Role::Electing { term: NOW };
         assert_eq!(role.on(Event::Wins { term: NOW }), Role::Taking { term: NOW });
     }
 
     #[test]
-    fn winning_said_again_changes_nothing() {
+    fn repeated_win_event_does_not_change_the_role() {
         for role in [Role::Taking { term: NOW }, Role::Leading { term: NOW }] {
             assert_eq!(role.on(Event::Wins { term: NOW }), role);
         }
     }
 
     #[test]
-    fn taking_leads_once_its_own_blank_is_applied() {
+    fn takeover_completes_when_the_leaders_noop_entry_is_applied() {
         let role = Role::Taking { term: NOW };
         assert_eq!(role.on(Event::Applied { term: OLD }), role);
         assert_eq!(role.on(Event::Applied { term: NOW }), Role::Leading { term: NOW });
     }
 
     #[test]
-    fn applying_alone_makes_no_leader() {
+    fn applied_event_alone_does_not_change_the_role() {
         for role in [FOLLOWING, Role::Electing { term: NOW }, Role::Leading { term: NOW }] {
             assert_eq!(role.on(Event::Applied { term: NOW }), role);
         }
     }
 
     #[test]
-    fn a_leader_that_loses_its_leadership_follows() {
+    fn deposed_leader_becomes_follower() {
         for role in [Role::Taking { term: NOW }, Role::Leading { term: NOW }] {
             assert_eq!(
                 role.on(Event::Follows { term: NOW, leader: None }),

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn bytes_pass_one_after_the_other() {
+    async fn rate_limiter_delays_each_transfer_behind_earlier_ones() {
         let pace = ByteRateLimiter::new(1 << 20);
         assert_eq!(pace.takes(3 << 19), Duration::from_millis(1500));
         let began = Instant::now();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_rests_for_as_long_as_it_wrote() {
+    async fn paced_write_is_followed_by_a_pause_of_equal_length() {
         let pace = ByteRateLimiter::new(1 << 30);
         assert!(ByteRateLimiter::new(0).turn(SMALL_BYTES).await.is_none());
         assert!(pace.turn(SMALL_BYTES - 1).await.is_none());
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fast_disk_takes_the_whole_rate() {
+    async fn fast_disk_reaches_the_full_configured_rate() {
         let (pace, began) = (ByteRateLimiter::new(64 << 20), Instant::now());
         for _ in 0..=256 {
             let turn = pace.turn(256 << 10).await.unwrap();

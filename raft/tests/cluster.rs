@@ -32,7 +32,7 @@ async fn a_new_group_is_led_by_its_preferred_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_acknowledged_is_read_on_every_replica() {
+async fn acknowledged_records_are_readable_on_every_replica() {
     let cluster = Cluster::three().await;
     assert_eq!(cluster.produce(1, &["a", "b"]).await.get(), 0);
     assert_eq!(cluster.produce(1, &["c"]).await.get(), 2);
@@ -44,7 +44,7 @@ async fn what_is_acknowledged_is_read_on_every_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_is_answered_by_the_machine() {
+async fn command_returns_the_state_machine_response() {
     let cluster = Cluster::three().await;
     let leader = cluster.group(cluster.leader(1).await, 1);
     for count in ["1", "2", "3"] {
@@ -71,7 +71,7 @@ impl Machine for Counted {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_opened_many_times_at_once_has_one_core() {
+async fn concurrent_opens_of_a_group_share_one_raft_core() {
     let mut cluster = Cluster::new(1);
     cluster.start_all().await;
     let node = cluster.node(NodeId(1));
@@ -128,7 +128,7 @@ async fn check_all(cluster: &Cluster, before: &[String], outcomes: &[(String, Ou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stops_hands_over_and_takes_nothing_with_it() {
+async fn stopping_leader_transfers_leadership_without_data_loss() {
     let mut cluster = Cluster::three().await;
     let mut outcomes = Vec::new();
     let leader = cluster.leader(1).await;
@@ -145,7 +145,7 @@ async fn a_leader_that_stops_hands_over_and_takes_nothing_with_it() {
 
 /// The first leader is killed before or just after it wins the election, possibly before replicating any entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_groups_whose_first_leader_dies_at_once_get_another() {
+async fn new_groups_elect_another_leader_if_the_first_dies_immediately() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     let led_by_the_first: Vec<u64> = (1..=20).map(|number| 3 * number).collect();
@@ -183,7 +183,7 @@ async fn a_leader_whose_process_dies_is_replaced_before_an_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_dies_as_a_whole_comes_back_with_everything() {
+async fn cluster_recovers_all_data_after_every_node_crashes() {
     let mut cluster = Cluster::three().await;
     let mut outcomes = Vec::new();
     let leader = cluster.leader(1).await;
@@ -201,7 +201,7 @@ async fn a_cluster_that_dies_as_a_whole_comes_back_with_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_to_the_follower_that_was_named() {
+async fn leadership_transfers_to_the_specified_follower() {
     let cluster = Cluster::three().await;
     cluster.produce(1, &["a"]).await;
     cluster.settle(1).await;
@@ -246,7 +246,7 @@ async fn of_many_conditional_appends_at_the_same_end_one_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_conditional_append_among_plain_ones_lands_exactly_where_it_said() {
+async fn conditional_append_among_plain_ones_lands_at_its_expected_offset() {
     let cluster = Cluster::three().await;
     let group = cluster.group(cluster.leader(1).await, 1);
     let plain = (0..50).map(|number| {
@@ -278,7 +278,7 @@ async fn a_conditional_append_among_plain_ones_lands_exactly_where_it_said() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kind_of_acknowledgement_names_the_offset() {
+async fn every_acks_level_returns_the_offset() {
     let cluster = Cluster::three().await;
     let group = cluster.group(cluster.leader(1).await, 1);
     for (at, acks) in [Acks::None, Acks::Leader, Acks::Quorum].into_iter().enumerate() {
@@ -293,7 +293,7 @@ async fn every_kind_of_acknowledgement_names_the_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_is_said_to_be_busy() {
+async fn full_proposal_queue_returns_busy() {
     let mut cluster = Cluster::new(3);
     cluster.proposal_bytes_max = 1000;
     cluster.start_all().await;
@@ -315,7 +315,7 @@ async fn a_full_queue_is_said_to_be_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_deposed_leader_said_of_its_proposals_is_true() {
+async fn deposed_leader_reports_accurate_proposal_outcomes() {
     let mut cluster = Cluster::new(3);
     // Use a lease long enough not to expire before the first proposal on a busy machine.
     cluster.timing.election_min = Duration::from_secs(2);
@@ -381,7 +381,7 @@ async fn leaders_of_many_groups_spread_when_a_node_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_hundred_groups_elect() {
+async fn three_hundred_groups_elect_leaders() {
     const GROUPS: u64 = 300;
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
@@ -430,7 +430,7 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
 
 /// With only openraft's own timeouts, no election would start for an hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_node_falls_silent_is_succeeded_before_openraft_gives_it_up() {
+async fn unresponsive_leader_fails_over_before_the_openraft_timeout() {
     let mut cluster = Cluster::new(3);
     cluster.timing.election_max = Duration::from_hours(1);
     cluster.wire().await;
@@ -494,7 +494,7 @@ async fn an_idle_group_stays_in_sync_without_heartbeats_and_a_write_wakes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiescent_leader_that_is_cut_off_is_succeeded_and_serves_no_read() {
+async fn isolated_quiescent_leader_fails_over_and_serves_no_reads() {
     let cluster = Cluster::three_on_wires().await;
     let leader = quiescent(&cluster).await;
     cluster.isolate(leader, true);
@@ -508,7 +508,7 @@ async fn a_quiescent_leader_that_is_cut_off_is_succeeded_and_serves_no_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiescent_leader_whose_replica_closes_is_succeeded_though_its_node_lives() {
+async fn quiescent_group_fails_over_when_only_the_leader_replica_closes() {
     let cluster = Cluster::three().await;
     let leader = quiescent(&cluster).await;
     cluster.node(leader).close(GroupId::new(1)).await;

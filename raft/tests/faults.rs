@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_disk_stops_the_group_there_and_the_others_go_on() {
+async fn disk_failure_stops_the_local_replica_and_the_others_continue() {
     let mut cluster = Cluster::new(3);
     let disk = FaultyDisk::new(7);
     // The preferred leader of group 1.
@@ -71,7 +71,7 @@ fn shorten(cluster: &Cluster, node: NodeId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_came_back_without_committed_entries_says_so_until_it_has_them() {
+async fn replica_reports_missing_committed_entries_until_recovered() {
     let mut cluster = Cluster::three().await;
     cluster.produce(1, &["one", "two"]).await;
     cluster.settle(1).await;
@@ -91,7 +91,7 @@ async fn a_log_that_came_back_without_committed_entries_says_so_until_it_has_the
 
 /// Simulates a follower whose disk was restored from an older copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_without_what_it_acknowledged_gets_it_again_and_is_told_of() {
+async fn follower_that_lost_acked_entries_is_reported_and_catches_up() {
     let mut cluster = Cluster::three().await;
     cluster.produce(1, &["one", "two"]).await;
     cluster.settle(1).await;
@@ -110,7 +110,7 @@ async fn a_follower_that_comes_back_without_what_it_acknowledged_gets_it_again_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn committed_entries_that_others_stand_in_for_are_lost_for_good() {
+async fn overwritten_committed_entries_are_reported_as_permanently_lost() {
     let mut cluster = Cluster::new(1);
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
@@ -131,7 +131,7 @@ async fn committed_entries_that_others_stand_in_for_are_lost_for_good() {
 /// With the `os` flush policy, a follower can lose its unflushed tail in a power failure. It must recover those entries
 /// from the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_lost_its_unflushed_tail_takes_it_again() {
+async fn follower_recovers_its_lost_unflushed_tail() {
     let mut cluster = Cluster::new(3);
     let disk = FaultyDisk::new(11);
     // Never preferred as leader of group 1.
@@ -227,7 +227,7 @@ async fn propose_on(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_happens_what_was_said_is_true() {
+async fn proposal_outcomes_are_accurate_under_random_faults() {
     const PRODUCERS: usize = 4;
     const FAULTS: usize = 10;
     // To use a different seed, set `OTTLA_TEST_SEED=7`.
@@ -292,7 +292,7 @@ async fn whatever_happens_what_was_said_is_true() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_that_waited_for_the_disk_says_so() {
+async fn proposal_timeline_reports_the_disk_wait() {
     let mut cluster = Cluster::new(1);
     let disk = FaultyDisk::new(7);
     let alone = NodeId(1);

@@ -28,7 +28,7 @@ async fn voters_of(cluster: &Cluster, group: u64) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_leader_dies_after_its_step_and_the_group_moves_all_the_same() {
+async fn reconfiguration_completes_when_the_leader_dies_after_each_step() {
     let mut cluster = Cluster::new(6);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
@@ -66,7 +66,7 @@ async fn every_leader_dies_after_its_step_and_the_group_moves_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_left_comes_back_as_another_member() {
+async fn removed_replica_rejoins_as_a_new_incarnation() {
     let mut cluster = Cluster::new(4);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
@@ -99,7 +99,7 @@ const VOTE: u8 = 1;
 const REFUSED: u8 = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_replica_does_not_vote_for_the_one_that_was_on_its_node_before() {
+async fn new_replica_does_not_vote_as_its_previous_incarnation() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
@@ -145,7 +145,7 @@ async fn a_group_grows_from_one_replica_to_five_and_shrinks_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_goes_on_alone_when_the_majority_is_gone_for_good() {
+async fn single_survivor_takes_over_after_permanent_loss_of_quorum() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;

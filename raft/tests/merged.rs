@@ -60,7 +60,7 @@ async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_share_entries_and_each_is_told_its_own_offset() {
+async fn merged_batches_share_entries_and_each_gets_its_own_offset() {
     merged_sizes(ANY_SIZE).await;
 }
 
@@ -72,7 +72,7 @@ async fn no_merged_batch_is_larger_than_its_proposers_allow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn proposers_who_go_away_hold_up_nobody() {
+async fn cancelled_proposers_do_not_block_a_merge() {
     let cluster = Cluster::three().await;
     cluster.produce(1, &["first"]).await;
     let (leader, pairs) = (cluster.group(cluster.leader(1).await, 1), pairs());
@@ -96,7 +96,7 @@ async fn a_follower_refuses_each_batch_of_a_merge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_leader_that_is_cut_off_says_of_merged_batches_is_true() {
+async fn isolated_leader_reports_accurate_outcomes_for_merged_batches() {
     let cluster = Cluster::three_on_wires().await;
     cluster.produce(1, &["first"]).await;
     let old = cluster.leader(1).await;

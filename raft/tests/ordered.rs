@@ -59,7 +59,7 @@ async fn all_of(told: &Mutex<Vec<Told>>) -> Vec<Told> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_witness_hears_where_its_proposal_stands_and_when_it_is_over() {
+async fn proposal_observer_is_notified_of_submission_offset_and_completion() {
     let cluster = Cluster::three().await;
     cluster.produce(1, &["a"]).await;
     let leader = cluster.group(cluster.leader(1).await, 1);
@@ -73,7 +73,7 @@ async fn a_witness_hears_where_its_proposal_stands_and_when_it_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_of_another_term_is_refused_and_its_witness_told_nothing() {
+async fn proposal_for_another_term_is_rejected_without_being_submitted() {
     let cluster = Cluster::three().await;
     let leader = cluster.group(cluster.leader(1).await, 1);
     let term = leader.leading(soon()).await.unwrap();
@@ -89,7 +89,7 @@ async fn a_proposal_of_another_term_is_refused_and_its_witness_told_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_witness_outlives_a_proposer_that_gave_up() {
+async fn proposal_observer_outlives_a_cancelled_proposer() {
     let cluster = Cluster::three().await;
     let leader = cluster.group(cluster.leader(1).await, 1);
     let term = leader.leading(soon()).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_witness_outlives_a_proposer_that_gave_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_deposed_leader_placed_may_be_nowhere() {
+async fn entry_appended_by_a_deposed_leader_may_be_discarded() {
     let mut cluster = Cluster::three_on_wires().await;
     cluster.produce(1, &["a"]).await;
     let old = cluster.leader(1).await;

@@ -95,12 +95,12 @@ async fn a_follower_catches_up_through_the_marker(engine: EngineKind) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_behind_the_purge_point_catches_up_through_the_marker() {
+async fn follower_behind_the_purge_point_catches_up_via_snapshot() {
     a_follower_catches_up_through_the_marker(EngineKind::Segment).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_behind_the_purge_point_catches_up_through_the_marker_on_sled() {
+async fn follower_behind_the_purge_point_catches_up_via_snapshot_on_sled() {
     a_follower_catches_up_through_the_marker(EngineKind::Sled).await;
 }
 
@@ -121,7 +121,7 @@ async fn a_trim_beyond_the_end_stops_at_the_high_watermark() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_are_purged_by_themselves_and_live_on_in_the_machine() {
+async fn commands_are_purged_automatically_and_their_state_is_kept() {
     let mut cluster = small_segments(EngineKind::Segment).await;
     let filling = "x".repeat(500);
     let mut count = 0;
@@ -154,7 +154,7 @@ async fn commands_are_purged_by_themselves_and_live_on_in_the_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_gets_the_marker_then_the_log_and_becomes_a_voter() {
+async fn learner_gets_the_snapshot_then_the_log_and_becomes_a_voter() {
     let mut cluster = Cluster::new(4);
     cluster.segment_bytes = SEGMENT_BYTES;
     cluster.start_all().await;

@@ -21,7 +21,7 @@ const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_makes_the_round_trip_on_every_lane() {
+async fn call_round_trips_on_every_connection_class() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     for lane in Lane::ALL {
         // Until the lane is connected, its calls use a fallback lane.
@@ -44,7 +44,7 @@ async fn an_empty_body_makes_the_round_trip() {
 }
 
 #[tokio::test]
-async fn calls_that_wait_together_leave_in_one_frame() {
+async fn queued_calls_are_batched_into_one_frame() {
     const CALLS: u64 = 500;
     let (one, two) = Bench::pair(Answering::Echo).await;
     one.call(TWO, Lane::Control, "connected").await.unwrap();
@@ -71,7 +71,7 @@ async fn a_large_body_arrives_intact() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stuffed_data_lane_leaves_the_control_lane_free() {
+async fn saturated_data_connection_does_not_block_the_control_connection() {
     let limits = Limits { requests_in_flight_max: 1, ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Lane(Lane::Control)).await;
     let one = Bench::start(ONE, limits, Answering::Echo).await;
@@ -169,7 +169,7 @@ async fn a_full_queue_refuses_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_call_returns_its_room_in_the_queue() {
+async fn dropped_call_releases_its_queue_capacity() {
     let limits = Limits { queue_bytes_max: PerLane::from_fn(|_| 1000), ..Limits::default() };
     let one = Bench::start(ONE, limits, Answering::Echo).await;
     let mute = loopback().await;
@@ -211,7 +211,7 @@ async fn a_body_over_the_limit_is_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reply_over_the_limit_is_told_to_who_asked() {
+async fn oversized_reply_is_reported_to_the_caller() {
     let (one, two) = Bench::pair(Answering::Zeroes(MESSAGE_BYTES_MAX + 1)).await;
     let error = one.call(TWO, Lane::Data, "all of it").await.unwrap_err();
     assert!(is_unanswered(&error, "67108865 bytes, the limit is 67108864"), "{error}");
@@ -219,7 +219,7 @@ async fn a_reply_over_the_limit_is_told_to_who_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handlers_panic_is_told_to_who_asked() {
+async fn handler_panic_is_reported_to_the_caller() {
     let (one, two) = Bench::pair(Answering::Panic).await;
     let error = one.call(TWO, Lane::Call, "do it").await.unwrap_err();
     assert!(is_unanswered(&error, "the request handler panicked"), "{error}");
@@ -245,7 +245,7 @@ async fn no_more_requests_are_served_at_once_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_whose_callers_are_gone_free_their_places_and_take_none_of_others() {
+async fn cancelled_reads_release_their_slots_and_do_not_block_other_calls() {
     let limits = Limits { requests_in_flight_max: 4, ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Gated).await;
     let one = Bench::start(ONE, limits, Answering::Echo).await;
@@ -288,7 +288,7 @@ async fn no_more_bytes_are_served_at_once_than_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shutdown_settles_every_call() {
+async fn shutdown_fails_pending_and_new_calls() {
     let (one, two) = Bench::pair(Answering::Never).await;
     let call = one.calling(TWO, Lane::Call, "written");
     await_that("it has arrived", || two.handler.running() == 1).await;

@@ -49,7 +49,7 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_greeting_for_another_node_is_refused() {
+async fn handshake_addressed_to_another_node_is_rejected() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let three = Bench::start(NodeId(3), Limits::default(), Answering::Echo).await;
     one.transport.set_peer(TWO, &three.transport.local_address().to_string());
@@ -58,7 +58,7 @@ async fn a_greeting_for_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_handlers_refusal_stays_there_and_can_end() {
+async fn handler_rejection_hides_its_reason_from_the_peer_and_can_be_lifted() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     two.handler.refuse(Some("node 1 is known with disk 4711"));
@@ -91,7 +91,7 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_lives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_lacks_the_secret_is_not_looked_at() {
+async fn peer_with_the_wrong_secret_never_reaches_the_handler() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     let listener = loopback().await;
     let options = TransportOptions {
@@ -127,7 +127,7 @@ async fn a_peer_is_found_at_any_of_its_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_moved_tells_where_it_is_when_it_greets() {
+async fn moved_peer_advertises_its_new_address_in_the_handshake() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let nobody = loopback().await.local_addr().unwrap();
     one.transport.set_peer(TWO, &nobody.to_string());
@@ -139,7 +139,7 @@ async fn a_peer_that_moved_tells_where_it_is_when_it_greets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_is_said_in_the_next_greeting() {
+async fn new_cluster_id_is_sent_in_the_next_handshake() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     let cluster = Uuid::from_u128(0xc);
@@ -150,7 +150,7 @@ async fn a_new_cluster_is_said_in_the_next_greeting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peers_death_and_return_are_told() {
+async fn peer_down_and_up_events_are_emitted() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     let address = two.transport.local_address();
@@ -172,7 +172,7 @@ async fn a_peers_death_and_return_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_greeting_from_a_returned_peer_ends_the_back_off() {
+async fn handshake_from_a_restarted_peer_resets_the_backoff() {
     let hour = Duration::from_hours(1);
     let limits = Limits { redial_wait_min: hour, redial_wait_max: hour, ..Limits::default() };
     let one = Bench::start(ONE, limits, Answering::Echo).await;
@@ -203,7 +203,7 @@ async fn a_peer_that_moved_is_dialled_at_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hung_peer_is_given_up_after_the_idle_timeout() {
+async fn hung_peer_is_disconnected_after_the_idle_timeout() {
     let limits = Limits { idle_timeout: Duration::from_millis(200), ..Limits::default() };
     let ours = loopback().await;
     let options = TransportOptions {
@@ -238,7 +238,7 @@ async fn a_hung_peer_is_given_up_after_the_idle_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_handler_is_not_taken_for_a_hung_peer() {
+async fn slow_handler_is_not_mistaken_for_a_hung_peer() {
     let limits = Limits { idle_timeout: Duration::from_secs(1), ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Gated).await;
     let one = Bench::start(ONE, limits, Answering::Echo).await;
@@ -266,7 +266,7 @@ fn hello(node: &Bench) -> Hello {
 }
 
 #[tokio::test]
-async fn a_node_notes_who_knows_it_with_another_disk() {
+async fn node_records_the_peer_that_expects_a_different_disk_id() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     let (address, to_disk) = (two.transport.local_address().to_string(), Uuid::from_u128(99));
     let secret = ClusterSecret::new(SECRET);
@@ -306,7 +306,7 @@ async fn a_frame_with_a_bad_checksum_closes_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frame_that_claims_too_much_closes_the_connection() {
+async fn frame_with_an_oversized_length_closes_the_connection() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     let mut probe = by_hand(&two, ONE).await;
     probe.write(&[0xff; 8]).await.unwrap();
@@ -315,7 +315,7 @@ async fn a_frame_that_claims_too_much_closes_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_breach_ends_the_connection_it_came_by_and_no_other() {
+async fn protocol_violation_closes_only_the_offending_connection() {
     let two = Bench::start(TWO, Limits::default(), Answering::Breach).await;
     let mut bad = by_hand(&two, ONE).await;
     let other = by_hand(&two, NodeId(3)).await;
@@ -327,7 +327,7 @@ async fn a_breach_ends_the_connection_it_came_by_and_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_connection_of_a_lane_ends_the_older() {
+async fn new_connection_replaces_the_older_one_of_the_same_class() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     let older = by_hand(&two, ONE).await;
     let newer = by_hand(&two, ONE).await;
@@ -337,7 +337,7 @@ async fn a_newer_connection_of_a_lane_ends_the_older() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_connection_is_ended_and_a_quiet_peers_is_not() {
+async fn silent_connection_is_closed_but_one_with_keepalives_stays_open() {
     let limits = Limits { silence_max: Duration::from_secs(3), ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Echo).await;
     // Node 1 sends heartbeats thirty times as often as node 2 requires.
@@ -355,7 +355,7 @@ async fn a_silent_connection_is_ended_and_a_quiet_peers_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frames_that_begin_and_do_not_end_share_one_room_and_are_given_up() {
+async fn incomplete_frames_share_one_memory_budget_and_time_out() {
     let limits = Limits {
         frame_bytes_max: 100 << 10,
         frame_time_max: Duration::from_millis(300),
@@ -388,7 +388,7 @@ async fn frames_that_begin_and_do_not_end_share_one_room_and_are_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_that_do_not_greet_leave_room_for_one_that_does() {
+async fn stalled_handshakes_do_not_block_a_valid_peer() {
     let limits = Limits {
         greetings_max: 8,
         greetings_per_address_max: 4,
@@ -408,7 +408,7 @@ async fn many_that_do_not_greet_leave_room_for_one_that_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_dialled_by_name_and_as_whoever_is_there_keeps_both_connections() {
+async fn peer_dialled_by_id_and_by_wildcard_keeps_both_connections() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let two = Bench::start(TWO, Limits::default(), Answering::Gated).await;
     one.knows(&two).await;
@@ -433,7 +433,7 @@ async fn who_is_dialled_by_name_and_as_whoever_is_there_keeps_both_connections()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_greet_in_time_is_shown_out() {
+async fn connection_is_closed_after_the_handshake_timeout() {
     let limits = Limits { handshake_timeout: Duration::from_millis(50), ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Echo).await;
     let mut socket = TcpStream::connect(two.transport.local_address()).await.unwrap();

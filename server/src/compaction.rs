@@ -213,19 +213,19 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_sealed_segments_is_left_alone() {
+    fn a_log_without_sealed_segments_is_not_compacted() {
         assert_eq!(due(CLEANING, &[], (0, 10), &decided(&[])), None);
     }
 
     #[test]
-    fn what_was_never_compacted_is_dirty() {
+    fn segments_that_were_never_compacted_are_dirty() {
         assert_eq!(due(CLEANING, &[(10, 64)], (0, 15), &decided(&[])), Some(goal(10, 0)));
         let always = Cleaning { dirty_ratio_min: 0.0, ..CLEANING };
         assert_eq!(due(always, &[(10, 64)], (0, 15), &decided(&[])), Some(goal(10, 0)));
     }
 
     #[test]
-    fn it_is_worth_the_work_once_enough_is_new() {
+    fn compaction_is_due_once_the_dirty_ratio_is_reached() {
         let before = decided(&[(20, 0, NOW)]);
         let sealed = [(10, 60), (20, 60), (30, 60), (40, 60)];
         assert_eq!(due(CLEANING, &sealed[..3], (0, 50), &before), None, "a third is new");
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_below_the_log_start_counts_no_more() {
+    fn segments_below_the_log_start_do_not_count_toward_retention() {
         let before = decided(&[(20, 0, NOW)]);
         let sealed = [(10, 600), (20, 60), (30, 60)];
         assert_eq!(due(CLEANING, &sealed, (0, 30), &before), None);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_go_once_they_were_kept_long_enough() {
+    fn tombstones_are_removed_after_their_retention_time() {
         let sealed = [(10, 60), (20, 60)];
         let kept = 100_000;
         let young = decided(&[(10, 0, NOW - kept - 1), (20, 0, NOW - kept + 1)]);
@@ -292,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_never_goes_back() {
+    fn the_compaction_goal_never_decreases() {
         let late = decided(&[(40, 20, 5), (30, 10, 4), (30, 30, 4)]);
         assert_eq!(late.goal(), goal(40, 30));
         assert_eq!(decided(&[(10, 99, 0)]).goal(), goal(10, 10), "tombstones_below is capped");
     }
 
     #[test]
-    fn compactions_whose_tombstones_wait_are_bounded_and_none_waits_for_ever() {
+    fn pending_tombstone_expiries_are_bounded_and_all_eventually_expire() {
         let often: Vec<(u64, u64, i64)> =
             (1..=1000).map(|number| (number * 10, 0, i64::try_from(number).unwrap())).collect();
         let compactions = decided(&often);

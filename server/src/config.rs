@@ -575,12 +575,12 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_a_configuration() {
+    fn the_default_configuration_is_valid() {
         assert_eq!(Config::default().check(), Ok(()));
     }
 
     #[test]
-    fn every_flag_is_a_variable() {
+    fn every_flag_has_an_environment_variable() {
         for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
             let variable = flag.get_long().unwrap().to_uppercase().replace('-', "_");
             assert_eq!(flag.get_env().unwrap().to_str(), Some(&*format!("OTTLA_{variable}")));
@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_in_conflict_are_both_named() {
+    fn the_error_for_conflicting_settings_names_both() {
         for (words, names) in [
             (["--heartbeat-ms", "500"].as_slice(), ["heartbeat-ms", "election-min-ms"]),
             (&["--election-min-ms", "2000"], ["election-min-ms", "election-max-ms"]),
@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn founders_are_read_and_distinct() {
+    fn initial_members_are_parsed_and_must_be_distinct() {
         let config = read(&["--initial", "1=a:7001,2=b:7001"]);
         let founder = |id, peer: &str| Founder { id, peer: peer.into() };
         let expected = Bootstrap::Found(vec![founder(1, "a:7001"), founder(2, "b:7001")]);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_has_used_something() {
+    fn resource_usage_of_the_current_process_is_nonzero() {
         let id = std::process::id();
         // The values are not compared with each other, because concurrent tests change them between two reads.
         assert!(resident_bytes(id) > 0 && resident_bytes_max(id) > 0);

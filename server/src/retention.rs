@@ -124,20 +124,20 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_goes_when_its_newest_record_is_too_old() {
+    fn a_segment_is_deleted_when_its_newest_record_expires() {
         assert_eq!(trim(aged(9_000), &FOUR, (0, 40)), None, "the age must exceed the limit");
         assert_eq!(trim(aged(8_999), &FOUR, (0, 40)), Some(10));
         assert_eq!(trim(aged(7_500), &FOUR, (0, 40)), Some(20));
     }
 
     #[test]
-    fn age_takes_the_active_segment_too() {
+    fn time_retention_also_deletes_the_active_segment() {
         assert_eq!(trim(aged(5_000), &FOUR, (0, 40)), Some(40));
         assert_eq!(trim(aged(5_000), &FOUR[..1], (0, 10)), Some(10));
     }
 
     #[test]
-    fn a_younger_segment_keeps_those_after_it() {
+    fn an_unexpired_segment_prevents_deletion_of_later_segments() {
         let mixed = [(10, 1_000), (20, 9_999), (30, 1_000), (40, 1_000)];
         assert_eq!(trim(aged(5_000), &mixed, (0, 40)), Some(10));
     }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_goes_while_enough_is_left_without_it() {
+    fn a_segment_is_deleted_only_if_retention_bytes_remain_without_it() {
         assert_eq!(trim(sized(400), &FOUR, (0, 40)), None);
         assert_eq!(trim(sized(301), &FOUR, (0, 40)), None);
         assert_eq!(trim(sized(300), &FOUR, (0, 40)), Some(10));
@@ -156,19 +156,19 @@ mod tests {
     }
 
     #[test]
-    fn size_never_takes_the_active_segment() {
+    fn size_retention_never_deletes_the_active_segment() {
         assert_eq!(trim(sized(0), &FOUR, (0, 40)), Some(30));
     }
 
     #[test]
-    fn nothing_beyond_the_high_watermark_goes() {
+    fn nothing_above_the_high_watermark_is_deleted() {
         assert_eq!(trim(aged(0), &FOUR, (0, 29)), Some(20));
         assert_eq!(trim(sized(0), &FOUR, (0, 9)), None);
         assert_eq!(trim(aged(0), &FOUR, (0, 39)), Some(30), "the active segment is kept too");
     }
 
     #[test]
-    fn what_lies_below_the_log_start_counts_no_more() {
+    fn segments_below_the_log_start_do_not_count_toward_retention() {
         assert_eq!(trim(sized(200), &FOUR, (20, 40)), None);
         assert_eq!(trim(sized(100), &FOUR, (20, 40)), Some(30));
         assert_eq!(trim(aged(0), &FOUR, (40, 40)), None);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_without_records_is_passed_over() {
+    fn retention_skips_empty_segments() {
         let blank = [(10, 1_000), (10, -1), (20, 1_000), (30, 9_999)];
         assert_eq!(trim(aged(5_000), &blank, (0, 30)), Some(20));
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_ages_from_when_it_came_whatever_its_producers_clock_said() {
+    fn record_age_uses_append_time_regardless_of_the_producer_timestamp() {
         for timestamp in [-1, 0, 1_000, NOW, i64::MAX] {
             let came = |appended_ms| {
                 let sealed =

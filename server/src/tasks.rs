@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_does_not_end_is_named() {
+    async fn a_task_that_does_not_stop_is_reported_by_name() {
         let tasks = Tasks::new();
         tasks.spawn_to_end("stubborn", pending());
         tasks.close(Duration::from_millis(1)).await;
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn work_in_the_background_has_a_lower_priority_and_other_work_keeps_its_own() {
+    async fn only_background_work_runs_at_a_lower_priority() {
         let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();
         let there = in_background(async move { nice() }).await.unwrap();

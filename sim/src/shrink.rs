@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_faults_that_a_failure_needs_are_left() {
+    fn shrinking_keeps_only_the_faults_needed_to_reproduce() {
         for needed in [&[][..], &[0], &[99], &[17, 18], &[3, 50, 97]] {
             let fails = |faults: &[u32]| {
                 needed.iter().all(|fault| faults.contains(fault)).then(|| faults.to_vec())
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_needs_everything_is_given_up_on() {
+    fn shrinking_stops_after_the_maximum_number_of_attempts() {
         let mut tries = 0;
         let never = |_: &[u32]| {
             tries += 1;

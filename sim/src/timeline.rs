@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_has_its_line() {
+    fn timeline_draws_one_column_per_node() {
         let moment = |seconds, fault: Option<&str>, node, what: &str| TimelineEvent {
             seconds,
             fault: fault.map(str::to_owned),

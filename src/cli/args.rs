@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_known_though_the_rest_is_not() {
+    fn the_output_format_is_detected_on_an_invalid_command_line() {
         let json = Some(OsString::from("json"));
         for (line, environment, expected) in [
             ("ottla topic", None, false),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_names_what_is_wrong_and_the_usage_of_its_verb() {
+    fn a_usage_error_names_the_problem_and_shows_the_subcommand_usage() {
         let line = words("ottla topic create --server a:1 t --partition 3");
         let mut command = command();
         let mistake = command.try_get_matches_from_mut(&line).unwrap_err();

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_taken_for_what_they_mean() {
+    fn escape_sequences_are_decoded() {
         assert_eq!(unescaped(r"\t").as_deref(), Ok("\t"));
         assert_eq!(unescaped(r"a\\b \0\r\n|").as_deref(), Ok("a\\b \0\r\n|"));
         assert!(unescaped(r"\q").unwrap_err().contains(r"\q"));

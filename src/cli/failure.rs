@@ -138,7 +138,7 @@ mod tests {
     use client::NoAnswer;
 
     #[test]
-    fn a_cluster_that_is_not_there_is_told_with_what_to_do() {
+    fn an_unreachable_cluster_is_reported_with_a_hint() {
         let error = Error::Unreachable { tried: "a:1".into(), why: "refused".to_owned().into() };
         let failure = Failure::from(error);
         assert_eq!((failure.exit, failure.outcome), (Exit::Unavailable, None));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_was_named_wrongly_has_its_own_hint() {
+    fn each_kind_of_wrong_broker_address_has_its_own_hint() {
         let told = |obstacle| {
             let why = NoAnswer { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
             let failure = Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why });
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_failures_both_are_told_and_the_worst_counts() {
+    fn combined_failures_keep_both_messages_and_the_worst_exit_code() {
         let definite = Failure::new(Exit::Failed, "one");
         let mut unknown = Failure::new(Exit::Unavailable, "two").hint("look");
         unknown.outcome = Some(WriteOutcome::Unknown);

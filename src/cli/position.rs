@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_the_grammar_is_read() {
+    fn every_position_syntax_is_parsed() {
         for (text, position) in [
             ("earliest", Position::Earliest),
             ("start", Position::Earliest),

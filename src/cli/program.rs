@@ -40,7 +40,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_command_is_called_so_that_a_shell_finds_it() {
+    fn the_displayed_program_path_is_runnable_from_a_shell() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path().canonicalize().unwrap();
         for folder in ["bin", "other", "a b"] {

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_write_is_taken() {
+    fn handwritten_json_records_are_parsed() {
         type Row<'a> = (&'a str, Option<&'a [u8]>, Option<&'a [u8]>);
         let rows: &[Row<'_>] = &[
             ("{}", None, None),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn record_parse_errors_name_the_problem() {
         for (line, part) in [
             ("", "EOF"),
             ("hello", "is not a JSON record"),
@@ -361,7 +361,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_printed_is_taken_as_it_was(
+        fn printed_records_parse_back_unchanged(
             key: Bytes,
             value: Bytes,
             headers in prop::collection::vec((".{0,8}", any::<Bytes>()), 0..3),
@@ -378,7 +378,7 @@ mod tests {
         }
 
         #[test]
-        fn no_line_panics(line in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn parsing_arbitrary_lines_never_panics(line in prop::collection::vec(any::<u8>(), 0..200)) {
             drop(parse(&line));
         }
     }

@@ -112,25 +112,25 @@ mod tests {
     }
 
     #[test]
-    fn counts_have_their_thousands_apart() {
+    fn counts_have_thousands_separators() {
         for (count, shown) in [(0, "0"), (999, "999"), (1000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(Count(count).to_string(), shown);
         }
     }
 
     #[test]
-    fn one_thing_is_no_things() {
+    fn a_count_of_one_uses_the_singular() {
         assert_eq!([counted(1, "topic"), counted(1200, "record")], ["1 topic", "1,200 records"]);
     }
 
     #[test]
-    fn a_figure_has_the_digits_that_say_something() {
+    fn number_precision_depends_on_magnitude() {
         let shown = [0.704, 21.06, 178.2, 460_792.4].map(digits);
         assert_eq!(shown, ["0.70", "21.1", "178", "460,792"]);
     }
 
     #[test]
-    fn a_rate_of_no_time_is_finite() {
+    fn a_rate_over_zero_duration_is_finite() {
         assert_eq!(whole_rate(500, Duration::from_millis(250)), Count(2000));
         assert!(rate(10, Duration::ZERO).is_finite());
     }

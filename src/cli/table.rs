@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stand_to_the_right() {
+    fn numbers_are_right_aligned() {
         let mut table = Table::new(["TOPIC", "PARTITIONS"]).numbers([1]);
         table.row(["commits".to_owned(), "6".to_owned()]);
         assert_eq!(table.lines(), "TOPIC    PARTITIONS\ncommits           6");

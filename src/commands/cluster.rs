@@ -271,13 +271,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lists_are_cut_but_counted() {
+    fn long_lists_are_truncated_with_a_count() {
         assert_eq!(listed(&[]), "0");
         let names: Vec<String> = (0..10).map(|p| format!("t-{p}")).collect();
         assert_eq!(listed(&names), "10 (t-0, t-1, t-2, t-3, t-4, t-5, t-6, t-7, …)");
     }
     #[test]
-    fn partitions_that_are_only_on_a_broker_are_told_before_it_is_stopped() {
+    fn the_stop_check_lists_partitions_whose_only_replica_is_on_the_broker() {
         let view = StopView {
             broker: 2,
             safe: true,

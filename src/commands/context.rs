@@ -234,7 +234,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn what_is_noted_is_found_again_by_its_owner_alone() {
+    fn saved_contexts_round_trip_and_are_readable_only_by_the_owner() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ottla/contexts.toml");
         assert_eq!(Contexts::read_from(&path).unwrap().current(), None);
@@ -252,7 +252,7 @@ mod tests {
         assert!(Contexts::read_from(&path).unwrap_err().message.contains("contexts.toml"));
     }
     #[test]
-    fn a_cluster_that_is_noted_is_replaced_only_on_request() {
+    fn a_saved_cluster_is_replaced_only_on_request() {
         let at = |server: &str| Context { server: vec![server.to_owned()], ..Context::default() };
         let mut all = Contexts::default();
         all.note("dev", at("a:1"), false).unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_go_before_a_context_are_named() {
+    fn environment_variables_that_override_a_context_are_reported() {
         assert!(in_use("dev", &[]).starts_with("the current context is dev; commands use it"));
         let told = in_use("dev", &["OTTLA_SERVER", "OTTLA_CA"]);
         assert!(told.contains("OTTLA_SERVER and OTTLA_CA are set in this shell"), "{told}");

@@ -476,7 +476,7 @@ mod tests {
     const ORDERS: &str = "[topics.orders]\npartitions = 3\nreplication_factor = 3\n";
 
     #[test]
-    fn what_is_as_it_should_be_needs_no_step() {
+    fn a_state_that_matches_the_declaration_needs_no_changes() {
         let whole = format!(
             "{ORDERS}[settings]\nlog-level = \"warn\"\n[users.a]\nadmin = true\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n\
              [offsets.g.orders]\n0 = 7\n"
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_is_told_with_before_and_after() {
+    fn each_difference_is_reported_with_old_and_new_values() {
         let wanted = format!(
             "{ORDERS}[topics.orders.config]\n\"retention.ms\" = \"5\"\n[topics.new]\npartitions = 1\n\
              replication_factor = 1\n[offsets.g.orders]\n0 = 7\n"

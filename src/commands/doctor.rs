@@ -403,13 +403,13 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_ends_soon_is_to_be_replaced() {
+    fn a_certificate_that_expires_soon_is_flagged() {
         assert_eq!(validity(30, 1).level, Level::Ok);
         assert_eq!(validity(29, 1).level, Level::Note);
     }
 
     #[test]
-    fn the_nearest_directory_is_looked_at() {
+    fn the_nearest_existing_ancestor_directory_is_checked() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(existing(&dir.path().join("not/there")), dir.path());
         assert!(flush(dir.path()).unwrap() > Duration::ZERO);

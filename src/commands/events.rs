@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_the_time_the_kind_and_the_words() {
+    fn an_event_line_has_the_timestamp_kind_and_message() {
         let (kind, text) = ("leader".to_owned(), "node 1 leads t-0".to_owned());
         let event = EventView { at_ms: 1_700_000_000_123, node: 1, number: 7, kind, text };
         assert_eq!(line(&event), "2023-11-14T22:13:20.123Z  leader           node 1 leads t-0");

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_gives_partitions_fewer_replicas_is_asked_with_the_numbers() {
+    fn reducing_replicas_prompts_for_confirmation_with_the_counts() {
         let moving = |partition: u32, from: &[u64], to: &[u64]| PlannedMove {
             name: format!("orders-{partition}"),
             topic: Some("orders".to_owned()),

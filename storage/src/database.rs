@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copied_error_of_the_system_keeps_its_number() {
+    fn a_cloned_os_error_keeps_its_errno() {
         let original = io::Error::from_raw_os_error(5);
         let copy = io::Error::new(original.kind(), format!("{original:?}"));
         assert_eq!(from_sled(sled::Error::Io(copy)).raw_os_error(), Some(5));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_in_use_is_refused_by_name() {
+    fn the_error_for_a_directory_in_use_names_the_directory() {
         let dir = tempfile::tempdir().unwrap();
         let first = Directory::lock(dir.path()).unwrap();
         let refused = Directory::lock(dir.path()).unwrap_err().to_string();

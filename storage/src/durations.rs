@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_duration_is_in_the_bucket_below_whose_bound_it_is() {
+    fn each_duration_is_counted_in_the_bucket_of_its_upper_bound() {
         let durations = Durations::default();
         for us in [0, 100, 101, 2_500_000, 2_500_001] {
             durations.note(Duration::from_micros(us));

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_keeps_its_sort_through_every_context() {
+    fn an_error_keeps_its_fault_kind_when_context_is_added() {
         for (errno, fault, passes) in [
             (Errno::NOSPC, Fault::NoSpace, true),
             (Errno::DQUOT, Fault::NoSpace, true),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_it_was_written_is_damaged() {
+    fn corrupt_data_is_classified_as_damaged() {
         for kind in [io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof] {
             assert_eq!(Fault::of(&io::Error::new(kind, "crc")), Fault::Damaged);
         }

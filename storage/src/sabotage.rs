@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_means_its_bug() {
+    fn each_injected_bug_is_selected_by_its_name() {
         for bug in Bug::ALL {
             assert_eq!(Bug::named(bug.name()), Some(*bug));
         }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_planted_unless_it_is_asked_for() {
+    fn no_bug_is_injected_unless_requested() {
         for bug in Bug::ALL {
             assert!(!is_planted(*bug));
         }

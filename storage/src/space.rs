@@ -259,7 +259,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_limits_are_parts_of_the_disk_within_bounds() {
+    fn space_limits_are_clamped_fractions_of_the_disk_size() {
         let limits = |total| {
             let Limits { low, least, reserve } = Limits::of(SpaceOptions::default(), total);
             [low / MIB, least / MIB, reserve / MIB]
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_left_with_a_margin() {
+    fn disk_state_transitions_have_hysteresis() {
         let limits = Limits { low: 100, least: 40, reserve: 10 };
         let mut state = DiskState::Ample;
         for (free, expected) in [
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_counts_before_the_file_system_is_asked_again() {
+    fn writes_reduce_estimated_free_space_between_file_system_queries() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(20 * MIB + 10));
         let space = space(&disk);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_taken_with_room_and_given_back_without() {
+    fn the_reserve_is_allocated_when_space_allows_and_released_when_low() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
         let space = space(&disk);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_on_a_full_disk_gets_the_reserve() {
+    fn starting_on_a_full_disk_releases_the_reserve() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
         space(&disk).survey().unwrap();

@@ -350,7 +350,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_a_barrier_covered_survives_every_power_cut(
+    fn writes_covered_by_a_barrier_survive_every_power_cut(
         seed in any::<u64>(),
         mount in any::<bool>(),
         steps in steps(),
@@ -365,7 +365,7 @@ proptest! {
     }
 
     #[test]
-    fn no_damaged_byte_of_a_durable_frame_passes(
+    fn every_corrupt_byte_in_a_durable_frame_is_detected(
         seed in any::<u64>(),
         lens in prop::collection::vec(0..900_usize, 2..8),
         place in any::<prop::sample::Index>(),

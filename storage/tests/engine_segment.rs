@@ -94,7 +94,7 @@ fn lose_frame_1(file: &File) {
 }
 
 #[test]
-fn what_lay_behind_a_hole_does_not_come_back_when_the_hole_is_filled() {
+fn stale_frames_after_a_hole_do_not_reappear_when_it_is_filled() {
     let (dir, engine) = damaged(lose_frame_1, None);
     assert_eq!(indices(&engine.recover(id(1, 0), UNKNOWN).unwrap()), [(0, 1)]);
     engine.write(id(1, 0), &[frame(1, 2, LEN)]).unwrap();
@@ -105,7 +105,7 @@ fn what_lay_behind_a_hole_does_not_come_back_when_the_hole_is_filled() {
 }
 
 #[test]
-fn a_frame_whose_records_do_not_begin_where_the_last_ones_end_is_refused() {
+fn a_frame_with_noncontiguous_record_offsets_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
     engine.create(id(1, 0), Offset::ZERO).unwrap();
@@ -122,7 +122,7 @@ fn a_frame_whose_records_do_not_begin_where_the_last_ones_end_is_refused() {
 }
 
 #[test]
-fn a_hole_that_a_later_frame_says_was_durable_is_refused_with_file_and_byte() {
+fn a_hole_in_durable_data_fails_recovery_with_file_and_byte_position() {
     let (_dir, engine) = damaged(lose_frame_1, Some(1));
     let Err(RecoverError::Corrupt { place, why }) = engine.recover(id(1, 0), UNKNOWN) else {
         panic!("a hole in durable entries was not rejected")
@@ -132,7 +132,7 @@ fn a_hole_that_a_later_frame_says_was_durable_is_refused_with_file_and_byte() {
 }
 
 #[test]
-fn a_torn_last_frame_is_cut_and_one_known_to_be_durable_refused() {
+fn a_torn_last_frame_is_truncated_unless_known_to_be_durable() {
     let tear = |file: &File| file.write_all_at(b"torn", at(2) + 500).unwrap();
     let (_dir, engine) = damaged(tear, None);
     assert_eq!(engine.recover(id(1, 0), known(1)).unwrap().len(), 2);
@@ -141,14 +141,14 @@ fn a_torn_last_frame_is_cut_and_one_known_to_be_durable_refused() {
 }
 
 #[test]
-fn a_file_cut_short_gets_its_length_back() {
+fn recovery_restores_the_length_of_a_truncated_file() {
     let (dir, engine) = damaged(|file| file.set_len(at(2) + 9).unwrap(), None);
     assert_eq!(engine.recover(id(1, 0), known(1)).unwrap().len(), 2);
     assert_eq!(fs::metadata(path(dir.path(), id(1, 0))).unwrap().len(), SEGMENT_BYTES);
 }
 
 #[test]
-fn a_blank_file_is_a_newborn_unless_it_held_durable_entries() {
+fn a_blank_file_is_a_new_segment_unless_it_held_durable_entries() {
     let blank = |file: &File| {
         file.set_len(0).unwrap();
         file.set_len(SEGMENT_BYTES).unwrap();
@@ -172,14 +172,14 @@ fn a_damaged_or_missing_file_is_refused() {
 }
 
 #[test]
-fn another_base_offset_than_the_logs_own_is_refused() {
+fn a_base_offset_that_differs_from_the_logs_is_rejected() {
     let (_dir, engine) = damaged(|_| (), None);
     let known = Known { base_offset: Offset::new(5), durable: None };
     assert!(matches!(engine.recover(id(1, 0), known), Err(RecoverError::Corrupt { .. })));
 }
 
 #[test]
-fn a_removed_file_is_used_again_and_its_former_frames_never_show() {
+fn a_recycled_file_never_exposes_its_old_frames() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
     let inode = |segment| fs::metadata(path(dir.path(), segment)).unwrap().ino();
@@ -201,7 +201,7 @@ fn a_removed_file_is_used_again_and_its_former_frames_never_show() {
 }
 
 #[test]
-fn a_file_that_somebody_reads_is_not_used_again() {
+fn a_file_with_an_active_reader_is_not_recycled() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
     let (read, stop) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -234,7 +234,7 @@ fn a_file_that_somebody_reads_is_not_used_again() {
 }
 
 #[test]
-fn readers_see_whole_entries_while_others_are_appended_and_cut() {
+fn readers_see_whole_entries_during_appends_and_truncations() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
     engine.create(id(1, 0), Offset::ZERO).unwrap();
@@ -294,7 +294,7 @@ fn a_short_write_leaves_nothing_of_its_entry() {
 }
 
 #[test]
-fn a_barrier_syncs_as_often_as_its_plan_says() {
+fn a_barrier_performs_the_planned_number_of_syncs() {
     for (mount, dirty, data, filesystem) in [(false, 4, 4, 0), (false, 5, 5, 0), (true, 9, 9, 0)] {
         let disk = FaultyDisk::new(1);
         disk.set_mount(mount);
@@ -320,7 +320,7 @@ fn a_barrier_syncs_as_often_as_its_plan_says() {
 }
 
 #[test]
-fn a_small_barrier_takes_one_sync_however_many_segments_it_is_for() {
+fn a_small_barrier_needs_one_sync_for_any_number_of_segments() {
     let disk = FaultyDisk::new(1);
     let engine = open_on(&disk);
     let segments: Vec<SegmentId> = (0..20).map(|group| id(group, 0)).collect();
@@ -344,7 +344,7 @@ fn a_small_barrier_takes_one_sync_however_many_segments_it_is_for() {
 }
 
 #[test]
-fn what_was_written_before_a_segment_was_sealed_and_closed_is_made_durable_too() {
+fn a_barrier_covers_writes_to_a_sealed_and_closed_segment() {
     let disk = FaultyDisk::new(3);
     let engine = open_on(&disk);
     engine.create(id(1, 0), Offset::ZERO).unwrap();
@@ -364,7 +364,7 @@ fn what_was_written_before_a_segment_was_sealed_and_closed_is_made_durable_too()
 }
 
 #[test]
-fn a_failed_journal_sync_poisons_every_segment_it_was_for() {
+fn a_failed_journal_sync_poisons_every_segment_it_covered() {
     let disk = FaultyDisk::new(1);
     disk.set_mount(true);
     let engine = open_on(&disk);

@@ -40,7 +40,7 @@ fn last(log: &Log) -> Option<Index> {
 }
 
 #[test]
-fn a_failed_sync_breaks_the_log_and_only_it() {
+fn a_failed_sync_fails_only_the_affected_log() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(1));
     let store = start(dir.path(), &disk);
     let (log, other) = (store.log(GroupId::new(1)).unwrap(), store.log(GroupId::new(2)).unwrap());
@@ -103,7 +103,7 @@ fn a_full_disk_breaks_the_log_with_a_clear_message() {
 }
 
 #[test]
-fn a_short_write_breaks_the_log_and_is_cut_at_the_next_start() {
+fn a_short_write_fails_the_log_and_is_truncated_on_restart() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(4));
     let store = start(dir.path(), &disk);
     let log = store.log(GroupId::new(1)).unwrap();
@@ -173,7 +173,7 @@ fn appends_of_many_logs_share_one_barrier() {
 }
 
 #[test]
-fn an_interval_counts_records_and_ends_by_itself() {
+fn the_interval_flush_policy_triggers_on_record_count_or_time() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk))).unwrap();
     let log = store.log(GroupId::new(1)).unwrap();
@@ -196,7 +196,7 @@ fn an_interval_counts_records_and_ends_by_itself() {
 }
 
 #[test]
-fn callbacks_left_behind_are_called_when_the_store_goes() {
+fn pending_callbacks_are_called_when_the_store_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk))).unwrap();
     let log = store.log(GroupId::new(1)).unwrap();

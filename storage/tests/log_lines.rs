@@ -27,7 +27,7 @@ use storage::{EngineKind, GroupId, Index, Store};
 const DEADLINE: Duration = Duration::from_mins(5);
 
 #[test]
-fn what_is_said_of_a_log_names_it() {
+fn log_messages_name_the_affected_log() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(6));
     let mut lines = tempfile::tempfile().unwrap();
     let writer = Arc::new(lines.try_clone().unwrap());

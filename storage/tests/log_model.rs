@@ -206,12 +206,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_in_segments_is_its_model(steps in prop::collection::vec(step(), 1..40)) {
+    fn the_segment_engine_log_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
         runs_as_its_model(EngineKind::Segment, &steps);
     }
 
     #[test]
-    fn a_log_in_sled_is_its_model(steps in prop::collection::vec(step(), 1..40)) {
+    fn the_sled_engine_log_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
         runs_as_its_model(EngineKind::Sled, &steps);
     }
 }

@@ -436,12 +436,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_acknowledged_survives_power_cuts(seed: u64, rounds in rounds()) {
+    fn acknowledged_entries_survive_power_cuts(seed: u64, rounds in rounds()) {
         survives(seed, FlushPolicy::Always, &rounds);
     }
 
     #[test]
-    fn what_a_vote_or_a_sync_covers_survives_whatever_the_policy(seed: u64, rounds in rounds()) {
+    fn entries_covered_by_a_vote_or_sync_survive_under_any_flush_policy(seed: u64, rounds in rounds()) {
         survives(seed, FlushPolicy::Os, &rounds);
     }
 }

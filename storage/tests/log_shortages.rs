@@ -54,7 +54,7 @@ fn fault_count(store: &Store, fault: Fault) -> u64 {
 }
 
 #[test]
-fn a_log_that_stopped_over_a_full_disk_goes_on_once_there_is_room() {
+fn a_log_stopped_by_a_full_disk_resumes_when_space_is_freed() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(1));
     let store = start(dir.path(), &disk);
     let (log, other) = (store.log(GROUP).unwrap(), store.log(GroupId::new(2)).unwrap());
@@ -82,7 +82,7 @@ fn a_log_that_stopped_over_a_full_disk_goes_on_once_there_is_room() {
 }
 
 #[test]
-fn a_log_that_found_no_descriptor_goes_on_once_there_are_some() {
+fn a_log_out_of_file_descriptors_resumes_when_some_are_freed() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(2));
     let store = start(dir.path(), &disk);
     let log = store.log(GROUP).unwrap();
@@ -104,7 +104,7 @@ fn a_log_that_found_no_descriptor_goes_on_once_there_are_some() {
 }
 
 #[test]
-fn idle_segments_are_closed_for_those_that_are_needed() {
+fn idle_segments_are_closed_to_free_file_descriptors() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(3));
     let store = start(dir.path(), &disk);
     let log = store.log(GROUP).unwrap();
@@ -181,7 +181,7 @@ fn damaged(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
 }
 
 #[test]
-fn a_damaged_segment_is_told_until_it_is_purged_and_the_rest_is_served() {
+fn a_damaged_segment_is_reported_until_purged_and_the_rest_is_served() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(6));
     let (store, log) = damaged(&disk, dir.path());
     assert_eq!(log.damage(), None, "the segment has not been read yet");
@@ -201,7 +201,7 @@ fn a_damaged_segment_is_told_until_it_is_purged_and_the_rest_is_served() {
 }
 
 #[test]
-fn a_read_that_fails_is_told_as_the_devices_fault() {
+fn a_failed_read_is_reported_as_a_device_fault() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(7));
     let store = start(dir.path(), &disk);
     let log = store.log(GROUP).unwrap();

@@ -59,7 +59,7 @@ fn an_append_is_flushed_when_the_caller_runs_a_cycle() {
 }
 
 #[test]
-fn whoever_waits_for_a_cycle_runs_it_and_all_is_there_at_the_next_start() {
+fn a_blocking_call_runs_the_commit_cycle_and_data_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(1);
     let (store, cycles, _) = stepped(dir.path(), &disk);
@@ -86,7 +86,7 @@ fn whoever_waits_for_a_cycle_runs_it_and_all_is_there_at_the_next_start() {
 
 /// A process that is killed while creating a segment may leave a file whose directory entry is only in the page cache.
 #[test]
-fn a_segment_that_a_killed_process_left_survives_a_power_cut_once_it_was_opened() {
+fn a_segment_reopened_after_a_kill_survives_a_power_cut() {
     // The seed determines which of the last directory changes survive the power cut.
     for (calls, seed) in (0..30).flat_map(|calls| (0..10).map(move |seed| (calls, seed))) {
         let dir = tempfile::tempdir().unwrap();

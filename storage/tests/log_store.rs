@@ -117,7 +117,7 @@ fn marker(log: &Log, index: u64) -> Marker {
 }
 
 #[test]
-fn a_purge_at_a_sealed_end_returns_the_space() {
+fn a_purge_at_a_sealed_segment_boundary_frees_disk_space() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -142,7 +142,7 @@ fn a_purge_at_a_sealed_end_returns_the_space() {
 }
 
 #[test]
-fn segments_that_are_kept_by_hard_links_are_not_used_again() {
+fn hard_linked_segments_are_not_recycled() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), EngineKind::Segment);
     let log = store.log(GROUP).unwrap();
@@ -158,7 +158,7 @@ fn segments_that_are_kept_by_hard_links_are_not_used_again() {
 }
 
 #[test]
-fn a_trim_of_everything_begins_a_segment() {
+fn trimming_all_records_rolls_a_new_segment() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -183,7 +183,7 @@ fn a_trim_of_everything_begins_a_segment() {
 }
 
 #[test]
-fn a_lost_segment_refuses_the_log() {
+fn a_log_with_a_missing_segment_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), EngineKind::Segment);
     let log = store.log(GROUP).unwrap();
@@ -200,7 +200,7 @@ fn a_lost_segment_refuses_the_log() {
 }
 
 #[test]
-fn a_log_shorter_than_its_clean_end_is_refused() {
+fn a_log_shorter_than_at_clean_shutdown_fails_to_open() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), EngineKind::Sled);
     let log = store.log(GROUP).unwrap();
@@ -217,7 +217,7 @@ fn a_log_shorter_than_its_clean_end_is_refused() {
 }
 
 #[test]
-fn checkpoints_come_back_whole_or_not_at_all() {
+fn checkpoints_are_restored_whole_or_not_at_all() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -252,7 +252,7 @@ fn checkpoints_come_back_whole_or_not_at_all() {
 /// A power cut may preserve the saved committed position but lose the entries that it refers to, together with the
 /// truncation that preceded them. The older leader's entries that remain were never committed.
 #[test]
-fn a_tail_of_an_older_term_is_not_taken_for_committed() {
+fn a_tail_of_an_older_term_is_not_treated_as_committed() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -266,7 +266,7 @@ fn a_tail_of_an_older_term_is_not_taken_for_committed() {
 }
 
 #[test]
-fn nothing_is_reported_beyond_the_end_of_the_log() {
+fn commit_positions_and_checkpoints_never_exceed_the_log_end() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -285,7 +285,7 @@ fn nothing_is_reported_beyond_the_end_of_the_log() {
 }
 
 #[test]
-fn what_is_no_batch_is_refused_before_anything_changes() {
+fn an_invalid_batch_is_rejected_before_the_log_changes() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), EngineKind::Segment);
     let log = store.log(GROUP).unwrap();
@@ -349,7 +349,7 @@ fn record_at(timestamp: i64) -> Bytes {
 }
 
 #[test]
-fn a_segment_ends_with_the_bytes_of_its_log() {
+fn a_segment_rolls_at_the_per_log_size_limit() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -366,7 +366,7 @@ fn a_segment_ends_with_the_bytes_of_its_log() {
 }
 
 #[test]
-fn a_segment_ends_with_the_time_of_its_records() {
+fn a_segment_rolls_by_record_timestamp() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -392,7 +392,7 @@ fn a_segment_ends_with_the_time_of_its_records() {
 }
 
 #[test]
-fn a_sealed_log_begins_a_segment_with_the_next_append() {
+fn a_sealed_log_rolls_a_new_segment_on_the_next_append() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -416,7 +416,7 @@ fn a_sealed_log_begins_a_segment_with_the_next_append() {
 }
 
 #[test]
-fn a_reader_passes_over_batches_without_records_and_learns_how_far_it_read() {
+fn a_read_skips_empty_batches_and_reports_its_end_position() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -449,7 +449,7 @@ fn a_reader_passes_over_batches_without_records_and_learns_how_far_it_read() {
 }
 
 #[test]
-fn a_batch_of_other_offsets_is_not_put_in_the_place_of_one() {
+fn a_rewrite_rejects_a_batch_with_a_different_offset_range() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -467,7 +467,7 @@ fn a_batch_of_other_offsets_is_not_put_in_the_place_of_one() {
 }
 
 #[test]
-fn compacted_entries_are_appended_elsewhere_with_the_same_offsets() {
+fn compacted_entries_keep_their_offsets_when_copied_to_another_log() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let stores =
         [open(dirs[0].path(), EngineKind::Segment), open(dirs[1].path(), EngineKind::Sled)];

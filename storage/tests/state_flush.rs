@@ -90,7 +90,7 @@ fn a_row_too_large_to_be_durable_is_a_bug() {
 }
 
 #[test]
-fn tables_are_apart_and_scans_are_sorted() {
+fn tables_are_isolated_and_scans_are_sorted() {
     let dir = tempfile::tempdir().unwrap();
     let state = State::open(dir.path()).unwrap();
     state.put(Table::Votes, b"a2", b"two").unwrap();
@@ -109,7 +109,7 @@ fn tables_are_apart_and_scans_are_sorted() {
 }
 
 #[test]
-fn what_was_flushed_is_there_after_opening_again() {
+fn flushed_state_survives_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let state = State::open(dir.path()).unwrap();
     state.put(Table::Committed, b"k", b"v").unwrap();

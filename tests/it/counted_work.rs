@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 const BUDGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/counted_work.toml");
 
 #[test]
-fn a_request_makes_the_nodes_do_no_more_than_its_budget() {
+fn work_per_request_stays_within_its_budget() {
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["bench", "work", "--demo", "--format", "json"])
         .env_remove("OTTLA_SERVER")

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_do_not_fit_are_named() {
+    fn invalid_builder_settings_are_named_in_the_error() {
         let builder = || Consumer::builder(["a:1"]);
         assert_eq!(builder().check(), Ok(()));
         assert_eq!(builder().group("g").topics(["t"]).check(), Ok(()));

@@ -67,7 +67,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_longest_delay_is_told_until_its_task_succeeds_or_ends() {
+    fn longest_delay_is_reported_until_its_task_succeeds_or_ends() {
         let (delays, began) = (Delays::default(), Instant::now());
         let (one, other) = (delays.of(1), delays.of(2));
         let later = began + Duration::from_secs(1);

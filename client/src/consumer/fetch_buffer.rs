@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_moves_with_each_record_and_over_what_holds_none() {
+    fn position_advances_per_record_and_skips_offset_gaps() {
         let mut reader = Reader::new(1);
         assert_eq!(reader.0.position(&at(0)), None);
         reader.hear(0, 0, FetcherEventKind::Begins(3));
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_take_turns() {
+    fn partitions_are_polled_round_robin() {
         let mut reader = Reader::new(3);
         for partition in 0..3 {
             reader.hear(partition, 0, page(0, vec![batch(0, 4)], 4));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_partition_keeps_what_it_has() {
+    fn paused_partition_keeps_its_buffered_records() {
         let mut reader = Reader::new(2);
         for partition in 0..2 {
             reader.hear(partition, 0, page(0, vec![batch(0, 1)], 1));
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_fetcher_tells_after_a_seek_is_not_heard() {
+    fn stale_fetch_results_are_ignored_after_a_seek() {
         let mut reader = Reader::new(1);
         reader.0.begin(at(0), 1, None);
         reader.hear(0, 0, page(0, vec![batch(0, 1)], 1));

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_do_not_fit_are_named() {
+    fn invalid_builder_settings_are_named_in_the_error() {
         assert_eq!(refused(|builder| builder), None);
         assert_eq!(refused(|builder| builder.idempotent(false).acks(Acks::Leader)), None);
         for (refusal, named) in [
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn without_sequences_one_batch_is_under_way() {
+    fn non_idempotent_producer_has_one_batch_in_flight() {
         let builder = Producer::builder(["a:1"]);
         assert_eq!(builder.check(), Ok(IN_FLIGHT_MAX));
         assert_eq!(builder.idempotent(false).check(), Ok(1));

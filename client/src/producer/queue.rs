@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_closed_when_it_is_full_or_would_be() {
+    fn batch_closes_when_full_or_the_next_record_does_not_fit() {
         let pushing = Pushing::new();
         let now = Instant::now();
         pushing.push(600);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_ends_the_lingering_of_what_is_there_only() {
+    fn flush_ends_linger_only_for_already_queued_batches() {
         let pushing = Pushing::new();
         pushing.push(1);
         assert_eq!(pushing.queue.flush().len(), 1);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_buffer_has_room_again_when_a_batch_is_dropped() {
+    fn dropping_a_batch_frees_buffer_capacity() {
         let pushing = Pushing::new();
         pushing.push(300);
         pushing.push(300);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn old_batches_are_given_up_in_their_order() {
+    fn old_batches_expire_in_order() {
         let pushing = Pushing::new();
         pushing.push(2000);
         pushing.push(1);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_of_a_batch_share_its_fate_and_have_their_own_offsets() {
+    async fn records_share_the_batch_outcome_and_have_their_own_offsets() {
         let pushing = Pushing::new();
         let (first, second) = (pushing.push(1), pushing.push(1));
         let batch = pushing.queue.take(pushing.queue.due().unwrap()).unwrap();

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_partition_comes_before_the_key_and_the_key_before_the_turn() {
+    fn partitioner_prefers_explicit_partition_then_key_then_round_robin() {
         let topic = topic(3);
         let by_length = |key: &[u8], _: u32| PartitionId(u32::try_from(key.len()).unwrap());
         let keyed = NewRecord::to("t").key("ab");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_not_there_is_named() {
+    fn unknown_partition_is_named_in_the_error() {
         let record = NewRecord::to("t").partition(PartitionId(3));
         let error = topic(3).choose(&record, &Murmur2).unwrap_err();
         assert_eq!(error, Error::Invalid("topic t has no partition 3: it has 3".to_owned()));

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_count_records_and_several_batches_are_under_way() {
+    fn sequences_count_records_with_several_batches_in_flight() {
         let mut flying = Flying::known();
         assert_eq!(flying.admit(0, 2), (7, 0, 0));
         assert_eq!(flying.admit(1, 3), (7, 0, 2));
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_sent_again_alone_in_order_and_with_its_sequence() {
+    fn failed_batches_are_retried_one_by_one_in_order_with_the_same_sequence() {
         let mut flying = Flying::known();
         for number in 0..3 {
             flying.admit(number, 2);
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_without_a_sequence_is_told() {
+    fn non_idempotent_producer_reports_an_unknown_outcome() {
         let mut flying = Flying::new(None);
         assert_eq!(flying.admit(0, 1), (-1, -1, -1));
         assert_eq!(flying.answer(0, Err(again())), None);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certainty_after_a_doubt_is_none() {
+    fn outcome_stays_unknown_when_the_retry_fails_definitely() {
         let mut flying = Flying::known();
         flying.admit(0, 1);
         flying.answer(0, Err(lost()));
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_batch_that_failed_the_others_begin_an_epoch() {
+    fn batches_after_a_failed_batch_start_a_new_epoch() {
         let mut flying = Flying::known();
         for number in 0..3 {
             flying.admit(number, 2);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn where_two_batches_may_still_come_a_gap_is_no_certainty() {
+    fn sequence_gap_after_two_lost_responses_leaves_the_outcome_unknown() {
         let mut flying = Flying::known();
         flying.admit(0, 1);
         flying.admit(1, 1);
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_too_long_fails_with_its_last_error() {
+    fn expired_batch_fails_with_its_last_error() {
         let mut flying = Flying::known();
         flying.admit(0, 1);
         flying.answer(0, Err(again()));
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_begins_anew_after_the_largest() {
+    fn sequence_wraps_around_after_the_maximum() {
         let mut session = Session { next: i32::MAX - 1, ..Session::new(7, 0) };
         assert_eq!([session.take(2), session.take(3), session.take(1)], [i32::MAX - 1, 0, 3]);
     }

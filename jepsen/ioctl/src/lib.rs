@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_has_the_size_the_kernel_copies() {
+    fn interface_request_size_matches_the_kernel_struct() {
         assert_eq!(size_of::<InterfaceRequest>(), 40);
     }
 

@@ -55,7 +55,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y};
 
     #[test]
-    fn a_member_may_not_hold_what_is_meant_for_another() {
+    fn member_may_not_own_a_partition_assigned_to_another() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X]), ("b", &[Y])], &[X, Y]).hold(
             0,
             "a",
@@ -71,13 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_left_before_the_next_generation_held_what_it_held() {
+    fn member_absent_from_the_coordinator_view_is_not_a_mismatch() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).view(3, &[("b", &[Y])], &[X, Y]);
         assert!(tale.found(check).is_empty());
     }
 
     #[test]
-    fn it_may_hold_less_and_in_an_older_generation_more() {
+    fn member_may_own_fewer_partitions_or_more_in_an_older_generation() {
         let tale = HistoryBuilder::new()
             .view(3, &[("a", &[X]), ("b", &[Y])], &[X, Y])
             .hold(0, "a", 3, &[])

@@ -38,7 +38,7 @@ mod tests {
     use crate::model::builder::HistoryBuilder;
 
     #[test]
-    fn a_promise_that_was_not_kept_is_an_anomaly() {
+    fn violated_fault_guarantee_is_an_anomaly() {
         let seen = "7 elections among 400 partitions at rest".to_owned();
         let fault = |broken| Fault {
             name: "rest".to_owned(),

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_less_than_was_committed() {
+    fn fetched_offset_may_not_be_below_the_committed_offset() {
         assert_eq!(
             base().committed(1, &[(X, Some(5))]).found(check),
             ["commit-back 0: g had committed 9, but a later offset fetch returned 5"]
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_may_go_back_but_not_forget_what_comes_after_it() {
+    fn offset_reset_may_rewind_but_later_commits_must_persist() {
         let reset = |kind| {
             let commit = Commit {
                 group: "g".into(),

@@ -52,7 +52,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X};
 
     #[test]
-    fn no_more_is_committed_than_was_given() {
+    fn committed_offset_may_not_exceed_delivered_records() {
         let tale = HistoryBuilder::new().group_poll(0, Ok, "a", &[(X, 0, 1), (X, 1, 2)]);
         assert!(tale.clone().committed(1, &[(X, Some(2))]).found(check).is_empty());
         assert_eq!(
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_and_lost_on_the_way_counts() {
+    fn poll_with_a_lost_response_counts_as_delivered() {
         let tale = HistoryBuilder::new().group_poll(0, Info, "a", &[(X, 0, 1)]);
         assert!(tale.committed(1, &[(X, Some(1))]).found(check).is_empty());
     }

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn whichever_values_conflict_all_duplicates_are_found() {
+    fn all_duplicates_are_found_despite_conflicting_values() {
         let tale = (0..10).fold(HistoryBuilder::new(), |tale, value| {
             tale.send(0, Ok, &[(X, 0, value)]).poll(1, Ok, &[(X, 1, value)])
         });
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_that_nobody_knows_the_end_of_may_stand_twice() {
+    fn duplicate_of_an_indeterminate_send_is_reported_separately() {
         let tale = HistoryBuilder::new().send(0, Info, &[(X, none(), 7)]).poll(
             1,
             Ok,
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idempotent_send_may_not_even_then() {
+    fn indeterminate_idempotent_send_may_not_be_duplicated() {
         let stamp = ProducerStamp { id: 1, epoch: 0, seq: 0 };
         let tale = HistoryBuilder::new()
             .begin(0, send(&[(X, none(), 7)]))

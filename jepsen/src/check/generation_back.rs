@@ -47,13 +47,13 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X};
 
     #[test]
-    fn the_coordinator_may_not_forget_a_generation() {
+    fn coordinator_generation_may_not_decrease() {
         let tale = HistoryBuilder::new().hold(0, "a", 5, &[X]).view(4, &[("a", &[X])], &[X]);
         assert_eq!(tale.found(check), ["generation-back: the generation of g was 5, then 4"]);
     }
 
     #[test]
-    fn a_member_may_lag_behind_others_but_not_behind_itself() {
+    fn member_generation_may_lag_other_members_but_not_decrease() {
         let tale = HistoryBuilder::new().hold(0, "a", 5, &[]).hold(1, "b", 4, &[]);
         assert!(tale.found(check).is_empty());
         assert_eq!(tale.hold(0, "a", 4, &[]).found(check).len(), 1);

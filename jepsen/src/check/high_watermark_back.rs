@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn it_may_not_go_back_on_any_node() {
+    fn high_watermark_may_not_decrease_on_any_node() {
         let tale = read(HistoryBuilder::new(), "n1", 9, ReadMode::Linearizable);
         let tale = read(tale, "n2", 7, ReadMode::Linearizable);
         assert_eq!(tale.found(check), ["high-watermark-back 0: the high watermark was 9, then 7"]);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn it_may_stand_and_grow() {
+    fn high_watermark_may_stay_constant_or_increase() {
         let tale = read(HistoryBuilder::new(), "n1", 9, ReadMode::Linearizable);
         let tale = read(read(tale, "n2", 9, ReadMode::Linearizable), "n3", 10, ReadMode::Local);
         assert!(tale.found(check).is_empty());

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_is_appended_again_breaks_it() {
+    fn retry_appended_twice_violates_idempotence() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[]);
         let tale = stamped(tale, 1, 7, &[(X, 5, 1)], &[]);
         assert_eq!(
@@ -112,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn so_does_an_attempt_that_is_told_another_offset() {
+    fn retry_acked_at_a_different_offset_violates_idempotence() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[3, 4]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn so_does_an_unknown_send_that_is_seen_twice() {
+    fn indeterminate_send_read_twice_violates_idempotence() {
         let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
         let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch: 1, seq: 7 });
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_is_told_the_original_is_well() {
+    fn retry_acked_at_the_original_offset_is_valid() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1), (X, 4, 2)], &[3, 3]);
         let tale = stamped(tale, 0, 9, &[(X, 5, 3)], &[]);
         assert!(tale.poll(1, Ok, &[(X, 3, 1), (X, 4, 2), (X, 5, 3)]).found(check).is_empty());

@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn an_info_send_that_nobody_read_proves_nothing() {
+    fn unread_indeterminate_send_is_not_inconsistent() {
         let tale = HistoryBuilder::new().send(0, Info, &[(X, 0, 1), (Y, none(), 1)]).send(
             1,
             Ok,
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn an_info_send_counts_once_anything_it_sent_was_read() {
+    fn indeterminate_send_counts_once_any_of_its_records_is_read() {
         let tale = HistoryBuilder::new()
             .send(0, Info, &[(X, 0, 1), (Y, none(), 1)])
             .send(1, Ok, &[(X, 0, 2)])
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn an_info_poll_counts_as_well() {
+    fn indeterminate_poll_can_reveal_inconsistent_offsets() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 0, 1)]).poll(1, Info, &[(X, 0, 2)]);
         assert_eq!(tale.found(check).len(), 1);
     }

@@ -25,7 +25,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, none, polled};
 
     #[test]
-    fn one_operation_may_not_go_back_or_repeat() {
+    fn poll_offsets_may_not_decrease_or_repeat_within_an_operation() {
         let tale = HistoryBuilder::new()
             .send(1, Info, &[(X, none(), 11), (X, none(), 12), (X, none(), 13)])
             .poll(0, Ok, &[(X, 3, 13), (X, 1, 11)])
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn ascending_offsets_are_well() {
+    fn ascending_poll_offsets_are_valid() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 1, 11), (X, 2, 12), (X, 3, 13)]);
         assert!(tale.found(check).is_empty());
     }

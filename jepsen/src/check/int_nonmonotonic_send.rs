@@ -24,7 +24,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y, none};
 
     #[test]
-    fn records_of_one_send_may_not_change_places() {
+    fn records_of_one_send_may_not_be_reordered() {
         let tale = HistoryBuilder::new()
             .send(0, Ok, &[(X, 3, 13), (X, 1, 11)])
             .send(0, Info, &[(Y, none(), 14), (Y, none(), 12)])
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn ascending_ones_are_well() {
+    fn ascending_send_offsets_are_valid() {
         assert!(
             HistoryBuilder::new().send(0, Ok, &[(X, 1, 11), (X, 3, 13)]).found(check).is_empty()
         );

@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn one_poll_may_not_leave_something_out() {
+    fn single_poll_may_not_skip_records() {
         let tale = base().poll(0, Ok, &[(X, 1, 11), (X, 4, 14)]);
         assert_eq!(
             tale.found(check),
@@ -39,26 +39,26 @@ mod tests {
     }
 
     #[test]
-    fn nor_may_two_polls_of_one_operation() {
+    fn polls_of_one_operation_may_not_skip_records() {
         let tale = base().txn(0, Ok, vec![polled(&[(X, 1, 11)]), polled(&[(X, 4, 14)])]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn a_rebalanced_key_may_jump() {
+    fn rebalanced_partition_may_skip_offsets() {
         let jump = poll(&[(X, 1, 11), (X, 4, 14)]);
         let tale = base().end_with(0, Ok, jump, |detail| detail.rebalanced.push(X));
         assert!(tale.found(check).is_empty());
     }
 
     #[test]
-    fn gaps_that_nothing_stands_in_are_no_skips() {
+    fn empty_offset_gaps_are_not_skips() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 1, 11), (X, 400, 14)]);
         assert!(tale.found(check).is_empty());
     }
 
     #[test]
-    fn what_may_have_been_compacted_away_is_not_left_out() {
+    fn possibly_compacted_records_are_not_skips() {
         let mut tale =
             HistoryBuilder::new().send(0, Ok, &[(X, 0, 2), (X, 1, 4), (X, 2, 3), (X, 3, 6)]);
         tale.header.compacted = Some(2);

@@ -25,7 +25,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, none};
 
     #[test]
-    fn what_stands_between_two_sends_is_told() {
+    fn record_between_two_sends_of_one_operation_is_reported() {
         let tale = HistoryBuilder::new()
             .send(0, Ok, &[(X, 1, 11), (X, none(), 13)])
             .send(1, Info, &[(X, none(), 12)])
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_none() {
+    fn adjacent_sends_are_not_a_skip() {
         assert!(
             HistoryBuilder::new().send(0, Ok, &[(X, 1, 11), (X, 2, 12)]).found(check).is_empty()
         );

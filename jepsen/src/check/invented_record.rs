@@ -55,7 +55,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y, none, poll};
 
     #[test]
-    fn a_record_that_nobody_sent_is_invented() {
+    fn record_that_was_never_sent_is_reported_as_invented() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(Y, 0, 1)]).poll(1, Ok, &[(X, 0, 1)]);
         assert_eq!(
             tale.found(check),
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_the_client_cannot_read_is_told_by_it() {
+    fn unparsable_record_is_reported_as_invented() {
         let tale = HistoryBuilder::new().op_with(1, poll(&[]), |detail| {
             detail.aliens.push(Alien { key: X, offset: 3, why: "written for key 7".into() });
         });
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_than_were_sent_are_invented() {
+    fn record_with_altered_bytes_is_reported_as_invented() {
         let sent = Sent { offset: Some(0), value: 1, crc: Some(5) };
         let seen = Seen { offset: 0, value: 1, crc: Some(6) };
         let tale = HistoryBuilder::new().op(0, Ok, Operation::Send(vec![Micro::Send(X, sent)])).op(
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_an_unknown_send_is_none() {
+    fn record_of_an_indeterminate_send_is_not_invented() {
         let tale = HistoryBuilder::new().send(0, Info, &[(X, none(), 1)]).poll(1, Ok, &[(X, 0, 1)]);
         assert!(tale.found(check).is_empty());
     }

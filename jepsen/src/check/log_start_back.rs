@@ -48,7 +48,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X};
 
     #[test]
-    fn it_may_not_go_back() {
+    fn log_start_offset_may_not_decrease() {
         assert_eq!(
             HistoryBuilder::new().starts_at(4).starts_at(3).found(check),
             ["log-start-back 0: the log start offset was 4, then 3"]
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_stay_below_an_acknowledged_trim() {
+    fn log_start_offset_may_not_stay_below_an_acknowledged_trim() {
         let tale = HistoryBuilder::new().op(0, Ok, Operation::Trim([(X, 9)].into()));
         assert_eq!(tale.clone().starts_at(3).found(check).len(), 1);
         assert!(tale.starts_at(9).found(check).is_empty());

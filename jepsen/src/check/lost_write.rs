@@ -81,7 +81,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y, none};
 
     #[test]
-    fn what_stands_below_a_read_must_have_been_read() {
+    fn unread_write_below_a_read_offset_is_lost() {
         let tale = HistoryBuilder::new()
             .send(0, Ok, &[(X, 0, 10)])
             .send(0, Ok, &[(X, 1, 11), (X, 3, 13)])
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_info_send_is_lost_only_if_it_must_have_committed() {
+    fn indeterminate_send_is_lost_only_if_provably_committed() {
         let unproved = HistoryBuilder::new()
             .send(0, Info, &[(X, none(), 10), (Y, 0, 11)])
             .send(1, Info, &[(Y, none(), 12)])

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_that_was_given_twice_misses_one() {
+    fn offset_acked_twice_reports_one_record_missing() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 1)]).send(0, Ok, &[(X, 0, 2)]);
         assert_eq!(
             ending(tale, final_read("n1", X, &[(0, 2)])).found(check),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_record_without_offset_must_be_somewhere() {
+    fn acked_record_without_an_offset_must_be_in_the_log() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, none(), 1)]);
         assert!(ending(tale.clone(), final_read("n1", X, &[(7, 1)])).found(check).is_empty());
         assert_eq!(
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_trimmed_or_never_acknowledged_may_be_gone() {
+    fn trimmed_or_unacknowledged_records_may_be_missing() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 1)]).send(1, Info, &[(X, 1, 2)]);
         let mut last = final_read("n1", X, &[]);
         last.log_start = 1;

@@ -56,7 +56,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, none, send};
 
     #[test]
-    fn an_offset_below_one_that_was_given_before_is_none() {
+    fn append_below_an_already_assigned_offset_is_not_linearizable() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 5, 1)]).send(1, Ok, &[(X, 3, 2)]);
         assert_eq!(
             tale.found(check),
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn sends_at_one_time_may_stand_in_any_order() {
+    fn concurrent_sends_may_be_appended_in_any_order() {
         let tale = HistoryBuilder::new()
             .begin(0, send(&[(X, none(), 1)]))
             .begin(1, send(&[(X, none(), 2)]))
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_unknown_outcome_may_come_late_but_not_after_it_was_read() {
+    fn indeterminate_send_may_take_effect_late_but_not_after_it_is_read() {
         let late = HistoryBuilder::new().send(0, Info, &[(X, none(), 1)]).send(1, Ok, &[(X, 3, 2)]);
         assert!(late.clone().poll(2, Ok, &[(X, 4, 1)]).found(check).is_empty());
         let read = HistoryBuilder::new()

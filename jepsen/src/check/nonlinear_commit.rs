@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_nobody_sees_afterwards_is_lost() {
+    fn commit_invisible_to_later_reads_is_lost() {
         let tale =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, None)]);
         assert_eq!(
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_nobody_committed_is_invented() {
+    fn offset_that_was_never_committed_is_reported_as_invented() {
         let tale =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, Some(6))]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn an_unknown_commit_may_come_at_any_time_but_only_once() {
+    fn indeterminate_commit_may_take_effect_at_any_time_but_only_once() {
         let tale = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .commit(1, Info, ("a", 1), &[(X, 7)])
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_at_one_time_agree_on_an_order() {
+    fn offset_fetches_during_a_commit_must_agree_on_an_order() {
         let tale = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .begin(
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_during_a_commit_may_see_either() {
+    fn offset_fetch_during_a_commit_may_see_the_old_or_new_offset() {
         let tale = HistoryBuilder::new()
             .begin(1, question(None))
             .commit(0, Ok, ("a", 1), &[(X, 5)])

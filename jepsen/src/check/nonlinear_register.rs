@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_reads_as_it_was_written_last() {
+    fn config_read_returns_the_last_written_value() {
         let tale = HistoryBuilder::new().op(0, Ok, Operation::SetConfig(setting(5))).op(
             1,
             Ok,

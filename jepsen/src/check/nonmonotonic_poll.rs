@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_that_begins_before_the_end_of_the_last_goes_back() {
+    fn poll_starting_below_the_previous_poll_end_is_nonmonotonic() {
         assert_eq!(
             tale(|tale| tale).found(check),
             ["nonmonotonic-poll 0: value 12 follows value 13, but is 1 records earlier in the log"]
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_without_the_key_allows_it() {
+    fn unassigning_a_partition_allows_polls_to_rewind() {
         assert!(tale(|tale| tale.subscribe(0, &[Y])).found(check).is_empty());
         assert!(tale(|tale| tale.assign(0, &[Y])).found(check).is_empty());
         assert_eq!(tale(|tale| tale.subscribe(0, &[X, Y])).found(check).len(), 1);

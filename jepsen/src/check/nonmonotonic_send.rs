@@ -29,7 +29,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_send_may_not_stand_before_an_earlier() {
+    fn later_send_may_not_get_a_lower_offset() {
         assert_eq!(
             tale(|tale| tale).found(check),
             ["nonmonotonic-send 0: value 11 follows value 14, but is 3 records earlier in the log"]
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_without_the_key_forgets_it() {
+    fn unassigning_a_partition_resets_send_order_tracking() {
         assert!(tale(|tale| tale.assign(0, &[Y])).found(check).is_empty());
         assert!(tale(|tale| tale.assign_as(0, Info, &[Y])).found(check).is_empty());
         assert_eq!(tale(|tale| tale.assign_as(0, Fail, &[Y])).found(check).len(), 1);

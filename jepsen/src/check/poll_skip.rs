@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_that_leaves_something_out_skips() {
+    fn poll_that_omits_records_is_a_skip() {
         assert_eq!(
             tale(|tale| tale).found(check),
             [
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_without_the_key_forgets_the_position() {
+    fn unassigning_a_partition_resets_the_poll_position() {
         assert!(tale(|tale| tale.assign(0, &[Y])).found(check).is_empty());
         assert!(tale(|tale| tale.subscribe(0, &[Y])).found(check).is_empty());
         assert_eq!(tale(|tale| tale.assign(0, &[X, Y])).found(check).len(), 2);
@@ -64,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_poll_that_did_not_end_ok_is_polled_again() {
+    fn records_of_an_unsuccessful_poll_are_polled_again() {
         let tale =
             sent().poll(1, Info, &[(X, 1, 1), (X, 2, 2)]).poll(1, Ok, &[(X, 1, 1), (X, 2, 2)]);
         assert!(tale.found(check).is_empty());
     }
 
     #[test]
-    fn one_that_goes_on_behind_an_aborted_one_skips() {
+    fn poll_resuming_after_aborted_poll_records_is_a_skip() {
         let tale = sent().poll(1, Fail, &[(X, 3, 3), (X, 4, 4)]).poll(1, Ok, &[(X, 5, 5)]);
         assert_eq!(
             tale.found(check),

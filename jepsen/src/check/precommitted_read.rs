@@ -33,7 +33,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, polled, sent};
 
     #[test]
-    fn a_transaction_may_not_read_what_it_sends() {
+    fn transaction_may_not_read_its_own_sends() {
         let tale = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 0, 7), polled(&[(X, 0, 7)])]);
         assert_eq!(
             tale.found(check),
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn it_may_read_what_others_sent() {
+    fn transaction_may_read_sends_of_other_transactions() {
         let tale = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 1, 8), polled(&[(X, 0, 7)])]);
         assert!(tale.found(check).is_empty());
     }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_not_given_a_record_twice_for_nothing() {
+    fn record_may_not_be_redelivered_to_a_member_without_cause() {
         assert_eq!(
             base().group_poll(0, Ok, "a", &[(X, 1, 11)]).found(check),
             ["redelivered 0: a received offset 1 after it had already received offset 1"]
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_lost_answer_or_a_rebalance_it_is() {
+    fn redelivery_is_allowed_after_a_lost_response_or_rebalance() {
         let lost = base().group_poll(0, Info, "a", &[]);
         assert!(lost.group_poll(0, Ok, "a", &[(X, 0, 10)]).found(check).is_empty());
         let moved = base().op_with(0, poll(&[(X, 0, 10)]), |detail| {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn another_member_may_be_given_it() {
+    fn redelivery_to_another_member_is_allowed() {
         assert!(base().group_poll(1, Ok, "b", &[(X, 1, 11)]).found(check).is_empty());
     }
 }

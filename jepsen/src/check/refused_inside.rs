@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_inside_may_not_be_refused() {
+    fn in_range_offset_may_not_be_rejected() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]);
         assert_eq!(
             refused(tale.clone(), 3).found(check),
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_may_have_been_trimmed_may() {
+    fn possibly_trimmed_offset_may_be_rejected() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]).op(
             0,
             Info,

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_compacted_log_one_may_lack_what_a_later_record_replaced_and_nothing_else() {
+    fn compacted_replica_may_lack_only_superseded_records() {
         let beside = |rows: &[(u64, u64)]| {
             let mut tale = served(HistoryBuilder::new(), "n1", 0, &[(0, 2), (1, 3), (2, 4)]);
             tale.header.compacted = Some(2);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_compared_with_what_is_served_and_so_are_terms() {
+    fn stored_and_served_logs_are_compared_including_terms() {
         let terms = |offset| vec![TermStart { term: 1, offset: 0 }, TermStart { term: 2, offset }];
         let one = Replica { terms: terms(1), ..final_read("n1", X, &[(0, 1), (1, 2), (2, 3)]) };
         let other = Replica { terms: terms(2), node: "n2".into(), ..one.clone() };
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_and_trimmed_beginnings_do_not_matter() {
+    fn partial_reads_and_trimmed_prefixes_are_not_divergence() {
         let first = Replica { complete: false, ..final_read("n1", X, &[(0, 1), (1, 2)]) };
         let tale = HistoryBuilder::new().op(9, Ok, Operation::FinalRead(first));
         let tale = served(tale, "n1", 0, &[(2, 3)]);

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_does_not_know_an_acknowledged_offset_is_stale() {
+    fn read_missing_an_acknowledged_offset_is_stale() {
         let tale = read(HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]), 4, ReadMode::Linearizable);
         assert_eq!(
             tale.found(check),
@@ -69,20 +69,20 @@ mod tests {
     }
 
     #[test]
-    fn so_is_one_that_does_not_know_what_another_was_shown() {
+    fn read_missing_an_offset_seen_by_an_earlier_read_is_stale() {
         let tale = read(HistoryBuilder::new().poll(0, Ok, &[(X, 4, 1)]), 3, ReadMode::Linearizable);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn a_fresh_one_and_a_local_one_are_well() {
+    fn fresh_and_local_reads_are_not_stale() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]);
         assert!(read(tale.clone(), 5, ReadMode::Linearizable).found(check).is_empty());
         assert!(read(tale, 0, ReadMode::Local).found(check).is_empty());
     }
 
     #[test]
-    fn what_was_acknowledged_while_it_ran_it_need_not_know() {
+    fn read_may_miss_concurrently_acknowledged_offsets() {
         let tale = HistoryBuilder::new().begin(1, poll(&[])).send(0, Ok, &[(X, 4, 1)]);
         let tale = tale.end_with(1, Ok, poll(&[]), |detail| {
             detail.high_watermarks.insert(X, 0);

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_effect_may_be_told_when_the_fault_heals() {
+    fn fault_effect_may_be_reported_when_the_fault_heals() {
         let tale = fault(fault(clean(), FaultStage::Inject, 0), FaultStage::Heal, 3);
         let summary = tale.summary();
         assert_eq!(summary.verdict, Verdict::Valid);
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_required_fault_that_never_came_makes_a_run_unknown() {
+    fn required_fault_never_injected_makes_a_run_unknown() {
         let mut tale = clean();
         tale.header.required_faults.push("power-cut".into());
         assert_eq!(tale.summary().reasons, ["power-cut was required and never injected"]);
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn an_anomaly_makes_a_run_invalid_whatever_else() {
+    fn any_anomaly_makes_a_run_invalid() {
         let tale = fault(clean().send(2, Ok, &[(X, 0, 2)]), FaultStage::Once, 0);
         assert_eq!(tale.summary().verdict, Verdict::Invalid);
     }

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_batch_may_not_remain() {
+    fn partially_written_batch_is_torn() {
         let tale = batch(HistoryBuilder::new(), Info, &[(X, none(), 1), (X, none(), 2)]);
         let half = tale.clone().op(9, Ok, Operation::FinalRead(final_read("n1", X, &[(0, 1)])));
         assert_eq!(
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_may_take_a_part_of_a_batch_that_nobody_has_seen() {
+    fn compaction_may_remove_part_of_an_unread_batch() {
         let leaving = |rows: &[(u64, u64)]| {
             let mut tale = batch(HistoryBuilder::new(), Info, &[(X, none(), 1), (X, none(), 2)]);
             tale.header.compacted = Some(10);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_high_watermark_may_not_stand_inside() {
+    fn high_watermark_may_not_fall_inside_a_batch() {
         let told = |tale: HistoryBuilder, high_watermark| {
             tale.op_with(1, poll(&[]), |detail| {
                 detail.high_watermarks.insert(X, high_watermark);

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_that_nobody_trimmed() {
+    fn log_start_may_not_advance_without_a_trim() {
         assert_eq!(
             keeping_all().starts_at(4).found(check),
             ["trimmed-too-far 0: the log starts at 4, but the highest requested trim offset is 0"]
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_more_than_somebody_asked_for_whatever_came_of_it() {
+    fn log_start_may_not_exceed_the_highest_requested_trim_offset() {
         for kind in [Ok, Fail] {
             let tale = keeping_all().op(0, kind, Operation::Trim([(X, 9)].into()));
             assert!(tale.clone().starts_at(9).found(check).is_empty());
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn where_retention_is_at_work_nobody_knows() {
+    fn trim_check_is_skipped_when_retention_applies() {
         assert!(HistoryBuilder::new().starts_at(4).found(check).is_empty());
     }
 }

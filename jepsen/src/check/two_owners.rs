@@ -56,13 +56,13 @@ mod tests {
     }
 
     #[test]
-    fn the_coordinator_may_not_mean_it_for_two_either() {
+    fn coordinator_may_not_assign_a_partition_to_two_members() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X]), ("b", &[X])], &[X]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn in_another_generation_another_may() {
+    fn partition_may_change_owner_between_generations() {
         let tale =
             HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]).hold(0, "a", 4, &[Y]);
         assert!(tale.found(check).is_empty());

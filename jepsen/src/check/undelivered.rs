@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_below_the_committed_offset_was_given_to_somebody() {
+    fn records_below_the_committed_offset_must_have_been_delivered() {
         let tale = HistoryBuilder::new()
             .group_poll(0, Ok, "a", &[(X, 0, 10), (X, 1, 11)])
             .group_poll(1, Ok, "b", &[(X, 2, 12)]);
@@ -104,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_was_lost_gave_nothing() {
+    fn lost_response_does_not_count_as_delivery() {
         let tale = HistoryBuilder::new().group_poll(0, Info, "a", &[(X, 0, 10)]);
         assert_eq!(ending(tale, 1).found(check).len(), 1);
     }
 
     #[test]
-    fn gaps_are_what_spans_leave_out() {
+    fn gaps_are_the_ranges_not_covered_by_spans() {
         assert_eq!(gaps(vec![(4, 6), (0, 2), (1, 3)], 0, 8), [(3, 4), (6, 8)]);
         assert_eq!(gaps(vec![(0, 9)], 2, 8), []);
         assert_eq!(gaps(vec![(5, 9)], 0, 3), [(0, 3)]);

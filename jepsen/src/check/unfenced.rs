@@ -135,7 +135,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y};
 
     #[test]
-    fn a_commit_of_what_another_holds_by_now_is_refused() {
+    fn commit_for_a_reassigned_partition_must_be_fenced() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]);
         assert_eq!(
             tale.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
@@ -164,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_may_not_fall_back_behind_what_it_acknowledged() {
+    fn member_may_not_commit_below_its_acknowledged_generation() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(0, "a", 4, &[X]);
         assert_eq!(tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check).len(), 1);
     }
 
     #[test]
-    fn a_member_that_left_is_none() {
+    fn member_that_left_must_be_fenced() {
         let left = Membership { group: "g".into(), member: "a".into(), ..Membership::default() };
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).op(0, Ok, Operation::Leave(left));
         assert_eq!(
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_owner_may_commit_until_there_is_a_new_one() {
+    fn previous_owner_may_commit_until_the_partition_is_reassigned() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[Y]);
         assert!(tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check).is_empty());
     }

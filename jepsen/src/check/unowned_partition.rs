@@ -33,7 +33,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y};
 
     #[test]
-    fn a_stable_group_leaves_nothing_to_nobody() {
+    fn stable_group_may_not_have_unassigned_partitions() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X])], &[X, Y]);
         assert_eq!(
             tale.found(check),
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_group_may() {
+    fn empty_group_may_have_unassigned_partitions() {
         assert!(HistoryBuilder::new().view(3, &[], &[X, Y]).found(check).is_empty());
         assert!(
             HistoryBuilder::new()

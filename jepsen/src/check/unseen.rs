@@ -34,20 +34,20 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, none};
 
     #[test]
-    fn an_acknowledged_value_that_nobody_polls_is_unseen() {
+    fn acknowledged_value_never_polled_is_unseen() {
         let tale =
             HistoryBuilder::new().send(0, Ok, &[(X, 0, 10), (X, 1, 11)]).poll(1, Ok, &[(X, 0, 10)]);
         assert_eq!(tale.found(check), ["unseen 0: value 11 was acknowledged and never read"]);
     }
 
     #[test]
-    fn an_info_poll_has_shown_it_to_nobody() {
+    fn indeterminate_poll_does_not_mark_a_value_as_seen() {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]).poll(1, Info, &[(X, 0, 10)]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn a_run_that_was_cut_short_has_seen_too_little_to_tell() {
+    fn aborted_run_does_not_report_unseen_values() {
         let mut tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]);
         tale.header.final_replicas = 3;
         assert!(tale.found(check).is_empty());

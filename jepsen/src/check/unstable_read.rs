@@ -44,7 +44,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, final_read, poll};
 
     #[test]
-    fn a_record_that_was_read_and_is_gone_was_never_committed() {
+    fn record_that_disappears_after_a_read_is_an_unstable_read() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 0, 1), (X, 1, 2)]);
         let tale = tale.op(9, Ok, Operation::FinalRead(final_read("n1", X, &[(0, 1)])));
         assert_eq!(
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn so_was_one_that_another_has_replaced_even_if_only_an_info_poll_saw_it() {
+    fn replaced_record_is_unstable_even_if_only_an_indeterminate_poll_saw_it() {
         let tale = HistoryBuilder::new().poll(0, Info, &[(X, 0, 1)]);
         let tale = tale.op(9, Ok, Operation::FinalRead(final_read("n1", X, &[(0, 7)])));
         assert_eq!(
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_trimmed_may_be_gone() {
+    fn trimmed_record_is_not_an_unstable_read() {
         let mut last = final_read("n1", X, &[(1, 2)]);
         last.log_start = 1;
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 0, 1), (X, 1, 2)]);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_another_record() {
+    fn record_with_changed_bytes_is_an_unstable_read() {
         let with_crc = |crc: u32| {
             let mut operation = poll(&[(X, 0, 1)]);
             if let Operation::Poll(micros) = &mut operation

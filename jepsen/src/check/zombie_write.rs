@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_epoch_that_is_acknowledged_behind_a_newer_one_is_a_zombie() {
+    fn old_epoch_write_acked_after_a_newer_epoch_is_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1), (X, 4, 2)]);
         let tale = stamped(tale, Ok, 0, &[(X, 5, 3), (X, 6, 4)]);
         assert_eq!(
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn so_is_one_that_nobody_knows_the_end_of_and_somebody_read() {
+    fn indeterminate_old_epoch_write_that_is_read_is_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         let tale = stamped(tale, Info, 0, &[(X, none(), 2)]);
         assert!(tale.clone().found(check).is_empty());
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_under_way_may_come_in_before_the_newer_one() {
+    fn in_flight_old_epoch_write_may_precede_the_newer_epoch() {
         let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
         let tale = stamped(tale, Ok, 1, &[(X, 4, 2)]);
         let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_refused_is_none() {
+    fn rejected_old_epoch_write_is_not_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         let tale = stamped(tale, Fail, 1, &[(X, none(), 3)]);
         assert_eq!(fenced(&tale.clone().index()), 0, "the failed write has the current epoch");
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_hears_of_a_newer_epoch_by_itself() {
+    fn producer_epochs_are_fenced_per_partition() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         assert!(stamped(tale, Ok, 0, &[(Y, 5, 2)]).found(check).is_empty());
     }

@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_is_definite_only_where_the_broker_says_so() {
+    async fn write_failure_is_definite_only_if_the_broker_reports_it() {
         let answer = append_answered(Some(("200 OK", r#"{"offsets":[{"offset":7}]}"#))).await;
         assert_eq!(answer.unwrap().offsets, [7]);
         let no = r#"{"message":"no leader","outcome":"not_appended"}"#;
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_connection_is_definite() {
+    async fn refused_connection_is_a_definite_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);

@@ -68,7 +68,7 @@ mod tests {
     use rand::rngs::ChaCha8Rng;
 
     #[test]
-    fn a_record_tells_its_value_and_a_broken_or_lost_one_tells_that() {
+    fn payload_round_trips_and_corrupt_or_misplaced_records_are_detected() {
         let text = write(Key(3), 77, &mut ChaCha8Rng::seed_from_u64(1));
         let seen = read(Key(3), 9, &text).unwrap();
         assert_eq!(seen, Seen { offset: 9, value: 77, crc: Some(crc(&text)) });

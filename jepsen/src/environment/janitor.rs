@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_goes_and_what_is_gone_is_left_alone() {
+    fn janitor_removes_directories_except_those_marked_as_gone() {
         let dir = tempfile::tempdir().unwrap();
         let (made, kept) = (dir.path().join("made"), dir.path().join("kept"));
         for path in [&made, &kept] {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_killed_only_if_it_is_still_the_same_one() {
+    fn process_is_killed_only_if_its_pid_was_not_reused() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let start = began(child.id()).unwrap();
         let other = told(&[CleanupEntry::Made(Made::Process(child.id(), start + 1))]);

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_are_as_frequent_as_they_were_asked_for() {
+    fn packet_loss_matches_the_configured_rate() {
         let links = Links::open(3);
         links.impose(1, &[WAY], Layer { lost_permille: 300, ..Layer::default() });
         let passed = passed(&links, 10_000);

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_is_one_way_keeps_the_sockets_and_is_made_good_when_it_heals() {
+    async fn link_cut_is_one_way_keeps_sockets_open_and_recovers_on_heal() {
         let links = Arc::new(Links::open(1));
         let mut tasks = JoinSet::new();
         let (mut here, mut there) = connected(&links, &mut tasks).await;

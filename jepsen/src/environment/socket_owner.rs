@@ -42,7 +42,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_connection_is_known_by_the_process_that_dialled() {
+    fn connection_is_attributed_to_the_process_that_opened_it() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (local, remote) = (dialled.local_addr().unwrap(), dialled.peer_addr().unwrap());

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_tells_its_way_and_anything_else_is_no_packet() {
+    fn packet_yields_source_and_destination_and_invalid_packets_yield_none() {
         let mut packet = vec![0; 40];
         packet[0] = 0x45;
         packet[12..16].copy_from_slice(&address_of(Host::Node(2)).octets());

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_program_is_told_in_its_own_words() {
+    fn failed_program_error_includes_its_output() {
         assert_eq!(run("sh", &["-c", "echo out"]).unwrap(), "out");
         let error = run("sh", &["-c", "echo no luck >&2; exit 3"]).unwrap_err().to_string();
         assert!(error.contains("no luck") && error.contains('3'), "{error}");

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_shrank_or_vanished_is_lost_and_what_grew_is_not() {
+    fn changed_truncated_or_deleted_data_counts_as_lost_but_appends_do_not() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, bytes: &[u8]| fs::write(dir.path().join(name), bytes).unwrap();
         write("same", &[1; 5000]);

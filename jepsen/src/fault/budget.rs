@@ -115,7 +115,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     #[tokio::test]
-    async fn never_more_than_a_minority_is_faulty_unless_a_strike_is_alone() {
+    async fn at_most_a_minority_is_faulty_unless_the_fault_is_exclusive() {
         let budget = Budget::of(1);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1], false).is_none() && budget.try_claim(&[2], false).is_none());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_to_be_alone_is_not_starved() {
+    async fn waiting_exclusive_fault_is_not_starved() {
         let budget = Budget::of(2);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1, 2, 3], true).is_none());

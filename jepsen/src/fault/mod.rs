@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_one_kind_and_a_class_all_of_it() {
+    fn fault_name_selects_one_kind_and_class_name_selects_all_its_kinds() {
         for kind in Kind::ALL {
             assert_eq!(kind.name().parse(), Ok(*kind));
             assert!(Kind::named(kind.class()).unwrap().contains(kind));

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_and_a_poll_are_what_the_original_reads() {
+    fn sends_and_polls_are_exported_in_the_jepsen_edn_format() {
         let history = concat!(
             r#"{"history":1,"seed":7}"#,
             "\n",
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_final_read_is_an_assignment_to_the_beginning_and_polls() {
+    fn final_read_is_exported_as_assign_seek_to_beginning_and_polls() {
         let history = concat!(
             r#"{"history":1,"subscribed_by":"subscribe","ww_deps":false}"#,
             "\n",

@@ -154,7 +154,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_gap_names_the_fault_that_lies_in_it() {
+    fn availability_gap_names_the_overlapping_fault() {
         let gaps = gaps(&tale().index());
         assert_eq!(gaps.len(), 1);
         assert_eq!(gaps[0].causes, ["kill-leader"]);
@@ -162,7 +162,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_time_in_which_nobody_asks_is_no_gap() {
+    fn period_without_requests_is_not_an_availability_gap() {
         let mut tale = (0..20)
             .fold(HistoryBuilder::new(), |tale, value| tale.send(0, Ok, &[(X, value, value)]));
         tale = tale.send(0, Ok, &[(X, 20, 20)]);

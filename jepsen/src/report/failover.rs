@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn failovers_are_told_apart_by_their_fault() {
+    fn failovers_are_grouped_by_fault() {
         let failovers = Failovers::of(&tale().index());
         let waits = Waits { count: 1, p50_ms: 302.0, p99_ms: 302.0, max_ms: 302.0 };
         assert_eq!(failovers.all, waits);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_hundred_waits_the_ninety_ninth_is_what_99_percent_do_not_exceed() {
+    fn p99_of_a_hundred_samples_is_the_ninety_ninth() {
         let waits = Waits::of((1..=100).rev().map(|millis| millis * 1_000_000).collect());
         assert_eq!(waits, Waits { count: 100, p50_ms: 50.0, p99_ms: 99.0, max_ms: 100.0 });
         assert_eq!(Waits::of(Vec::new()), Waits::default());

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_of_failovers_stands_at_its_time() {
+    fn failover_chart_plots_the_cumulative_share_by_duration() {
         let entry = |engine: &str, times: &[u64]| Entry {
             engine: engine.to_owned(),
             failovers_ms: BTreeMap::from([("kill-leader".to_owned(), times.to_vec())]),

@@ -79,7 +79,7 @@ mod tests {
     use crate::model::{Shape, Workload, events, header};
 
     #[test]
-    fn the_page_stands_alone_and_escapes_what_others_wrote() {
+    fn report_page_is_self_contained_and_escapes_external_text() {
         let shape = Shape {
             seed: 1,
             operations: 2_000,

@@ -154,7 +154,7 @@ mod tests {
     const TIME: Duration = Duration::from_mins(2);
 
     #[test]
-    fn a_seed_says_it_all_and_another_says_something_else() {
+    fn schedule_is_determined_by_the_seed_and_differs_between_seeds() {
         let of = |seed| Schedule::random(seed, TIME, Kind::ALL, 1);
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_holds_all_that_it_demands() {
+    fn profile_schedule_contains_all_required_faults() {
         let schedule = Schedule::of_profile(Profile::Ci, 3, TIME, Kind::ALL);
         let kills = schedule.strikes.iter().filter(|strike| strike.kind == Kind::KillLeader);
         assert_eq!(kills.count(), 4);

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bug_that_is_not_found_fails_the_table_and_is_seen_in_it() {
+    fn undetected_bug_fails_the_table_and_is_listed() {
         let mut table = Table { catches: vec![catch("a", true, &["missing-acked"])] };
         assert!(table.is_good());
         assert!(table.to_string().contains("| a | kill-leader | missing-acked | 2 | 42 |"));

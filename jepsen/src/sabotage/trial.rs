@@ -421,7 +421,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_bug_has_one_trial_and_something_to_be_found_as() {
+    fn every_bug_has_one_trial_and_an_expected_symptom() {
         for bug in Bug::ALL.iter().filter(|bug| !FOUND_FROM_WITHIN.contains(bug)) {
             let trials = TRIALS.iter().filter(|trial| trial.bug == bug.name());
             let signs: Vec<&[Sign]> = trials.map(|trial| trial.signs).collect();
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_control_does_all_that_is_done_each_kind_once() {
+    fn control_run_injects_each_fault_kind_of_the_trials_once() {
         let trials: Vec<&Trial> = TRIALS.iter().collect();
         let control = Trial::control(Workload::Log, &trials, 1);
         let mut kinds: Vec<Kind> = control.strikes.iter().map(|strike| strike.kind).collect();

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn goals_are_read_as_they_are_written() {
+    fn soak_goals_are_parsed() {
         let goals = Goals::default();
         assert_eq!(goals.to_string().parse(), Ok(goals));
         for (text, why) in [

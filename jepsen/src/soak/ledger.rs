@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_soak_goes_on_where_it_was_stopped() {
+    fn soak_resumes_where_it_stopped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("runs.ndjson");
         let mut ledger = Ledger::open(&path).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_of_another_form_is_refused() {
+    fn soak_state_file_in_another_format_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("runs.ndjson");
         let later = Entry { form: 2, ..entry(1, Verdict::Valid) };

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_has_of_each_fault_what_is_missing_of_it() {
+    fn plan_schedules_the_faults_still_needed_to_reach_the_goals() {
         let plan = Plan::next(0, 1, &progress(&[])).unwrap();
         let count = |kind| plan.schedule.strikes.iter().filter(|it| it.kind == kind).count();
         assert_eq!((count(Kind::KillLeader), count(Kind::PowerAll)), (54, 5));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn every_workload_meets_every_engine_and_load() {
+    fn every_workload_runs_with_every_engine_and_load() {
         let runs = (0..60).map(|number| Plan::next(number, 1, &progress(&[])).unwrap());
         let met: BTreeSet<_> =
             runs.map(|run| (run.workload.to_string(), run.intensity, run.engine)).collect();

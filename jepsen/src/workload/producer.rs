@@ -62,7 +62,7 @@ mod tests {
     use crate::model::builder::{X, Y};
 
     #[test]
-    fn an_epoch_begins_at_0_and_the_one_before_is_fenced_where_it_has_written() {
+    fn new_epoch_starts_at_sequence_0_and_fences_the_old_one_per_partition() {
         let mut first = Producer::new(7);
         first.wrote(X, 3);
         assert_eq!(first.stamp(X), ProducerStamp { id: 7, epoch: 0, seq: 3 });

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn number_and_name_lead_back_to_the_codec() {
+    fn codec_id_and_name_round_trip() {
         for codec in Compression::ALL {
             assert_eq!(Compression::from_attributes(codec.attributes()), Ok(codec));
             assert_eq!(codec.name().parse(), Ok(codec));

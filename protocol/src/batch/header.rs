@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_header_takes_the_offsets_of_all_its_records() {
+    fn compacted_header_keeps_its_original_offset_span() {
         for record_count in [0, 1, 5] {
             let bytes = sealed(Header { record_count, ..HEADER });
             let read = Header::read_framed(&bytes).unwrap();
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_no_leader_appends_is_refused() {
+    fn header_invalid_for_a_leader_append_is_rejected() {
         let rows = [
             (Header { record_count: 4, ..HEADER }, "last offset delta 4 with record count 4"),
             (Header { record_count: 0, ..HEADER }, "last offset delta 4 with record count 0"),
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_cannot_be_is_refused() {
+    fn malformed_batch_frame_is_rejected() {
         let bytes = sealed(HEADER);
         let with = |at: usize, part: &[u8]| {
             let mut bytes = bytes.to_vec();

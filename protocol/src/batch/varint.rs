@@ -94,7 +94,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn numbers_are_the_ones_of_protocol_buffers() {
+    fn varint_encoding_matches_protocol_buffers() {
         let rows: [(i64, &[u8]); 7] = [
             (0, &[0x00]),
             (-1, &[0x01]),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_beyond_the_type_are_refused() {
+    fn varint_overflow_is_rejected() {
         let five_bytes_of_33_bits = [0xff, 0xff, 0xff, 0xff, 0x1f];
         assert_eq!(read_int(&mut &five_bytes_of_33_bits[..]), None);
         let ten_bytes_of_65_bits = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x03];
@@ -125,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_and_measured(long in any::<i64>(), int in any::<i32>()) {
+        fn varints_round_trip_and_match_their_computed_size(long in any::<i64>(), int in any::<i32>()) {
             let mut out = Vec::new();
             write_long(&mut out, long);
             prop_assert_eq!(out.len(), long_bytes(long));

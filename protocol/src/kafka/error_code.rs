@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_error_of_the_broker_has_a_number() {
+    fn every_broker_error_has_a_kafka_error_code() {
         for kind in ErrorKind::ALL.iter().filter(|kind| kind.row().kafka != "UNKNOWN_SERVER_ERROR")
         {
             assert_ne!(ErrorCode::from(*kind), ErrorCode::UNKNOWN_SERVER_ERROR, "{kind:?}");

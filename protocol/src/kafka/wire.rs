@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_back_in_both_forms_of_lengths() {
+    fn values_round_trip_with_classic_and_compact_lengths() {
         for flexible in [false, true] {
             let texts = vec![Some("topic".to_owned()), None, Some(String::new())];
             let mut input = Input::new(written(&texts, flexible), 0, flexible);
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_without_its_elements_is_refused_before_room_is_made_for_them() {
+    fn oversized_array_count_is_rejected_before_allocation() {
         let count = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
         let mut input = Input::new(count, 0, false);
         assert_eq!(Vec::<i64>::read(&mut input), Err(Malformed::Short));
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_that_are_not_known_are_passed_over() {
+    fn unknown_tagged_fields_are_ignored() {
         let mut output = Output::new(0, true);
         let mut field = output.tagged();
         "later".to_owned().write(&mut field);

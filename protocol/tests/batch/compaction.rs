@@ -90,7 +90,7 @@ fn by_reference(batch: &RecordBatch) -> Read {
 
 proptest! {
     #[test]
-    fn what_is_kept_reads_as_before_and_takes_the_same_offsets(
+    fn retained_records_keep_their_content_and_offsets(
         records in records(),
         codec in select(Compression::ALL.to_vec()),
     ) {
@@ -131,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn taking_records_twice_is_taking_all_of_them_at_once(
+    fn compacting_twice_equals_compacting_once_with_both_filters(
         records in records(),
         again in vec(any::<bool>(), 30),
         codec in select(Compression::ALL.to_vec()),
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn another_codec_has_the_same_records(
+    fn recompression_preserves_records(
         records in records(),
         from in select(Compression::ALL.to_vec()),
         to in select(Compression::ALL.to_vec()),
@@ -163,7 +163,7 @@ proptest! {
 }
 
 #[test]
-fn log_append_time_outlives_the_record_that_gave_the_largest_time() {
+fn log_append_time_survives_removal_of_the_max_timestamp_record() {
     let record = |timestamp| Record { timestamp, ..Record::default() };
     let records = [(record(5), true), (record(9), false)];
     let batch = stored(&records, Compression::Gzip).with_log_append_time(70);

@@ -121,7 +121,7 @@ fn read_all(bytes: &[u8], from: i64) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn what_is_built_is_read_back(records in records(), codec in codec()) {
+    fn built_batches_round_trip(records in records(), codec in codec()) {
         let built = RecordBatch::build(&records, codec);
         prop_assert_eq!(built.record_count() as usize, records.len());
         prop_assert_eq!(Some(built.max_timestamp()), records.iter().map(|r| r.timestamp).max());
@@ -131,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn merged_batches_are_the_batch_of_all_their_records(each in vec(records(), 1..20)) {
+    fn merged_batch_equals_a_batch_built_from_all_records(each in vec(records(), 1..20)) {
         let mut merged = BatchBuilder::new();
         for records in &each {
             let batch = RecordBatch::build(records, Compression::None);
@@ -144,7 +144,7 @@ proptest! {
     }
 
     #[test]
-    fn a_batch_whose_header_adds_to_its_records_is_not_mergeable(records in records()) {
+    fn compacted_stamped_idempotent_or_compressed_batch_is_not_mergeable(records in records()) {
         let plain = RecordBatch::build(&records, Compression::None);
         prop_assert!(plain.is_mergeable());
         let compacted = plain.retain(0, |record| record.offset > 0).unwrap().unwrap();
@@ -155,13 +155,13 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..300), from in any::<i64>()) {
+    fn arbitrary_bytes_are_parsed_or_rejected(bytes in vec(any::<u8>(), 0..300), from in any::<i64>()) {
         read_all(&bytes, from)?;
         read_all(&seal(bytes), from)?;
     }
 
     #[test]
-    fn any_block_under_a_right_header_is_read_or_refused(
+    fn arbitrary_payload_with_a_valid_header_is_parsed_or_rejected(
         block in vec(any::<u8>(), 0..300),
         codec in codec(),
         from in -5..20_i64,
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_found_or_did_no_harm(
+    fn corruption_is_detected_or_harmless(
         records in records(),
         codec in codec(),
         damage in vec(damage(), 1..4),
@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_under_a_right_checksum_is_read_or_refused(
+    fn corruption_with_a_valid_checksum_is_parsed_or_rejected(
         records in records(),
         codec in codec(),
         damage in vec(damage(), 1..4),

@@ -54,7 +54,7 @@ fn refusal(bytes: Bytes) -> String {
 }
 
 #[test]
-fn exactly_one_whole_batch_is_taken() {
+fn check_accepts_exactly_one_complete_batch() {
     let bytes = three(Compression::None).into_bytes();
     let all = bytes.len();
     let short = BatchError::Short { need: all, have: all - 1 };
@@ -123,7 +123,7 @@ fn records_that_do_not_fit_their_header_are_refused() {
 }
 
 #[test]
-fn compressed_records_are_walked_only_on_demand() {
+fn compressed_records_are_validated_only_on_demand() {
     for codec in COMPRESSED {
         let five = RecordBatch::build(&vec![record(0, "x"); 5], codec);
         let lying = around(&three(codec), &five.bytes()[HEADER_BYTES..]);
@@ -140,7 +140,7 @@ fn compressed_records_are_walked_only_on_demand() {
 }
 
 #[test]
-fn inflating_stops_at_the_limit() {
+fn decompression_stops_at_the_size_limit() {
     let records: Vec<_> = (0..100).map(|at| record(at, &"v".repeat(3000))).collect();
     let inflated = RecordBatch::build(&records, Compression::None).bytes().len() - HEADER_BYTES;
     for codec in COMPRESSED {
@@ -155,7 +155,7 @@ fn inflating_stops_at_the_limit() {
 }
 
 #[test]
-fn a_zstd_frame_that_does_not_say_its_size_inflates_up_to_the_limit() {
+fn zstd_frame_without_content_size_decompresses_up_to_the_limit() {
     let plain = RecordBatch::build(&vec![record(0, &"v".repeat(1000)); 1000], Compression::None);
     let block = &plain.bytes()[HEADER_BYTES..];
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 3).unwrap();
@@ -169,7 +169,7 @@ fn a_zstd_frame_that_does_not_say_its_size_inflates_up_to_the_limit() {
 }
 
 #[test]
-fn a_zstd_window_of_two_gigabytes_costs_nothing() {
+fn zstd_frame_with_a_2_gib_window_decodes_within_a_small_limit() {
     let plain = three(Compression::None);
     let block = &plain.bytes()[HEADER_BYTES..];
     let mut frame = BytesMut::new();
@@ -184,7 +184,7 @@ fn a_zstd_window_of_two_gigabytes_costs_nothing() {
 }
 
 #[test]
-fn what_a_frame_says_it_inflates_to_is_not_believed_beyond_the_limit() {
+fn declared_decompressed_size_over_the_limit_is_rejected() {
     let mut zstd = BytesMut::new();
     zstd.put_u32_le(0xFD2F_B528);
     zstd.put_u8(3 << 6); // a content size of 8 bytes, and a window
@@ -212,7 +212,7 @@ fn snappy_is_read_with_and_without_its_framing() {
 }
 
 #[test]
-fn gzip_members_one_after_the_other_are_one_block() {
+fn concatenated_gzip_members_decode_as_one_block() {
     let plain = three(Compression::None);
     let (head, tail) = plain.bytes()[HEADER_BYTES..].split_at(9);
     let mut members = Vec::new();
@@ -226,7 +226,7 @@ fn gzip_members_one_after_the_other_are_one_block() {
 }
 
 #[test]
-fn a_largest_timestamp_that_does_not_fit_is_set_right() {
+fn wrong_max_timestamp_is_corrected_in_uncompressed_batches() {
     let good = three(Compression::None);
     assert_eq!(good.max_timestamp(), 30);
     for lie in [-1_i64, 29, i64::MAX] {
@@ -240,7 +240,7 @@ fn a_largest_timestamp_that_does_not_fit_is_set_right() {
 }
 
 #[test]
-fn log_append_time_replaces_the_records_own() {
+fn log_append_time_overrides_record_timestamps() {
     let stamped = resealed(&three(Compression::None), ATTRIBUTES_AT, &[0, 8]);
     assert!(RecordBatch::check(stamped.clone()).is_err(), "only the log sets it");
     let batch = RecordBatch::stored(stamped);
@@ -264,7 +264,7 @@ fn concatenated_batches_are_split_and_each_is_checked() {
 }
 
 #[test]
-fn reading_begins_in_the_middle_of_a_stamped_batch() {
+fn iteration_can_start_at_an_offset_inside_a_batch() {
     for codec in Compression::ALL {
         let built = three(codec);
         let mut bytes = built.bytes().to_vec();
@@ -299,7 +299,7 @@ fn keys_and_values_of_an_uncompressed_batch_are_slices_of_it() {
 }
 
 #[test]
-fn a_header_name_that_is_not_utf_8_does_not_spoil_its_batch() {
+fn non_utf8_header_name_does_not_invalidate_the_batch() {
     let one = RecordBatch::build(&[record(0, "")], Compression::None);
     let named_ff = [0x12, 0, 0, 0, 1, 1, 2, 2, 0xff, 1];
     let batch = RecordBatch::check(around(&one, &named_ff)).unwrap();
@@ -307,7 +307,7 @@ fn a_header_name_that_is_not_utf_8_does_not_spoil_its_batch() {
 }
 
 #[test]
-fn the_builder_counts_what_it_holds() {
+fn builder_tracks_record_count_and_size() {
     let mut builder = BatchBuilder::with_capacity(100);
     assert!(builder.is_empty());
     assert_eq!((builder.len_bytes(), builder.record_count()), (HEADER_BYTES, 0));

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn append_entries_come_back_as_they_went() {
+    fn append_entries_request_round_trips() {
         let decoded = decode_append(joined(&encode_append(request()))).unwrap();
         assert_eq!(shown(&decoded), shown(&request()));
         let EntryPayload::Normal(data) = &decoded.entries[1].payload else { panic!("data") };
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_do_not_follow_each_other_are_refused() {
+    fn non_contiguous_entries_are_rejected() {
         let mut gap = request();
         gap.entries.remove(1);
         let error = decode_append(joined(&encode_append(gap))).unwrap_err();
@@ -370,14 +370,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_why() {
+    fn error_reply_round_trips_with_its_reason() {
         let why = || Err::<u64, _>("group 7 is not open here".to_owned());
         let refused = joined(&encode_reply(why(), None));
         assert_eq!(decode_reply(&refused).unwrap(), (why(), None));
     }
 
     #[test]
-    fn an_answer_to_entries_says_how_long_they_took_to_be_stored() {
+    fn append_response_carries_the_storage_duration() {
         for took in [None, Some(Duration::from_micros(1500))] {
             let answered = joined(&encode_reply(Ok(7_u64), took));
             assert_eq!(decode_reply(&answered).unwrap(), (Ok(7_u64), took));
@@ -387,12 +387,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_give_a_request_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             drop(decode_append(bytes.into()));
         }
 
         #[test]
-        fn a_damaged_request_gives_a_request_or_an_error(at in 0..150_usize, to in any::<u8>(), cut in 0..150_usize) {
+        fn decoding_a_corrupted_request_never_panics(at in 0..150_usize, to in any::<u8>(), cut in 0..150_usize) {
             let mut bytes = joined(&encode_append(request())).to_vec();
             if let Some(byte) = bytes.get_mut(at) { *byte = to; }
             bytes.truncate(bytes.len().saturating_sub(cut));

@@ -27,7 +27,7 @@ fn why(checked: Result<(), Breach>) -> String {
 }
 
 #[test]
-fn a_message_is_its_senders_and_he_a_member() {
+fn vote_must_match_its_sender_and_sender_must_be_a_member() {
     assert_eq!(guard().check_vote(&Vote::new(6, 2)), Ok(()));
     assert_eq!(
         why(guard().check_vote(&Vote::new(6, 3))),
@@ -47,7 +47,7 @@ fn a_message_is_its_senders_and_he_a_member() {
 }
 
 #[test]
-fn a_term_leaps_at_most_so_far() {
+fn term_too_far_ahead_is_rejected() {
     assert_eq!(guard().check_vote(&Vote::new(5 + TERM_LEAP_MAX, 2)), Ok(()));
     for term in [6 + TERM_LEAP_MAX, u64::MAX] {
         assert_eq!(
@@ -81,7 +81,7 @@ fn append(term: u64, prev: LogId, entries: &[LogId], commit: LogId) -> AppendEnt
 }
 
 #[test]
-fn what_is_committed_is_neither_replaced_nor_taken_back() {
+fn append_cannot_overwrite_or_roll_back_committed_entries() {
     for (append, part) in [
         (append(5, id(4, 10), &[id(5, 11), id(5, 12)], id(4, 10)), ""),
         // An uncommitted tail may be replaced, and an old commit index may be repeated.
@@ -105,7 +105,7 @@ fn what_is_committed_is_neither_replaced_nor_taken_back() {
 }
 
 #[test]
-fn a_payload_that_would_stop_the_group_is_refused() {
+fn append_with_a_malformed_payload_is_rejected() {
     let mut broken = batch().to_vec();
     *broken.last_mut().unwrap() ^= 1;
     let two = [batch(), batch()].concat();
@@ -129,7 +129,7 @@ fn a_payload_that_would_stop_the_group_is_refused() {
 }
 
 #[test]
-fn a_marker_stands_beyond_what_is_committed_in_the_order_of_terms() {
+fn snapshot_marker_must_be_consistent_with_commit_index_and_term() {
     let marker = |term, at: Option<(u64, u64)>| SnapshotMarker {
         vote: Vote::new_committed(term, 2),
         checkpoint: Checkpoint {
@@ -150,7 +150,7 @@ fn a_marker_stands_beyond_what_is_committed_in_the_order_of_terms() {
 
 proptest! {
     #[test]
-    fn no_message_is_let_through_that_cuts_what_is_committed(
+    fn no_accepted_append_truncates_committed_entries(
         term in 4_u64..8, prev in (0_u64..8, 0_u64..16), next in (0_u64..8), commit in (0_u64..8, 0_u64..16),
     ) {
         let prev = id(prev.0, prev.1);

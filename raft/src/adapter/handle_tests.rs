@@ -77,7 +77,7 @@ async fn keep_budget(left: usize) {
 }
 
 #[tokio::test]
-async fn a_call_to_a_stopped_core_may_be_cancelled_wherever_it_waits() {
+async fn call_to_a_stopped_core_is_cancel_safe_at_every_await() {
     for operations in 0..4 {
         with_replica(async |group| {
             let handle = &group.inner.raft;

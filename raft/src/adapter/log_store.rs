@@ -318,12 +318,12 @@ mod tests {
     }
 
     #[test]
-    fn one_term_ends_at_the_last_entry() {
+    fn last_of_each_term_returns_the_last_entry_for_a_single_term() {
         assert_eq!(last_of_each_term(&terms(&[(1, 9)]), id(1, 2), id(1, 9)), [id(1, 9)]);
     }
 
     #[test]
-    fn each_term_ends_where_it_ended() {
+    fn last_of_each_term_returns_one_entry_per_term() {
         let terms = terms(&[(0, 0), (1, 4), (3, 9)]);
         assert_eq!(last_of_each_term(&terms, id(0, 0), id(3, 9)), [id(0, 0), id(1, 4), id(3, 9)]);
     }
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_ends_within_a_term_ends_with_its_own_last() {
+    fn last_of_each_term_is_clamped_to_the_end_of_the_range() {
         let terms = terms(&[(0, 0), (1, 4), (3, 9)]);
         assert_eq!(last_of_each_term(&terms, id(0, 0), id(1, 3)), [id(0, 0), id(1, 3)]);
     }

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn how_far_the_log_is_committed_rides_with_entries_or_goes_alone_soon() {
+    async fn commit_index_is_piggybacked_on_entries_or_sent_after_a_delay() {
         let (sender, receiver) = mpsc::unbounded();
         let mut sent = Box::pin(without_lone_commits(receiver));
         let mut next = async || sent.next().await.map(|it| (it.leader_commit, it.entries.len()));
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_commit_of_records_waits_longer_than_that_of_commands() {
+    async fn commit_update_is_delayed_longer_for_records_than_for_commands() {
         let requests = stream::iter([batches(&[100]), request(1, false)]).chain(stream::pending());
         let before = Instant::now();
         assert_eq!(without_lone_commits(requests).take(2).count().await, 2);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn each_piece_follows_the_one_before_it() {
+    fn split_append_requests_are_contiguous() {
         let half = PIECE_BYTES / 2;
         let mut request = batches(&[half, half, 1, 2 * PIECE_BYTES, 1, 1]);
         for (previous, count) in [(0, 2), (2, 1), (3, 1), (4, 2)] {

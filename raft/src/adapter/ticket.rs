@@ -231,7 +231,7 @@ mod tests {
     };
 
     #[test]
-    fn a_new_ticket_is_not_handed() {
+    fn new_ticket_is_not_marked_as_submitted() {
         let ticket = ProposalTracker::new();
         assert!(!ticket.submitted());
         ticket.hand();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_proposer_hears_when_the_log_has_it() {
+    fn early_ack_is_sent_when_the_entry_is_appended() {
         let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Appended);
         ticket.hand();
         assert!(heard.try_recv().is_err());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_before_the_place_is_not_lost() {
+    fn flush_reported_before_the_position_still_completes_the_ticket() {
         let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
         ticket.flush();
         assert!(heard.try_recv().is_err());
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_without_a_flush_is_not_enough_for_a_flushed_answer() {
+    fn flushed_ack_waits_for_the_flush_after_the_append() {
         let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
         ticket.place(PLACE);
         assert!(heard.try_recv().is_err());

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_lingers_for_a_while_after_two_waits_in_vain() {
+    fn linger_is_paused_after_two_consecutive_useless_waits() {
         let (mut linger, now) = (Linger::default(), Instant::now());
         for were_in_time in [false, true, false] {
             linger.ended(were_in_time, now);

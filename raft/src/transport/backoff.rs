@@ -48,14 +48,14 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_a_second() {
+    fn backoff_doubles_up_to_one_second() {
         let mut backoff = backoff();
         let waits: Vec<u128> = (0..8).map(|_| backoff.next(1.0).as_millis()).collect();
         assert_eq!(waits, [0, 100, 200, 400, 800, 1000, 1000, 1000]);
     }
 
     #[test]
-    fn jitter_takes_off_at_most_half() {
+    fn jitter_reduces_the_delay_by_at_most_half() {
         let mut backoff = backoff();
         let waits: Vec<u128> = (0..6).map(|_| backoff.next(0.0).as_millis()).collect();
         assert_eq!(waits, [0, 50, 100, 200, 400, 500]);

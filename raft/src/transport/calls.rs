@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_answered_everything_owes_nothing_however_long_it_is_silent() {
+    async fn peer_that_replied_to_every_call_has_no_outstanding_replies() {
         let calls = Arc::new(Calls::new(TWO, 1 << 20, None));
         let tickets = [asked(&calls), asked(&calls)];
         drop(calls.take_frame().await);

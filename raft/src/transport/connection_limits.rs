@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn who_greets_for_longest_makes_room() {
+    fn oldest_pending_handshake_is_evicted_at_the_limit() {
         let greetings = PendingHandshakes::new(&limits());
         let one = greetings.enter(address(1));
         let two = greetings.enter(address(2));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_counted_over_all_and_by_address() {
+    fn connection_limits_apply_in_total_and_per_address() {
         let current = EstablishedConnections::new(&limits());
         let first = current.replace("a", address(1));
         current.replace("b", address(1));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_was_replaced_leaves_the_newer_ones_place() {
+    fn closing_a_replaced_connection_keeps_the_newer_one_registered() {
         let current = EstablishedConnections::new(&limits());
         let older = current.replace("a", address(1));
         let newer = current.replace("a", address(1));

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_frame_are_these() {
+    fn frame_encoding_matches_golden_bytes() {
         let bytes = packed(&[request(5, vec![Bytes::from_static(b"hi")])]);
         let messages =
             [1, 9, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, b'h', b'i'];
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pulse_is_an_empty_frame() {
+    fn keepalive_is_an_empty_frame() {
         assert_eq!(packed(&[]), [0; FRAME_HEADER_BYTES]);
         assert_eq!(decode(&packed(&[]), 3), Ok(Vec::new()));
     }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_full_at_its_bound_but_takes_one_message_of_any_size() {
+    fn frame_size_limit_applies_except_to_the_first_message() {
         let mut packer = Packer::default();
         assert!(packer.takes(MESSAGE_BYTES_MAX));
         packer.push(&request(0, vec![Bytes::from(vec![0; PACK_BYTES_MAX / 2])]));
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_over_the_limit_is_refused_before_memory_is_taken() {
+    fn oversized_frame_length_is_rejected_before_allocation() {
         let mut decoder = Decoder::default();
         decoder.room().extend_from_slice(&[0xff; FRAME_HEADER_BYTES]);
         assert_eq!(decoder.next_frame().unwrap_err(), FrameError::TooLarge(0xffff_ffff));
@@ -357,7 +357,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_messages_or_an_error(
+        fn decoding_arbitrary_frame_bytes_never_panics(
             bytes in proptest::collection::vec(any::<u8>(), 0..4096),
             step in 1_usize..600,
         ) {
@@ -368,7 +368,7 @@ mod tests {
         }
 
         #[test]
-        fn any_messages_under_a_sound_checksum_are_messages_or_an_error(
+        fn decoding_arbitrary_messages_with_a_valid_checksum_never_panics(
             messages in proptest::collection::vec(any::<u8>(), 0..2048),
             claim in 0_u32..4096,
             sound in any::<bool>(),
@@ -383,7 +383,7 @@ mod tests {
         }
 
         #[test]
-        fn what_was_packed_is_unpacked_however_it_arrives(
+        fn frames_round_trip_for_any_read_chunk_size(
             frames in proptest::collection::vec(proptest::collection::vec(body(), 0..5), 0..4),
             step in 1_usize..3000,
         ) {

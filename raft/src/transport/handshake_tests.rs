@@ -25,7 +25,7 @@ fn secret() -> ClusterSecret {
 }
 
 #[test]
-fn each_greeting_is_judged() {
+fn handshake_validates_cluster_node_and_disk_ids() {
     use Refusal::{Itself, OtherCluster, OtherNode, Unwanted};
     // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected rejection with its logged
     // reason.
@@ -68,7 +68,7 @@ async fn exchanged(
 }
 
 #[tokio::test]
-async fn a_port_for_something_else_is_told_from_an_older_peer() {
+async fn handshake_distinguishes_a_non_peer_port_from_an_older_peer() {
     for (answer, expected) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], Err("the address is not a peer port")),
         (b"\x00\x02\x00no", Ok(HandshakeResponse::Older)),
@@ -85,7 +85,7 @@ async fn a_port_for_something_else_is_told_from_an_older_peer() {
 }
 
 #[tokio::test]
-async fn a_greeting_and_its_verdict_arrive() {
+async fn handshake_and_its_result_round_trip() {
     let (verdict, greeting) = exchanged(&secret(), None).await;
     assert_eq!(verdict.unwrap(), HandshakeResponse::Accepted);
     let greeting = greeting.unwrap();
@@ -103,7 +103,7 @@ async fn a_greeting_and_its_verdict_arrive() {
 }
 
 #[tokio::test]
-async fn who_lacks_the_secret_is_told_nothing() {
+async fn handshake_with_the_wrong_secret_is_denied() {
     let (verdict, greeting) = exchanged(&ClusterSecret::new(b"a guess"), None).await;
     assert_eq!(greeting.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
     let error = verdict.unwrap_err();
@@ -111,7 +111,7 @@ async fn who_lacks_the_secret_is_told_nothing() {
 }
 
 #[tokio::test]
-async fn an_acceptor_without_the_secret_is_not_believed() {
+async fn dialer_rejects_an_acceptor_without_the_secret() {
     let (mut near, mut far) = tokio::io::duplex(4096);
     let said = hello(1, 2, A);
     let secret = secret();
@@ -127,7 +127,7 @@ async fn an_acceptor_without_the_secret_is_not_believed() {
 }
 
 #[tokio::test]
-async fn a_greeting_without_proof_is_taken_only_while_a_cluster_is_upgraded() {
+async fn unauthenticated_handshake_is_accepted_only_during_an_upgrade() {
     for (takes_unproven, refusal) in
         [(true, None), (true, Some(RejectionCode::Unwanted)), (false, None)]
     {
@@ -153,7 +153,7 @@ async fn a_greeting_without_proof_is_taken_only_while_a_cluster_is_upgraded() {
 }
 
 #[tokio::test]
-async fn a_peer_of_the_version_without_proofs_is_known_by_its_answer() {
+async fn peer_without_handshake_authentication_is_detected_as_older() {
     let (mut near, mut far) = tokio::io::duplex(4096);
     let why = b"it speaks protocol version 2, this node 1";
     far.write_all(&[&[0, 41, 0][..], why].concat()).await.unwrap();
@@ -193,7 +193,7 @@ fn received(bytes: &[u8], takes_unproven: bool) -> io::Result<ReceivedHandshake>
 }
 
 #[test]
-fn a_stranger_is_an_error() {
+fn malformed_handshake_is_an_error() {
     let error = received(b"GET / HTTP/1.1\r\n", true).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     let error = received(b"OTTL\x02\x00\x01\xff\xff", false).unwrap_err();
@@ -204,7 +204,7 @@ fn a_stranger_is_an_error() {
 
 proptest! {
     #[test]
-    fn nobody_is_let_in_by_chance(
+    fn random_handshake_bytes_never_authenticate(
         version in 2_u16..9,
         mut bytes in proptest::collection::vec(any::<u8>(), 0..300),
         sized in any::<bool>(),
@@ -219,7 +219,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_of_version_1_are_a_greeting_or_an_error(
+    fn parsing_an_arbitrary_v1_handshake_never_panics(
         bytes in proptest::collection::vec(any::<u8>(), 0..100),
     ) {
         drop(received(&[MAGIC.as_slice(), &[1, 0], &bytes].concat(), true));

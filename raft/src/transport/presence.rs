@@ -117,14 +117,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_lane_is_an_arrival() {
+    fn only_the_first_connection_reports_the_peer_as_up() {
         let mut presence = PeerLiveness::default();
         assert_eq!(presence.connected(Control), ConnectionEffect::Peer);
         assert_eq!(presence.connected(Data), ConnectionEffect::Lane);
     }
 
     #[test]
-    fn only_the_last_lane_is_a_loss() {
+    fn peer_is_lost_only_when_its_last_connection_breaks() {
         let mut presence = PeerLiveness::default();
         presence.connected(Control);
         presence.connected(Data);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_as_reachable_as_its_control_lane() {
+    fn peer_reachability_follows_its_control_connection() {
         let mut presence = PeerLiveness::default();
         assert_eq!(presence.reachable(), Err("not connected yet".into()));
         presence.connected(Control);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_connection_alone_is_not_gone() {
+    fn broken_connection_alone_does_not_mark_the_peer_down() {
         let mut presence = PeerLiveness::default();
         presence.connected(Control);
         presence.broken(Control, "reset");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_goes_once_and_returns_once() {
+    fn peer_down_and_up_are_each_reported_once() {
         let mut presence = PeerLiveness::default();
         assert!(!presence.gone(), "a peer that was never seen cannot be gone");
         presence.connected(Control);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_equal_refusal_is_no_news() {
+    fn repeated_rejection_reason_is_reported_once() {
         let mut presence = PeerLiveness::default();
         assert!(presence.refused(Control, "other cluster"));
         assert!(!presence.refused(Data, "other cluster"));

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_the_hmac_of_rfc_4231() {
+    fn proof_matches_the_rfc_4231_hmac_test_vector() {
         let proof = ClusterSecret::new(b"Jefe").prove(&[b"what do ya want ", b"for nothing?"]);
         let expected = [
             0x5b, 0xdc, 0xc1, 0x46, 0xbf, 0x60, 0x75, 0x4e, 0x6a, 0x04, 0x24, 0x26, 0x08, 0x95,
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_of_one_secret_and_one_text() {
+    fn proof_verifies_only_with_the_same_secret_and_message() {
         let secret = ClusterSecret::new(b"one");
         let proof = secret.prove(&[b"text"]);
         assert!(secret.proves(&[b"te", b"xt"], &proof));

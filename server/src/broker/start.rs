@@ -288,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_alone_founds_its_cluster() {
+    fn a_single_node_bootstraps_its_own_cluster() {
         let (founding, join) = beginnings(NodeId(4), Bootstrap::Found(Vec::new()));
         assert_eq!(founding.iter().map(|founder| founder.id).collect::<Vec<_>>(), [4]);
         assert!(join.is_empty());
     }
 
     #[test]
-    fn the_first_five_found_and_the_others_join_them() {
+    fn the_first_five_nodes_bootstrap_and_the_rest_join() {
         let all = founders(&[7, 6, 5, 4, 3, 2, 1]);
         let (founding, join) = beginnings(NodeId(2), Bootstrap::Found(all.clone()));
         assert_eq!((founding, join), (founders(&[1, 2, 3, 4, 5]), Vec::new()));

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_fits_into_every_purse_or_none_is_touched() {
+    fn a_reservation_is_taken_from_all_memory_pools_or_none() {
         let budget = budget(&[10 * UNIT_BYTES, 4 * UNIT_BYTES]);
         let mut share = budget.share();
         share.cover(UNIT_BYTES + 1).unwrap();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_until_its_last_bytes_are_gone() {
+    fn a_response_holds_its_budget_until_its_last_bytes_are_dropped() {
         let budget = budget(&[4 * UNIT_BYTES]);
         let mut answer = ResponseBuffer::new(&budget);
         answer.share().cover(2 * UNIT_BYTES).unwrap();

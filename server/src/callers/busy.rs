@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_that_waits_keeps_nobody_busy() {
+    async fn time_spent_waiting_does_not_count_as_busy_time() {
         const OWN: Duration = Duration::from_millis(5);
         const OF_OTHERS: Duration = Duration::from_millis(20);
         let (began, others_done) = (Instant::now(), Notify::new());

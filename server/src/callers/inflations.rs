@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_are_inflated_at_the_same_time_and_the_others_wait() {
+    fn concurrent_decompressions_are_limited_and_the_rest_wait() {
         let inflations = DecompressionLimiter::new(1, Duration::from_millis(10));
         let turn = inflations.turn().unwrap();
         assert_eq!(inflations.turn().map(drop).unwrap_err().kind, ErrorKind::Busy);

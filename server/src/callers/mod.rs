@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_a_part_of_the_budget_and_a_connection_a_part_of_that() {
+    fn the_memory_budget_is_limited_per_address_and_per_connection() {
         let callers = callers();
         let purse = MemoryPool::new(100 * UNIT, "all");
         let all = Budget::new(vec![purse], Arc::new(DecompressionLimiter::new(1, Duration::ZERO)));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_a_part_of_the_places() {
+    fn in_flight_requests_are_limited_per_address() {
         let callers = callers();
         let all = Budget::new(Vec::new(), Arc::new(DecompressionLimiter::new(1, Duration::ZERO)));
         let enter = |text: &str| callers.enter(text.parse().unwrap()).unwrap();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_is_forgotten() {
+    fn an_address_is_removed_when_its_last_connection_closes() {
         let callers = callers();
         let enter = |text: &str| callers.enter(text.parse().unwrap());
         let (a, b) = (enter("fd00:0:0:1::1").unwrap(), enter("fd00:0:0:1::2").unwrap());

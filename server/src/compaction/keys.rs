@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_that_are_known_at_once_take_what_they_may() {
+    fn a_full_key_map_uses_exactly_its_memory_limit() {
         let mut keys = LatestKeys::new(KEYS_MAX);
         for key in 0..u64::try_from(KEYS_MAX).unwrap() {
             keys.note(&key.to_be_bytes(), key);

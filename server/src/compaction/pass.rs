@@ -381,7 +381,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_passes_leave_what_the_last_goal_says(
+        fn any_sequence_of_passes_matches_the_model_for_the_last_goal(
             batches in batches(),
             goals in prop::collection::vec((0_usize..70, 0_usize..70), 1..4),
             keys_max in 1_usize..16,
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn sled_comes_to_the_same() {
+    fn compaction_on_sled_matches_the_model() {
         let batches: Batches =
             (0..60_u8).map(|at| vec![(at % 7, at % 5 > 0), (at % 4, true)]).collect();
         comes_to_its_model(EngineKind::Sled, &batches, (&[(20, 5), (50, 30)], 3));

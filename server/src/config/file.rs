@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_goes_before_the_file_and_the_file_before_the_default() {
+    fn flags_override_the_file_and_the_file_overrides_defaults() {
         let file = r#"
             http = "a:1"
             peer = "b:2"
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_names_its_line_and_the_nearest() {
+    fn an_unknown_key_error_gives_the_line_and_the_closest_key() {
         let error = refusal("node-id = 1\n\nsegment-byte = 5\n");
         assert!(error.starts_with("ottla.toml:3: unknown key"), "{error}");
         assert!(error.contains("\"segment-bytes\""), "{error}");
     }
 
     #[test]
-    fn a_value_of_the_wrong_kind_names_its_line() {
+    fn a_wrong_value_type_error_gives_the_line() {
         for text in ["node-id = 1\nsegment-bytes = \"big\"", "node-id = 1\nengine = 5", "[a]\nb ="]
         {
             let error = refusal(text);

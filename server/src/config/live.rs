@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_for_the_cluster_goes_before_the_nodes_own() {
+    fn cluster_settings_override_node_settings() {
         let own = Config { log_level: "warn".to_owned(), ..Config::default() };
         let live = LiveConfig::new(own.clone());
         assert_eq!(*live.now(), own);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_of_each_can_be_set() {
+    fn every_dynamic_setting_accepts_its_default_value() {
         let live = LiveConfig::new(Config::default());
         for view in live.views() {
             check_live(&view.name, Some(&view.value)).unwrap();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_could_follow_is_refused_by_name() {
+    fn an_invalid_dynamic_setting_is_rejected_with_its_name() {
         for (name, value, named) in [
             ("repair-after", "5", "did you mean repair-after-ms"),
             ("segment-bytes", "100000", "restart"),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pause_that_becomes_shorter_ends_sooner() {
+    async fn shortening_an_interval_wakes_a_waiting_task_earlier() {
         let live = LiveConfig::new(Config::default());
         let waits = live.pause(|config| config.retention_check);
         let mut waits = std::pin::pin!(waits);

@@ -30,7 +30,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn the_defaults_of_the_sample_are_values_of_their_settings() {
+    fn the_defaults_in_the_sample_config_are_valid() {
         let text = sample();
         let is_setting = |line: &&str| line.contains(" = ") && !line.ends_with('…');
         let settings: Vec<&str> = text.lines().filter(is_setting).collect();

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_read_as_they_are_written() {
+    fn topic_settings_round_trip_through_text() {
         for text in ["", "retention.ms=1", "cleanup.policy=compact,delete,retention.ms=1"] {
             assert_eq!(text.parse::<TopicSettings>().unwrap().to_string(), text);
         }

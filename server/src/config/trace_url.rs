@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_one_that_http_reaches() {
+    fn a_trace_url_must_be_a_valid_http_url() {
         for good in ["none", "http://127.0.0.1:4318", "https://traces.example/otlp/"] {
             assert_eq!(good.parse::<TraceUrl>().unwrap().to_string(), good);
         }

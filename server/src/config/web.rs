@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stands_for_itself_or_for_those_below_it() {
+    fn a_host_pattern_matches_exactly_or_by_subdomain_wildcard() {
         let rows = [
             ("ottla.example", "ottla.example", true),
             ("Ottla.Example.", "ottla.example", true),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_as_browsers_write_it() {
+    fn an_origin_is_normalized_to_the_browser_format() {
         let rows = [
             ("https://console.example", "https://console.example"),
             ("HTTPS://Console.example:443", "https://console.example"),

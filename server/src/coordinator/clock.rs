@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_is_left_out() {
+    fn the_session_clock_excludes_an_outage() {
         let (mut clock, start) = (SessionClock::default(), Instant::now());
         clock.confirm(start);
         let (stopped, end) = (start + RUNS_AHEAD_MAX, start + OUTAGE);

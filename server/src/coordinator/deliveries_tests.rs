@@ -33,7 +33,7 @@ fn delivered() -> (Deliveries, u64) {
 }
 
 #[test]
-fn a_received_delivery_is_followed_by_the_next_and_may_be_committed() {
+fn a_confirmed_delivery_advances_the_position_and_can_be_committed() {
     for said in [true, false] {
         let (mut deliveries, number) = delivered();
         assert!(deliveries.received().is_empty(), "the delivery is not confirmed yet");
@@ -48,7 +48,7 @@ fn a_received_delivery_is_followed_by_the_next_and_may_be_committed() {
 }
 
 #[test]
-fn a_lost_delivery_is_given_again_under_another_number() {
+fn a_lost_delivery_is_redelivered_with_a_new_number() {
     let (mut deliveries, lost) = delivered();
     deliveries.settle(Received::Named(lost - 1)).unwrap();
     assert!(deliveries.received().is_empty());
@@ -61,7 +61,7 @@ fn a_lost_delivery_is_given_again_under_another_number() {
 }
 
 #[test]
-fn who_goes_has_received_what_arrived_unless_it_says_what_it_received() {
+fn leaving_confirms_an_arrived_delivery_unless_the_member_acks_explicitly() {
     for arrived in [true, false] {
         let (mut deliveries, number) = delivered();
         deliveries.part(Received::Answer { number, arrived }).unwrap();
@@ -77,7 +77,7 @@ fn who_goes_has_received_what_arrived_unless_it_says_what_it_received() {
 }
 
 #[test]
-fn an_answer_that_did_not_arrive_is_given_again_and_not_committed() {
+fn a_lost_response_is_redelivered_and_not_committed() {
     let (mut deliveries, number) = delivered();
     assert_eq!(deliveries.settle(Received::Answer { number, arrived: false }), Ok(true));
     assert!(deliveries.received().is_empty());
@@ -85,7 +85,7 @@ fn an_answer_that_did_not_arrive_is_given_again_and_not_committed() {
 }
 
 #[test]
-fn nothing_counts_as_received_that_nobody_has_told_of() {
+fn an_unconfirmed_delivery_does_not_count_as_received() {
     let (mut deliveries, number) = delivered();
     let unsettled = Err(Unsettled { number, by: BY });
     for told in [Received::Untold, Received::Answer { number: number - 1, arrived: true }] {
@@ -98,7 +98,7 @@ fn nothing_counts_as_received_that_nobody_has_told_of() {
 }
 
 #[test]
-fn offsets_of_a_topic_that_was_made_anew_mean_nothing() {
+fn positions_are_discarded_when_a_topic_is_recreated() {
     let topic = at(0).topic;
     let id = |number| BTreeMap::from([(topic.clone(), Uuid::from_u128(number))]);
     let (mut deliveries, number) = delivered();
@@ -115,7 +115,7 @@ fn offsets_of_a_topic_that_was_made_anew_mean_nothing() {
 }
 
 #[test]
-fn a_number_of_another_leader_is_never_taken_for_ours() {
+fn a_delivery_number_from_another_leader_confirms_nothing() {
     let (_, theirs) = delivered();
     let mut ours = Deliveries::new(4);
     let ticket = draw(&mut ours).ticket;
@@ -126,7 +126,7 @@ fn a_number_of_another_leader_is_never_taken_for_ours() {
 }
 
 #[test]
-fn only_the_newest_poll_gives_something() {
+fn only_the_latest_poll_delivers_records() {
     let mut deliveries = Deliveries::new(1);
     let old = draw(&mut deliveries).ticket;
     let new = draw(&mut deliveries).ticket;
@@ -136,7 +136,7 @@ fn only_the_newest_poll_gives_something() {
 }
 
 #[test]
-fn a_delivery_that_is_repeated_is_one() {
+fn repeating_a_delivery_is_idempotent() {
     let (mut deliveries, number) = delivered();
     let (ticket, moves) = (deliveries.ticket, [step(0, 10, 20)]);
     assert_eq!(deliveries.deliver(ticket, &moves, &owned(&[0]), BY), Ok(number));
@@ -144,7 +144,7 @@ fn a_delivery_that_is_repeated_is_one() {
 }
 
 #[test]
-fn what_was_revoked_while_it_was_read_is_not_given() {
+fn a_partition_revoked_during_a_read_is_not_delivered() {
     let mut deliveries = Deliveries::new(1);
     let ticket = deliveries.begin_poll(&owned(&[0, 1]), |_| Some(0)).ticket;
     let moves = [step(0, 0, 5), step(1, 0, 5)];
@@ -153,7 +153,7 @@ fn what_was_revoked_while_it_was_read_is_not_given() {
 }
 
 #[test]
-fn what_was_revoked_is_not_committed_and_begins_anew_when_it_returns() {
+fn a_revoked_partition_is_not_committed_and_resumes_at_the_group_offset() {
     let (mut deliveries, number) = delivered();
     deliveries.settle(Received::Named(number)).unwrap();
     deliveries.keep(&owned(&[]));
@@ -163,7 +163,7 @@ fn what_was_revoked_is_not_committed_and_begins_anew_when_it_returns() {
 }
 
 #[test]
-fn a_place_that_was_found_is_kept_though_nothing_was_there() {
+fn a_resolved_start_position_is_kept_after_an_empty_poll() {
     let mut deliveries = Deliveries::new(1);
     let first = deliveries.begin_poll(&owned(&[0]), |_| None);
     assert_eq!(position(&first), None);
@@ -175,7 +175,7 @@ fn a_place_that_was_found_is_kept_though_nothing_was_there() {
 }
 
 #[test]
-fn a_seek_goes_before_what_is_on_its_way() {
+fn a_seek_overrides_in_flight_deliveries() {
     let mut deliveries = Deliveries::new(1);
     let ticket = draw(&mut deliveries).ticket;
     deliveries.seek([(at(0), 3)]);
@@ -188,7 +188,7 @@ fn a_seek_goes_before_what_is_on_its_way() {
 }
 
 #[test]
-fn a_restart_takes_back_the_last_delivery_and_voids_open_polls() {
+fn a_restart_rolls_back_the_last_delivery_and_cancels_open_polls() {
     let (mut deliveries, number) = delivered();
     deliveries.settle(Received::Named(number)).unwrap();
     let ticket = draw(&mut deliveries).ticket;

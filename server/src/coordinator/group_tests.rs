@@ -92,7 +92,7 @@ mod states {
     }
 
     #[test]
-    fn a_group_is_stable_once_all_acknowledged_and_took_what_is_theirs() {
+    fn a_group_is_stable_once_all_members_acknowledge_and_own_their_targets() {
         let mut group = moving();
         assert_eq!(group.state(), GroupState::Reconciling);
         // `b` acknowledges first, before `a` has released any partition.
@@ -108,7 +108,7 @@ mod a_rebalance {
     use super::*;
 
     #[test]
-    fn moves_a_partition_only_through_nobodys_hands() {
+    fn revokes_a_partition_before_reassigning_it() {
         let mut group = moving();
         let Ok(Beat::Steady(before)) = group.beat(&member("a"), Some(1)) else { panic!() };
         assert_eq!((before.generation, before.epoch), (2, 1));
@@ -123,7 +123,7 @@ mod a_rebalance {
     }
 
     #[test]
-    fn leaves_alone_what_does_not_move() {
+    fn does_not_revoke_partitions_that_keep_their_owner() {
         let mut group = moving();
         let stays = &owned(&group, "a") & group.member(&member("a")).unwrap().target();
         for id in ["b", "a", "b"] {
@@ -133,7 +133,7 @@ mod a_rebalance {
     }
 
     #[test]
-    fn that_is_overtaken_by_another_takes_no_detour() {
+    fn that_is_superseded_skips_the_intermediate_assignment() {
         let mut group = moving();
         group.leave(&member("b"), AT).unwrap();
         rebalance(&mut group, &four());
@@ -144,7 +144,7 @@ mod a_rebalance {
     }
 
     #[test]
-    fn with_the_same_target_is_no_new_generation() {
+    fn with_an_unchanged_target_keeps_the_generation() {
         let mut group = Group::default();
         group.join(spec("a", &["none"]), AT).unwrap();
         rebalance(&mut group, &four());
@@ -152,7 +152,7 @@ mod a_rebalance {
     }
 
     #[test]
-    fn follows_a_topic_made_anew_under_its_name() {
+    fn bumps_the_generation_when_a_topic_is_recreated() {
         let mut group = alone();
         let mut anew = topics(2, &[("t", 4)]);
         anew.shapes.values_mut().for_each(|shape| shape.id = Uuid::from_u128(99));
@@ -176,7 +176,7 @@ mod a_target {
     }
 
     #[test]
-    fn computed_before_a_static_member_was_succeeded_is_stale() {
+    fn computed_before_a_static_member_was_replaced_is_stale() {
         let mut group = alone();
         group.join(instance(spec("b", &["t"]), "i"), AT).unwrap();
         let target = planner::due(&group, &four()).unwrap();
@@ -194,7 +194,7 @@ mod a_target {
     }
 
     #[test]
-    fn that_names_no_member_or_gives_twice_is_refused() {
+    fn with_an_unknown_member_or_a_duplicate_partition_is_rejected() {
         let mut group = alone();
         group.join(spec("b", &["t"]), AT).unwrap();
         let target = planner::due(&group, &four()).unwrap();
@@ -217,7 +217,7 @@ mod a_join {
     use super::*;
 
     #[test]
-    fn is_answered_without_partitions_until_a_target_is_there() {
+    fn returns_no_partitions_until_a_target_is_computed() {
         let mut group = two();
         let assignment = group.join(spec("c", &["t"]), AT).unwrap();
         let nothing = Partitions::new();
@@ -226,7 +226,7 @@ mod a_join {
     }
 
     #[test]
-    fn repeated_by_the_same_attempt_is_answered_again() {
+    fn retried_with_the_same_attempt_id_is_idempotent() {
         let mut group = two();
         let before = group.clone();
         let assignment = group.join(spec("a", &["t"]), AT + 1).unwrap();
@@ -245,7 +245,7 @@ mod a_join {
     }
 
     #[test]
-    fn beyond_the_limit_is_refused_naming_it() {
+    fn beyond_the_member_limit_is_rejected_with_the_limit() {
         let mut group = Group::default();
         for number in 0..MEMBERS_MAX {
             group.join(spec(&format!("m{number}"), &["t"]), AT).unwrap();
@@ -256,7 +256,7 @@ mod a_join {
     }
 
     #[test]
-    fn of_an_instance_takes_its_predecessors_place_without_a_rebalance() {
+    fn of_a_static_member_replaces_its_predecessor_without_a_rebalance() {
         let mut group = Group::default();
         group.join(instance(spec("a", &["t"]), "i"), AT).unwrap();
         rebalance(&mut group, &four());
@@ -274,7 +274,7 @@ mod a_join {
     }
 
     #[test]
-    fn of_an_instance_under_the_same_id_takes_its_own_place() {
+    fn of_a_static_member_with_the_same_id_keeps_its_assignment() {
         let mut group = Group::default();
         group.join(instance(spec("a", &["t"]), "i"), AT).unwrap();
         rebalance(&mut group, &four());
@@ -285,7 +285,7 @@ mod a_join {
     }
 
     #[test]
-    fn of_an_instance_that_wants_something_else_is_a_rebalance() {
+    fn of_a_static_member_with_a_new_subscription_triggers_a_rebalance() {
         let mut group = Group::default();
         group.join(instance(spec("a", &["t"]), "i"), AT).unwrap();
         rebalance(&mut group, &four());
@@ -294,7 +294,7 @@ mod a_join {
     }
 
     #[test]
-    fn of_an_instance_gives_up_what_its_predecessor_was_to() {
+    fn of_a_static_member_completes_the_pending_revocation_of_its_predecessor() {
         let mut group = Group::default();
         group.join(instance(spec("a", &["t"]), "i"), AT).unwrap();
         rebalance(&mut group, &four());
@@ -311,7 +311,7 @@ mod a_heartbeat {
     use super::*;
 
     #[test]
-    fn of_a_stranger_is_refused() {
+    fn from_an_unknown_member_is_rejected() {
         assert_eq!(kind(two().beat(&member("x"), None)), ErrorKind::UnknownMember);
     }
 
@@ -332,7 +332,7 @@ mod a_heartbeat {
     }
 
     #[test]
-    fn with_an_older_generation_is_told_the_newest() {
+    fn with_an_older_generation_returns_the_latest() {
         let Ok(Beat::Steady(assignment)) = moving().beat(&member("a"), Some(1)) else { panic!() };
         assert_eq!((assignment.generation, assignment.epoch), (2, 1));
     }
@@ -343,7 +343,7 @@ mod a_heartbeat {
     }
 
     #[test]
-    fn with_the_newest_generation_takes_what_became_free() {
+    fn with_the_latest_generation_acquires_released_partitions() {
         let mut group = moving();
         acknowledge(&mut group, "b");
         // `a` still owns all partitions.
@@ -353,7 +353,7 @@ mod a_heartbeat {
     }
 
     #[test]
-    fn with_the_newest_generation_and_all_taken_changes_nothing() {
+    fn with_the_latest_generation_and_a_complete_assignment_changes_nothing() {
         assert!(matches!(two().beat(&member("a"), Some(2)), Ok(Beat::Steady(_))));
     }
 }
@@ -370,7 +370,7 @@ mod an_acknowledgement {
     }
 
     #[test]
-    fn overtaken_by_a_target_changes_nothing_and_tells_it() {
+    fn superseded_by_a_new_target_changes_nothing_and_returns_that_target() {
         let mut group = moving();
         let assignment = group.acknowledge(&member("a"), 1).unwrap();
         assert_eq!((assignment.generation, assignment.epoch), (2, 1));
@@ -382,7 +382,7 @@ mod a_revocation {
     use super::*;
 
     #[test]
-    fn takes_what_is_to_be_given_up_and_leaves_the_epoch() {
+    fn removes_the_revoked_partitions_and_keeps_the_member_epoch() {
         let mut group = moving();
         assert_eq!(group.revoke(&member("a"), 2), Applied::Done);
         let a = group.member(&member("a")).unwrap();
@@ -417,7 +417,7 @@ mod an_expulsion {
     }
 
     #[test]
-    fn of_one_that_joined_anew_or_acknowledged_since_is_stale() {
+    fn of_a_member_that_has_since_rejoined_or_acknowledged_is_stale() {
         let mut group = two();
         assert_eq!(group.expire(&member("a"), Uuid::from_u128(7), 2, AT), Applied::Stale);
         assert_eq!(group.expire(&member("a"), Uuid::from_u128(1), 1, AT), Applied::Stale);
@@ -434,7 +434,7 @@ mod a_commit {
     }
 
     #[test]
-    fn of_a_member_is_for_what_it_owns() {
+    fn from_a_member_is_accepted_only_for_partitions_it_owns() {
         let group = two();
         let (own, other) = (owned(&group, "a"), owned(&group, "b"));
         assert_eq!(group.check_commit(&by("a", Some(2)), own.iter()), Ok(()));
@@ -447,7 +447,7 @@ mod a_commit {
     }
 
     #[test]
-    fn of_a_member_is_good_until_it_gave_the_partition_up() {
+    fn from_a_member_is_accepted_until_it_releases_the_partition() {
         let mut group = moving();
         let all = partitions("t", 0..4);
         assert_eq!(group.check_commit(&by("a", Some(1)), all.iter()), Ok(()));
@@ -460,13 +460,13 @@ mod a_commit {
     }
 
     #[test]
-    fn of_a_stranger_is_refused() {
+    fn from_an_unknown_member_is_rejected() {
         let result = two().check_commit(&by("x", None), std::iter::empty());
         assert_eq!(kind(result), ErrorKind::UnknownMember);
     }
 
     #[test]
-    fn of_nobody_is_for_what_nobody_owns() {
+    fn without_a_member_id_is_accepted_only_for_unowned_partitions() {
         let group = two();
         assert_eq!(group.check_commit(&Committer::Nobody, [tp("u", 0)].iter()), Ok(()));
         let result = group.check_commit(&Committer::Nobody, [tp("t", 0)].iter());
@@ -474,7 +474,7 @@ mod a_commit {
     }
 
     #[test]
-    fn of_an_operator_is_for_a_group_at_rest() {
+    fn from_an_operator_requires_an_empty_group() {
         let result = two().check_commit(&Committer::Operator, std::iter::empty());
         assert_eq!(kind(result), ErrorKind::GroupNotEmpty);
         let empty = Group::default();
@@ -490,7 +490,7 @@ mod claims_by_hand {
     }
 
     #[test]
-    fn are_not_shared_out() {
+    fn are_excluded_from_automatic_assignment() {
         let mut group = Group::default();
         group.join(claiming("a", partitions("t", 1..2)), AT).unwrap();
         group.join(spec("b", &["t"]), AT).unwrap();
@@ -501,7 +501,7 @@ mod claims_by_hand {
     }
 
     #[test]
-    fn of_two_go_to_who_came_first_and_then_to_the_other() {
+    fn that_conflict_go_to_the_first_member_until_it_leaves() {
         let mut group = Group::default();
         group.join(claiming("z", partitions("t", 0..1)), AT).unwrap();
         group.join(claiming("a", partitions("t", 0..1)), AT + 1).unwrap();
@@ -514,7 +514,7 @@ mod claims_by_hand {
     }
 
     #[test]
-    fn of_what_does_not_exist_wait_for_it() {
+    fn of_missing_partitions_take_effect_once_they_exist() {
         let mut group = Group::default();
         group.join(claiming("a", partitions("t", 3..5)), AT).unwrap();
         rebalance(&mut group, &four());
@@ -533,7 +533,7 @@ mod a_target_is_due {
     }
 
     #[test]
-    fn after_a_change_of_members_and_not_twice() {
+    fn once_after_a_membership_change() {
         let mut group = alone();
         assert_eq!(planner::due(&group, &four()), None);
         group.join(spec("b", &["t"]), AT).unwrap();
@@ -542,7 +542,7 @@ mod a_target_is_due {
     }
 
     #[test]
-    fn when_a_wanted_topic_grows_or_goes() {
+    fn when_a_subscribed_topic_grows_or_is_deleted() {
         let mut group = alone();
         rebalance(&mut group, &topics(2, &[("t", 6)]));
         assert_eq!(group.member(&member("a")).unwrap().target().len(), 6);
@@ -551,7 +551,7 @@ mod a_target_is_due {
     }
 
     #[test]
-    fn when_a_topic_is_made_that_a_pattern_matches() {
+    fn when_a_topic_matching_a_pattern_is_created() {
         let pattern = crate::coordinator::TopicPattern::new("t.*").unwrap();
         let subscription = Subscription::Pattern(pattern);
         let mut group = Group::default();
@@ -563,14 +563,14 @@ mod a_target_is_due {
     }
 
     #[test]
-    fn not_from_older_metadata_than_the_present_one() {
+    fn never_from_stale_metadata() {
         let mut group = alone();
         rebalance(&mut group, &topics(5, &[("t", 6)]));
         assert_eq!(planner::due(&group, &topics(4, &[("t", 4)])), None);
     }
 
     #[test]
-    fn by_the_assignor_that_was_voted_for() {
+    fn and_uses_the_elected_assignor() {
         let mut group = Group::default();
         for id in ["a", "b"] {
             let assignor = Some(Assignor::Range);

@@ -80,7 +80,7 @@ mod a_command_to_an_unknown_group {
     use super::*;
 
     #[test]
-    fn is_refused_naming_it() {
+    fn is_rejected_with_the_group_name() {
         let (group, member) = (|| group("g"), || member("m"));
         let commands = [
             Command::Leave { group: group(), member: member(), at_ms: 0 },
@@ -103,7 +103,7 @@ mod a_command_to_an_unknown_group {
     }
 
     #[test]
-    fn is_stale_if_the_leader_decided_to_abandon_it() {
+    fn is_stale_if_it_removes_an_idle_group() {
         let abandon = Command::Abandon { group: group("g"), idle_since_ms: 0 };
         assert_eq!(Groups::default().apply(abandon), Ok(Applied::Stale));
     }
@@ -113,14 +113,14 @@ mod offsets_are {
     use super::*;
 
     #[test]
-    fn stored_by_nobody_in_a_group_that_is_made_for_it() {
+    fn stored_without_a_member_and_create_the_group() {
         let mut groups = Groups::default();
         groups.apply(explicit("g", vec![row(tp("t", 1), 7)])).unwrap();
         assert_eq!(stored(&groups, "g", &tp("t", 1)), Some(7));
     }
 
     #[test]
-    fn stored_all_or_none() {
+    fn stored_atomically() {
         let mut groups = consuming();
         let rows = vec![row(tp("t", 0), 1), row(tp("u", 0), 1)];
         let command = Command::Commit {
@@ -135,7 +135,7 @@ mod offsets_are {
     }
 
     #[test]
-    fn moved_back_by_an_explicit_commit_alone() {
+    fn rewound_only_by_an_explicit_commit() {
         let mut groups = Groups::default();
         groups.apply(explicit("g", vec![row(tp("t", 0), 9), row(tp("t", 1), 9)])).unwrap();
         let rows = vec![row(tp("t", 0), 8), row(tp("t", 1), 10)];
@@ -147,7 +147,7 @@ mod offsets_are {
     }
 
     #[test]
-    fn not_compared_with_those_of_a_topic_of_the_same_name() {
+    fn not_compared_across_topic_recreation() {
         let mut groups = Groups::default();
         groups.apply(explicit("g", vec![row(tp("t", 0), 9)])).unwrap();
         let anew = OffsetCommit { topic_id: Uuid::from_u128(5), ..row(tp("t", 0), 1) };
@@ -156,7 +156,7 @@ mod offsets_are {
     }
 
     #[test]
-    fn kept_when_their_member_goes() {
+    fn kept_when_their_member_leaves() {
         let mut groups = consuming();
         let by = Committer::Member { id: member("m"), generation: Some(1) };
         let Command::Commit { group, offsets, rule, metadata_revision, at_ms, .. } =
@@ -216,12 +216,12 @@ mod offsets_of_a_topic {
     }
 
     #[test]
-    fn that_exists_stay() {
+    fn that_exists_are_kept() {
         assert_eq!(one().orphans(&with_id(9, T)), []);
     }
 
     #[test]
-    fn that_is_gone_or_made_anew_are_orphans_and_go() {
+    fn that_was_deleted_or_recreated_are_dropped_as_orphans() {
         for gone in [topics(1, &[]), with_id(1, Uuid::from_u128(5))] {
             let mut groups = one();
             let orphans = groups.orphans(&gone);
@@ -233,12 +233,12 @@ mod offsets_of_a_topic {
     }
 
     #[test]
-    fn that_we_have_not_heard_of_yet_stay() {
+    fn that_is_not_yet_in_local_metadata_are_kept() {
         assert_eq!(one().orphans(&topics(0, &[])), []);
     }
 
     #[test]
-    fn that_was_made_anew_since_the_leader_decided_stay() {
+    fn that_was_recreated_after_the_drop_was_proposed_are_kept() {
         let mut groups = one();
         let orphans = groups.orphans(&topics(1, &[]));
         let anew = OffsetCommit { topic_id: Uuid::from_u128(5), ..row(tp("t", 0), 1) };
@@ -267,7 +267,7 @@ mod a_group {
     }
 
     #[test]
-    fn that_nobody_used_for_long_is_abandoned() {
+    fn that_is_idle_for_too_long_is_removed() {
         let mut groups = consuming();
         assert_eq!(groups.abandoned(i64::MAX, 0), []);
         let (name, member) = (group("g"), member("m"));
@@ -288,7 +288,7 @@ mod beyond_the_limit {
     use super::*;
 
     #[test]
-    fn of_groups_none_is_made() {
+    fn of_groups_no_group_is_created() {
         let mut groups = Groups::default();
         for number in 0..GROUPS_MAX {
             groups.apply(explicit(&format!("g{number}"), vec![])).unwrap();
@@ -302,7 +302,7 @@ mod beyond_the_limit {
     }
 
     #[test]
-    fn of_offsets_none_is_stored() {
+    fn of_offsets_no_offset_is_stored() {
         let mut groups = Groups::default();
         let count = u32::try_from(OFFSETS_MAX).unwrap();
         let rows = partitions("t", 0..count).into_iter().map(|partition| row(partition, 0));
@@ -315,7 +315,7 @@ mod beyond_the_limit {
     }
 
     #[test]
-    fn of_bytes_nothing_grows_and_everything_shrinks() {
+    fn of_bytes_growth_is_rejected_and_shrinking_is_allowed() {
         let mut groups = Groups::default();
         let metadata = "x".repeat(METADATA_BYTES_MAX);
         let full = |number| {
@@ -335,7 +335,7 @@ mod beyond_the_limit {
     }
 
     #[test]
-    fn of_bytes_a_state_of_many_small_things_is_still_read_back() {
+    fn of_bytes_a_state_with_many_small_entries_still_decodes() {
         // The codec's limit counts small integers at their full width, not at their encoded size.
         let mut groups = Groups::default();
         let member = |number: usize| {

@@ -325,7 +325,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_a_partition_has_one_owner_and_only_that_one_commits(
+    fn a_partition_always_has_at_most_one_owner_and_only_the_owner_commits(
         steps in prop::collection::vec(step(), 1..80)
     ) {
         let mut walk = GroupSimulation::new();

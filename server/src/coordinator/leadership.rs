@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_was_proposed_in_vain_is_due_again() {
+    fn a_target_whose_proposal_was_not_applied_is_due_again() {
         let (groups, mut leadership) = (joined(), Leadership::default());
         let now = Instant::now();
         for round in 0..3 {
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_of_a_topic_that_was_made_anew_are_dropped() {
+    fn offsets_of_a_recreated_topic_are_dropped() {
         let mut groups = Groups::default();
         let partition = TopicPartition::new(topic(), PartitionId(0));
         let row = OffsetCommit {
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn another_term_knows_nothing_of_what_was_given() {
+    fn delivery_state_is_reset_in_a_new_term() {
         let mut leadership = Leadership::default();
         leadership.enter(2);
         let at = TopicPartition::new(topic(), PartitionId(0));

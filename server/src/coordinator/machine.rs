@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_membership_is_seen_and_wakes_readers() {
+    fn a_membership_change_is_visible_and_wakes_readers() {
         let (mut machine, reader) = CoordinatorMachine::new();
         let mut changes = reader.changes();
         apply(&mut machine, &join("g", spec("m", &["t"]))).unwrap();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_checkpoint_is_seen() {
+    fn a_restored_checkpoint_is_visible_to_readers() {
         let (mut machine, _) = CoordinatorMachine::new();
         apply(&mut machine, &join("g", spec("m", &["t"]))).unwrap();
         let (mut other, reader) = CoordinatorMachine::new();

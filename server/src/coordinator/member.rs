@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_refused_naming_the_bound() {
+    fn an_out_of_range_member_setting_is_rejected_with_its_limit() {
         spec().check().unwrap();
         let rows = [
             (

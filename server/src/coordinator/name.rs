@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_url_can_name_is_a_name() {
+    fn any_name_that_fits_in_a_url_path_is_a_valid_group_name() {
         let long = "x".repeat(NAME_BYTES_MAX);
         for name in ["g", "a b", "häuser/2", "...", &long] {
             assert_eq!(GroupName::new(name).unwrap().as_str(), name);

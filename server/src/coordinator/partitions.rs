@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_comes_back_and_is_as_small_as_promised(
+        fn a_partition_set_round_trips_within_its_size_bound(
             rows: BTreeSet<(u8, u32)>,
         ) {
             let name = |topic: u8| TopicName::new(&format!("topic-{topic}")).unwrap();

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_overtakes_the_expiry_is_kept() {
+    fn a_commit_applied_before_a_pending_expiry_is_kept() {
         let mut coordinator = Coordinator::new();
         coordinator.subscribe(&["t"]);
         coordinator.commit("u", Duration::ZERO);

@@ -56,7 +56,7 @@ fn expulsion(groups: &Groups, id: &str) -> Command {
 }
 
 #[test]
-fn a_member_that_is_heard_of_stays() {
+fn a_heartbeat_extends_the_session() {
     let groups = stable();
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     due(&mut sessions, &groups, start);
@@ -68,7 +68,7 @@ fn a_member_that_is_heard_of_stays() {
 }
 
 #[test]
-fn a_member_that_is_silent_for_its_session_is_expelled() {
+fn a_member_is_removed_after_its_session_timeout() {
     let groups = stable();
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     assert_eq!(due(&mut sessions, &groups, start).next, Some(start + SESSION));
@@ -79,7 +79,7 @@ fn a_member_that_is_silent_for_its_session_is_expelled() {
 }
 
 #[test]
-fn a_new_leader_gives_everybody_a_full_session() {
+fn a_new_leader_gives_every_member_a_full_session_timeout() {
     let groups = stable();
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     due(&mut sessions, &groups, start);
@@ -89,7 +89,7 @@ fn a_new_leader_gives_everybody_a_full_session() {
 }
 
 #[test]
-fn a_member_that_joins_anew_under_its_id_has_a_new_session() {
+fn a_member_that_rejoins_with_the_same_id_gets_a_new_session() {
     let mut groups = stable();
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     due(&mut sessions, &groups, start);
@@ -103,7 +103,7 @@ fn a_member_that_joins_anew_under_its_id_has_a_new_session() {
 }
 
 #[test]
-fn a_member_that_does_not_release_what_it_reads_itself_is_expelled() {
+fn with_client_delivery_a_member_that_ignores_a_revocation_is_removed() {
     let groups = moving(Delivery::Client);
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     assert_eq!(due(&mut sessions, &groups, start).next, Some(start + REBALANCE));
@@ -112,7 +112,7 @@ fn a_member_that_does_not_release_what_it_reads_itself_is_expelled() {
 }
 
 #[test]
-fn a_member_that_does_not_release_what_the_server_delivers_is_made_to() {
+fn with_server_delivery_a_revocation_is_forced_after_the_rebalance_timeout() {
     let mut groups = moving(Delivery::Server);
     let (mut sessions, start) = (Sessions::default(), Instant::now());
     due(&mut sessions, &groups, start);
@@ -141,7 +141,7 @@ fn a_new_generation_gives_a_new_rebalance_timeout() {
 }
 
 #[test]
-fn what_nobody_is_in_is_forgotten() {
+fn session_state_of_an_empty_group_is_dropped() {
     let mut groups = stable();
     let mut sessions = Sessions::default();
     due(&mut sessions, &groups, Instant::now());

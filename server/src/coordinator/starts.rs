@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_first_begins_at_the_end() {
+    fn the_first_member_starts_at_the_log_end() {
         let mut group = Group::default();
         group.join(pattern("m"), 0).unwrap();
         let both: Vec<_> = partitions("t", 0..2).into_iter().collect();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_later_is_read_from_its_first_record() {
+    fn partitions_created_later_start_at_their_first_record() {
         let group = assigned();
         let (first, end) = begin(&group, &[("t", 3), ("tt", 1)], None);
         assert_eq!(first, [tp("t", 1), tp("t", 2), tp("tt", 0)]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_newcomer_wants_begins_at_the_end() {
+    fn a_topic_that_only_a_new_member_subscribes_to_starts_at_the_log_end() {
         let mut group = assigned();
         group.join(spec("n", &["tt", "u"]), 0).unwrap();
         let there = [("t", 1), ("tt", 1), ("u", 1)];
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn where_others_begin_elsewhere_nothing_is_decided() {
+    fn no_log_end_start_is_stored_if_members_have_different_reset_settings() {
         let mut group = assigned();
         let mut early = spec("n", &["t"]);
         early.settings.insert("early".into(), String::new());
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_by_hand_begin_at_the_end_too() {
+    fn manually_assigned_partitions_also_start_at_the_log_end() {
         let mut group = Group::default();
         let subscription = Subscription::Manual([tp("t", 1), tp("gone", 0)].into());
         group.join(MemberSpec { subscription, ..spec("m", &[]) }, 0).unwrap();

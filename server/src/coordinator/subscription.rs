@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_does_not_exist_is_not_shared_out() {
+    fn a_nonexistent_topic_is_not_assigned() {
         assert_eq!(shared(&Subscription::Topics(names(&["a", "none"]))), names(&["a"]));
     }
 
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_matches_the_exception_is_left_out() {
+    fn topics_matching_the_exclusion_pattern_are_omitted() {
         let except = |wanted: &str, except: &str| {
             let pattern = |text| TopicPattern::new(text).unwrap();
             Subscription::PatternExcept(pattern(wanted), pattern(except))
@@ -238,12 +238,12 @@ mod tests {
     }
 
     #[test]
-    fn claims_by_hand_are_not_shared_out() {
+    fn a_manual_subscription_adds_no_topics_to_automatic_assignment() {
         assert_eq!(shared(&Subscription::Manual(Partitions::new())), names(&[]));
     }
 
     #[test]
-    fn a_bad_pattern_is_refused_naming_it() {
+    fn an_invalid_topic_pattern_is_rejected() {
         let long = "x".repeat(PATTERN_BYTES_MAX + 1);
         for bad in ["", "(", "a)|(b", "((a{100}){100}){100}", &long] {
             let error = TopicPattern::new(bad).unwrap_err();

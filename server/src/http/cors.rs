@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_of_this_origin_or_an_allowed_one_change_something() {
+    fn browser_writes_require_the_same_origin_or_an_allowed_origin() {
         let rows: &[(&[(&'static str, &'static str)], bool)] = &[
             (&[], true),
             (&[("sec-fetch-site", "same-origin"), ("origin", "http://other")], true),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_get_that_moves_a_consumer_changes_something() {
+    fn a_get_that_advances_a_consumer_counts_as_state_changing() {
         for route in GETS_WITH_EFFECTS {
             assert!(has_effects(&Method::GET, Some(route)));
             assert!(has_effects(&Method::HEAD, Some(route)));

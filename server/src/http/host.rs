@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_this_node_and_no_other() {
+    fn the_host_header_must_name_this_node() {
         use ErrorKind::{InvalidRequest, WrongHost};
         let rows: &[(&'static str, Result<(), ErrorKind>)] = &[
             ("127.0.0.1:8080", Ok(())),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_called_as_its_machine_is() {
+    fn the_machine_hostname_is_an_allowed_host() {
         let Some(_name) = HostName::of_machine() else { return };
         let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
         let host = name.trim().to_owned().leak();
@@ -179,7 +179,7 @@ mod tests {
     type Row<'a> = (Version, &'a str, &'a [&'static str], Result<(), ErrorKind>);
 
     #[test]
-    fn a_host_is_said_once_and_says_one_thing() {
+    fn the_host_header_must_be_unique_and_match_the_request_uri() {
         use ErrorKind::{InvalidRequest, WrongHost};
         let (one, two) = (Version::HTTP_11, Version::HTTP_2);
         let rows: &[Row<'_>] = &[

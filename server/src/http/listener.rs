@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_of_the_proxy_may_end_with_a_slash() {
+    fn a_rest_proxy_path_may_have_a_trailing_slash() {
         for (uri, expected) in [
             ("/topics/", "/topics"),
             ("/consumers/g/", "/consumers/g"),

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_says_how_it_was_reached() {
+    fn the_base_url_is_derived_from_forwarding_headers() {
         let rows: &[(&[(&str, &str)], &str)] = &[
             (&[], "http://localhost"),
             (&[("host", "a:8080")], "http://a:8080"),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_is_passed_over() {
+    fn invalid_forwarding_headers_are_ignored() {
         for (name, value) in [
             ("x-forwarded-proto", "gopher"),
             ("x-forwarded-proto", "javascript"),

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_says_what_it_needs_and_the_documentation_too() {
+    fn every_route_declares_and_documents_its_required_permission() {
         let described = serde_json::to_value(crate::http::description()).unwrap();
         for (route, item) in described["paths"].as_object().unwrap() {
             for method in item.as_object().unwrap().keys() {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_nobody_knows_is_closed() {
+    fn an_unknown_route_is_denied() {
         assert_eq!(of(&Method::GET, "/v2/secrets"), None);
         assert_eq!(of(&Method::DELETE, "/v1/topics"), None);
         let records = "/v1/topics/{topic}/records";

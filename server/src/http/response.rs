@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_learns_its_outcome_and_a_read_its_range() {
+    async fn errors_include_the_outcome_for_writes_and_the_offset_range_for_reads() {
         let error = Error::new(ErrorKind::OutcomeUnknown, "leader lost");
         let (headers, body) = rendered(Method::POST, "*/*", error).await;
         assert_eq!(
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_problem_is_told_to_those_who_ask_for_one() {
+    async fn errors_use_problem_json_when_the_client_accepts_it() {
         let error = Error::new(ErrorKind::BodyTooLarge, "70 bytes");
         let (headers, body) = rendered(Method::POST, "application/problem+json", error).await;
         assert_eq!(headers[header::CONTENT_TYPE], PROBLEM);

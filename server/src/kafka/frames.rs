@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_come_one_by_one_however_large() {
+    async fn request_frames_of_any_size_are_read_in_order() {
         let sizes = [3, SMALL_BYTES + 1, 0, MOST];
         let mut sent = Vec::new();
         for (number, size) in (0u8..).zip(sizes) {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_a_request_is_refused_at_once() {
+    async fn an_invalid_request_frame_is_rejected_immediately() {
         for wrong in [&b"GET / HTTP/1.1\r\n"[..], &[0xff; 4], &[0x7f, 0xff, 0xff, 0xff]] {
             let refused = frames(wrong.to_vec()).next().await.unwrap_err();
             assert!(matches!(refused, CloseReason::Length { .. }), "{refused}");

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn somebody_stays_who_may_do_everything() {
+    fn the_last_admin_cannot_be_deleted_or_demoted() {
         let name = |name: &str| UserName::new(name).unwrap();
         let admin = |is_admin| Some(User { is_admin, ..User::default() });
         let mut table = AccessTable::default();
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_goes_with_its_user() {
+    fn deleting_a_user_deletes_its_tokens() {
         let name = |name: &str| UserName::new(name).unwrap();
         let mut table = AccessTable::default();
         let token = |called: &str| {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_made_once() {
+    fn a_node_identity_is_created_only_once() {
         let (_dir, state) = state();
         let first = Identity::open(&state, NodeId(1), vec![NodeId(1)]).unwrap();
         assert!(!first.disk.is_nil());
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn another_nodes_directory_is_refused_naming_both() {
+    fn another_nodes_directory_is_rejected_with_both_node_ids() {
         let (_dir, state) = state();
         Identity::open(&state, NodeId(1), Vec::new()).unwrap();
         let error = Identity::open(&state, NodeId(2), Vec::new()).unwrap_err().to_string();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_came_with_a_move_is_known_until_it_is_gone() {
+    fn a_reassigned_replicas_arrival_is_persisted_until_removed() {
         let (_dir, state) = state();
         let (first, second) = (GroupId::new(7), GroupId::new(300));
         let arrival = Arrival { incarnation: 2, revision: 99 };
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_known_again_with_their_disks() {
+    fn peer_registrations_are_persisted_with_their_disk_ids() {
         let (_dir, state) = state();
         let peer = Registration {
             id: NodeId(2),

@@ -51,7 +51,7 @@ fn each_reservation_of_producer_ids_has_a_revision_of_its_own() {
 }
 
 #[test]
-fn the_first_found_names_the_cluster() {
+fn only_the_first_bootstrap_command_sets_the_cluster_id() {
     let mut image = three_brokers();
     let before = image.clone();
     image.apply(Command::Found { cluster: Uuid::from_u128(5) }).unwrap();
@@ -60,7 +60,7 @@ fn the_first_found_names_the_cluster() {
 }
 
 #[test]
-fn a_known_id_on_another_disk_is_refused_naming_both() {
+fn a_known_broker_id_on_another_disk_is_rejected_with_both_disk_ids() {
     let mut image = three_brokers();
     let wiped = Registration { disk: Uuid::from_u128(77), ..broker(2) };
     let Err(Refusal::Rejected(error)) = image.apply(Command::Register(wiped)) else {
@@ -80,14 +80,14 @@ fn a_broker_moves_to_another_address() {
 }
 
 #[test]
-fn a_registration_without_news_changes_nothing() {
+fn an_identical_registration_changes_nothing() {
     let mut image = three_brokers();
     let before = image.revision();
     assert_eq!(image.apply(Command::Register(broker(3))), Ok(before));
 }
 
 #[test]
-fn partitions_get_groups_of_their_own() {
+fn each_partition_gets_its_own_raft_group() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 2)).unwrap();
     image.apply(create(&image, "b", 1)).unwrap();
@@ -98,7 +98,7 @@ fn partitions_get_groups_of_their_own() {
 }
 
 #[test]
-fn a_name_is_taken_once() {
+fn a_duplicate_topic_name_is_rejected() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
     let again = create(&image, "a", 1);
@@ -114,7 +114,7 @@ fn a_placement_from_an_older_image_is_stale() {
 }
 
 #[test]
-fn a_placement_names_distinct_known_brokers() {
+fn a_placement_requires_distinct_known_brokers() {
     let mut image = three_brokers();
     for replicas in [vec![], vec![NodeId(1), NodeId(1)], vec![NodeId(9)]] {
         let command = Command::CreateTopic {
@@ -143,7 +143,7 @@ fn a_topic_has_at_most_a_thousand_partitions() {
 }
 
 #[test]
-fn added_partitions_follow_the_last() {
+fn added_partitions_are_numbered_after_the_existing_ones() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
     image.apply(create(&image, "b", 1)).unwrap();
@@ -173,7 +173,7 @@ fn a_deleted_group_is_known_as_deleted_and_never_used_again() {
 }
 
 #[test]
-fn a_topic_made_anew_is_not_deleted_by_an_old_request() {
+fn a_recreated_topic_is_not_deleted_by_a_stale_request() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
     let old = Command::DeleteTopic { name: name("a"), id: Uuid::from_u128(1234) };
@@ -211,7 +211,7 @@ fn a_damaged_checkpoint_is_an_error() {
 }
 
 #[test]
-fn checkpoints_of_earlier_forms_are_still_read() {
+fn checkpoints_in_older_formats_are_still_readable() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 3)).unwrap();
     let first = (
@@ -261,7 +261,7 @@ fn a_broker_leaves_once_it_has_no_replica_and_its_id_is_never_used_again() {
 }
 
 #[test]
-fn a_level_is_raised_and_never_lowered() {
+fn the_feature_level_can_be_raised_but_not_lowered() {
     let mut image = three_brokers();
     let software = |level| Software { version: format!("0.{level}.0"), level };
     for (level, expected) in [(3, 3), (2, 3), (4, 4)] {
@@ -279,7 +279,7 @@ fn create_coordinators(image: &Image, count: usize) -> Command {
 }
 
 #[test]
-fn coordinators_are_made_once_and_their_number_stays() {
+fn coordinators_are_created_once_and_their_count_is_fixed() {
     let mut image = three_brokers();
     assert_eq!(image.coordinator_of("g"), None);
     image.apply(create(&image, "t", 1)).unwrap();
@@ -292,7 +292,7 @@ fn coordinators_are_made_once_and_their_number_stays() {
 }
 
 #[test]
-fn a_coordinators_group_is_no_partitions_and_not_deleted() {
+fn a_coordinator_group_has_no_partition_and_is_not_considered_deleted() {
     let mut image = three_brokers();
     image.apply(create(&image, "t", 1)).unwrap();
     image.apply(create_coordinators(&image, 2)).unwrap();

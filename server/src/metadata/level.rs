@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_that_is_too_old_is_told_which_one_is_not() {
+    fn the_error_for_an_outdated_version_names_the_version_to_install() {
         let software = |version: &str, level| Software { version: version.to_owned(), level };
         let (old, new) = (software("0.1.0", 1), software("0.2.0", 2));
         assert_eq!(new.too_old_for(&old), None);

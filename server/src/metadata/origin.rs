@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_decision_does_not_take_a_topic_from_a_new_session() {
+    fn a_stale_decision_does_not_affect_a_topic_claimed_by_a_new_session() {
         let mut image = image_with_copy();
         let first = Uuid::from_u128(1);
         let expected = Some((first, CopyState::Claimed));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_is_checkpointed_and_ends_with_its_topic() {
+    fn an_origin_is_checkpointed_and_deleted_with_its_topic() {
         let mut image = image_with_copy();
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         assert!(image.encode().len() <= image.encoded_bytes_max());

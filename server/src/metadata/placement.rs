@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_of_one_partition_go_round() {
+    fn leaders_of_single_partition_topics_are_assigned_round_robin() {
         let mut sites = plain(3);
         let mut leaders = Vec::new();
         for _ in 0..6 {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_whose_disk_is_full_gets_replicas_only_where_others_are_too_few() {
+    fn a_broker_with_a_full_disk_gets_replicas_only_as_a_last_resort() {
         let with_one_full = |brokers: u64| {
             let mut sites = plain(brokers);
             sites[0].is_full = true;
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_lie_on_all_racks() {
+    fn replicas_are_spread_across_all_racks() {
         let mut sites = plain(6);
         for (site, rack) in sites.iter_mut().zip(["a", "a", "b", "b", "c", "c"]) {
             site.rack = Some(rack.into());
@@ -347,7 +347,7 @@ mod tests {
         }
 
         #[test]
-        fn equal_racks_do_not_cost_balance(
+        fn placement_stays_balanced_with_equal_sized_racks(
             racks in 1..5_u64, each in 1..4_u64, partitions in 1..40_usize,
         ) {
             let mut sites = plain(racks * each);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_to_be_kept_otherwise_is_tuned() {
+    fn a_log_is_reconfigured_when_its_settings_change() {
         let other = Tuning { flush: FlushPolicy::Os, ..usual() };
         let held = [(1, Held::Open(other)), (2, Held::Open(usual()))];
         assert_eq!(plan(&held), (vec![], vec![], vec![1]));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_kept_as_it_should_be_is_left_alone() {
+    fn a_log_with_unchanged_settings_is_not_reconfigured() {
         let held = [(1, Held::Open(usual())), (2, Held::Open(usual()))];
         assert_eq!(plan(&held), (vec![], vec![], vec![]));
     }
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_group_waits_for_its_operator() {
+    fn a_broken_group_is_not_reopened_automatically() {
         assert_eq!(plan(&[(1, Held::Broken), (2, Held::Broken)]), (vec![], vec![], vec![]));
     }
 
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_follows_its_group_and_only_the_newest_image() {
+    fn replica_reconciliation_follows_membership_and_only_the_newest_image() {
         let mut image = image();
         let third = Registration { id: NodeId(3), ..image.broker(NodeId(1)).unwrap().clone() };
         image.apply(Command::Register(third)).unwrap();

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn without_settings_a_topic_is_durable_and_takes_a_mebibyte() {
+    fn a_topic_defaults_to_durable_writes_and_a_1_mib_batch_limit() {
         let settings = Settings::default();
         assert_eq!(settings.flush(), FlushPolicy::Always);
         assert_eq!(settings.batch_bytes_max(), 1_048_588);
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_may_be_an_hour_ahead_and_as_old_as_it_likes() {
+    fn default_timestamp_limits_are_one_hour_ahead_and_unlimited_age() {
         let now = 1_700_000_000_000;
         let bounds = Settings::default().timestamp_bounds();
         assert_eq!(bounds.before, TimestampBounds::ANY_BEFORE);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_has_both_its_bounds() {
+    fn interval_flush_has_both_a_time_and_a_message_limit() {
         let settings = settings(&[(FLUSH_POLICY, "interval"), (FLUSH_MS, "250")]);
         let expected =
             FlushPolicy::Interval { every: Duration::from_millis(250), messages: 10_000 };
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_kept_for_a_week_whatever_their_size() {
+    fn default_retention_is_one_week_with_no_size_limit() {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         assert_eq!(Settings::default().retention(), week);
         let settings = settings(&[(RETENTION_MS, "-1"), (RETENTION_BYTES, "0")]);
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_says_what_goes() {
+    fn cleanup_policy_selects_retention_and_compaction() {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         let rows = [
             ("delete", week, false, false),
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_as_the_broker_says_unless_the_topic_does() {
+    fn segment_settings_default_to_the_brokers_unless_the_topic_overrides_them() {
         let week = Some(604_800_000);
         assert_eq!(Settings::default().roll(), Roll { bytes: None, ms: week });
         let settings = settings(&[(SEGMENT_BYTES, "65536"), (SEGMENT_MS, "10")]);
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_of_commands_is_small_however_large_those_of_records_are() {
+    fn command_log_segments_are_capped_regardless_of_the_segment_size() {
         let bytes = |segment_bytes| Tuning::of_commands(segment_bytes).roll.bytes.unwrap();
         assert_eq!(bytes(64 << 10), 64 << 10);
         assert_eq!(bytes(1 << 30), 16 << 20);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_agrees_with_a_default_in_force() {
+    fn an_explicit_setting_matches_an_equal_default() {
         let none = Settings::default();
         assert!(none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "always".into())])));
         assert!(!none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "os".into())])));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_codec_makes_of_a_full_image_is_below_the_bound_and_can_be_read() {
+    fn a_full_image_encodes_within_the_size_limit_and_round_trips() {
         let (image, error) = full();
         assert_eq!(error.kind, ErrorKind::PolicyViolation);
         let bytes = image.encode();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_image_takes_no_more_until_something_goes() {
+    fn a_full_image_rejects_additions_until_something_is_deleted() {
         let (mut image, _) = full();
         let name = |number: u32| TopicName::new(&format!("topic-{number}")).unwrap();
         let long = Some("x".repeat(60_000));

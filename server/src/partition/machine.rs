@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_machine_knows_the_producers_of_the_one_that_was_stored() {
+    fn a_checkpoint_restores_the_producer_state() {
         let mut machine = PartitionMachine::new(Replicated::default());
         heard(&mut machine, Some(7), 0);
         heard(&mut machine, None, 1);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_machine_knows_what_was_decided_of_its_compaction() {
+    fn a_checkpoint_restores_the_compaction_goal() {
         let kept = Replicated::default();
         let mut machine = PartitionMachine::new(kept.clone());
         let goal = Goal { upto: Offset::new(9), tombstones_below: Offset::new(4) };
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_from_before_partitions_had_a_state_is_an_empty_one() {
+    fn a_legacy_checkpoint_without_partition_state_restores_as_empty() {
         let mut machine = PartitionMachine::new(Replicated::default());
         let empty = machine.checkpoint();
         heard(&mut machine, Some(7), 0);

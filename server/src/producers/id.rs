@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_that_of_its_authors() {
+    fn the_hash_matches_the_fnv_1a_test_vectors() {
         // draft-eastlake-fnv: test vectors of FNV-1a, 128 bits.
         assert_eq!(fnv_1a(b"a"), 0xd228_cb69_6f1a_8caf_7891_2b70_4e4a_8964);
         assert_eq!(fnv_1a(b"foobar"), 0x343e_1662_793c_64bf_6f0d_3597_ba44_6f18);
     }
 
     #[test]
-    fn the_kinds_never_meet() {
+    fn allocated_named_and_one_shot_producer_ids_never_overlap() {
         let allocated = ProducerId::new(HASHED - 1).unwrap();
         assert!(allocated.is_allocated() && !allocated.is_one_shot());
         for text in [&b"a"[..], b"orders-service-1", b"", &[0xff; 300]] {

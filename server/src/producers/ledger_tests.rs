@@ -64,7 +64,7 @@ fn is_woken(change: &mut Change) -> bool {
 }
 
 #[test]
-fn the_next_batch_goes_once_the_one_before_it_is_placed() {
+fn the_next_batch_proceeds_once_the_previous_one_has_a_log_position() {
     let ledger = Arc::default();
     let first = mine(&ledger, T1, 0);
     let mut waits = change(claim(&ledger, T1, 1));
@@ -79,7 +79,7 @@ fn the_next_batch_goes_once_the_one_before_it_is_placed() {
 }
 
 #[test]
-fn a_batch_on_its_way_is_not_claimed_again_until_its_fate_is_known() {
+fn an_in_flight_batch_is_not_claimed_again_until_its_outcome_is_known() {
     let ledger = Arc::default();
     let first = mine(&ledger, T1, 0);
     assert_eq!(name(&claim(&ledger, T1, 0)), "twin");
@@ -95,7 +95,7 @@ fn a_batch_on_its_way_is_not_claimed_again_until_its_fate_is_known() {
 }
 
 #[test]
-fn what_never_reached_the_log_is_claimed_anew() {
+fn a_batch_that_never_reached_the_log_can_be_claimed_again() {
     let ledger = Arc::default();
     let first = mine(&ledger, T1, 0);
     let mut twin = change(claim(&ledger, T1, 0));
@@ -105,7 +105,7 @@ fn what_never_reached_the_log_is_claimed_anew() {
 }
 
 #[test]
-fn what_the_log_was_given_and_did_not_say_it_has_stays_claimed() {
+fn a_submitted_batch_with_an_unknown_outcome_stays_claimed() {
     let ledger = Arc::default();
     let first = mine(&ledger, T1, 0);
     first.submitted();
@@ -115,7 +115,7 @@ fn what_the_log_was_given_and_did_not_say_it_has_stays_claimed() {
 }
 
 #[test]
-fn a_new_term_drops_what_was_on_its_way_and_wakes_who_waited() {
+fn a_new_term_drops_in_flight_batches_and_wakes_waiters() {
     let ledger = Arc::default();
     let first = mine(&ledger, T1, 0);
     place(&first);
@@ -140,7 +140,7 @@ fn a_committed_batch_of_another_leader_ends_our_term() {
 }
 
 #[test]
-fn what_comes_too_early_waits_while_it_has_patience() {
+fn an_out_of_order_batch_waits_until_its_timeout() {
     let ledger: Arc<Ledger> = Arc::default();
     let early = |number| ledger.claim(T1, &batch(number), Patience::Left);
     // An unknown producer may start at any sequence number, but its first batch may still arrive.
@@ -157,7 +157,7 @@ fn what_comes_too_early_waits_while_it_has_patience() {
 }
 
 #[test]
-fn nothing_is_left_of_who_came_and_went() {
+fn dropped_claims_and_waiters_leave_no_pending_state() {
     let ledger: Arc<Ledger> = Arc::default();
     drop(change(ledger.claim(T1, &batch(3), Patience::Left)));
     drop(mine(&ledger, T1, 0));

@@ -32,7 +32,7 @@ const fn duplicate(of: u64) -> SequenceVerdict {
 }
 
 #[test]
-fn an_unknown_producer_may_begin_anywhere() {
+fn an_unknown_producer_may_start_at_any_sequence() {
     assert_eq!(judge(&table(&[]), batch(P, 0, 0, 3)), SequenceVerdict::Next);
     assert_eq!(judge(&table(&[batch(8, 0, 0, 3)]), batch(P, 4, 77, 3)), SequenceVerdict::Next);
 }
@@ -63,18 +63,18 @@ fn each_of_the_last_five_batches_is_a_duplicate() {
 }
 
 #[test]
-fn the_batch_after_the_last_is_next() {
+fn a_batch_with_the_next_sequence_is_accepted() {
     assert_eq!(judge(&table(&[batch(P, 0, 0, 3)]), batch(P, 0, 3, 9)), SequenceVerdict::Next);
 }
 
 #[test]
-fn a_batch_further_on_is_a_gap() {
+fn a_batch_that_skips_sequences_is_a_gap() {
     let table = table(&[batch(P, 0, 0, 3)]);
     assert_eq!(judge(&table, batch(P, 0, 4, 3)), SequenceVerdict::Refused(Refusal::Gap { due: 3 }));
 }
 
 #[test]
-fn a_batch_that_was_cut_another_way_is_stale() {
+fn an_overlapping_batch_with_different_boundaries_is_stale() {
     let table = table(&[batch(P, 0, 0, 3)]);
     for other in [batch(P, 0, 0, 2), batch(P, 0, 1, 2), batch(P, 0, 2, 3)] {
         assert_eq!(
@@ -104,7 +104,7 @@ fn sequences_wrap_from_the_largest_to_0() {
 }
 
 #[test]
-fn a_batch_on_its_way_counts_as_if_it_were_there() {
+fn an_in_flight_batch_counts_in_sequence_validation() {
     let table = table(&[batch(P, 0, 0, 3)]);
     let before = batch(P, 0, 3, 3);
     assert_eq!(table.judge(&batch(P, 0, 6, 3), Some(&before)), SequenceVerdict::Next);
@@ -116,7 +116,7 @@ fn a_batch_on_its_way_counts_as_if_it_were_there() {
 }
 
 #[test]
-fn a_key_is_for_one_batch() {
+fn an_idempotency_key_cannot_be_reused_for_a_different_batch() {
     let key = ProducerId::one_shot(b"order-17").get();
     let table = table(&[batch(key, 0, 0, 3)]);
     assert_eq!(judge(&table, batch(key, 0, 0, 3)), duplicate(0));
@@ -129,7 +129,7 @@ fn a_key_is_for_one_batch() {
 }
 
 #[test]
-fn who_was_applied_longest_ago_is_forgotten_first_and_keys_push_out_no_producer() {
+fn eviction_is_lru_and_idempotency_keys_never_evict_producers() {
     let mut table = Table::bounded(2, 2);
     let key = |number: u8| ProducerId::one_shot(&[number]).get();
     let mut offsets = (0..).map(Offset::new);
@@ -161,7 +161,7 @@ async fn producers_beyond_the_most_recent_ones_expire_by_age() {
 }
 
 #[test]
-fn a_table_that_cannot_be_is_not_restored() {
+fn an_invalid_producer_table_is_not_restored() {
     let kept = CommittedBatch { first: 0, last: 0, base_offset: Offset::ZERO };
     let key = ProducerId::one_shot(b"k").get();
     for (producers, keys) in [
@@ -176,7 +176,7 @@ fn a_table_that_cannot_be_is_not_restored() {
 }
 
 #[test]
-fn a_full_table_is_a_small_checkpoint() {
+fn a_full_producer_table_has_a_small_checkpoint() {
     // A log keeps one checkpoint for each sealed segment. This is 3 % of a segment of the default size.
     const BYTES_MAX: usize = 2 << 20;
     let mut table = Table::default();
@@ -295,7 +295,7 @@ fn id(number: u8) -> i64 {
 
 proptest! {
     #[test]
-    fn the_table_says_what_the_whole_history_says(steps in prop::collection::vec(step(), 1..60)) {
+    fn the_producer_table_matches_a_model_with_the_full_history(steps in prop::collection::vec(step(), 1..60)) {
         const MOST: usize = 3;
         let mut table = Table::bounded(MOST, MOST);
         let mut model = Model::default();

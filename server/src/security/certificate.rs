@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_whose_it_is() {
+    fn a_certificate_identifies_its_holder() {
         let cluster = Uuid::new_v4();
         let (_, files) = Authority::make(cluster).unwrap();
         let authority = Authority::read(&files).unwrap();
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_nobodys() {
+    fn malformed_certificate_uris_identify_no_holder() {
         let cluster = Uuid::nil();
         let read = |rest: &str| Holder::read(&format!("ottla://{cluster}/{rest}"));
         assert_eq!(read("node/1"), Some(Holder::Node(cluster, NodeId(1))));

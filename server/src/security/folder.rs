@@ -203,7 +203,7 @@ mod tests {
     use crate::security::{Mechanism, Tls};
 
     #[test]
-    fn a_folder_has_what_nodes_and_users_need_and_nobody_else_reads_it() {
+    fn a_cluster_folder_has_node_and_user_credentials_and_is_owner_only() {
         let dir = tempfile::tempdir().unwrap();
         let (path, cluster) = (dir.path().join("c"), Uuid::new_v4());
         ClusterFolder::make(&path, cluster).unwrap();

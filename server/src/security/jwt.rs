@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_counts_that_its_provider_signed_for_us() {
+    fn a_token_signed_by_the_provider_for_our_audience_is_accepted() {
         let provider = Provider::new();
         let keys = provider.keys();
         for header in [json!({ "alg": "ES256", "kid": "e" }), json!({ "alg": "EdDSA", "kid": "o" })]
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_within_the_clock_allowance_gets_a_session() {
+    fn a_token_within_the_allowed_clock_skew_gets_a_session() {
         let provider = Provider::new();
         let token = provider.sign(&json!({ "alg": "ES256" }), &claims());
         let until = |now| check(&token, &provider.keys(), &expected(), now).unwrap().until;
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_a_token_says_it_does_not_count() {
+    fn a_token_with_an_invalid_header_or_claims_is_rejected() {
         let provider = Provider::new();
         let (keys, right) = (provider.keys(), json!({ "alg": "ES256", "kid": "e" }));
         let refused = |header: &Value, claims: &Value| {
@@ -385,7 +385,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_a_token_by_chance(text in "([A-Za-z0-9_-]{0,40}\\.){0,4}[A-Za-z0-9_-]{0,40}") {
+        fn arbitrary_text_is_never_a_valid_token(text in "([A-Za-z0-9_-]{0,40}\\.){0,4}[A-Za-z0-9_-]{0,40}") {
             prop_assert!(check(&text, &KeySet::default(), &expected(), NOW).is_err());
         }
     }

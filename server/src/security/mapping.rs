@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_cannot_be_read_is_shown() {
+    fn an_unparsable_mapping_rule_is_quoted_in_the_error() {
         for wrong in ["", "CN=a", "RULE:a", "RULE:a/b", "RULE:(/b/", "DEFAULT DEFAULT"] {
             assert!(wrong.parse::<NameMapping>().is_err(), "{wrong}");
         }

@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_larger_than_a_seconds_worth_passes_and_is_waited_for() {
+    fn a_request_over_one_second_of_quota_is_admitted_then_throttled() {
         let (start, rate) = (Instant::now(), Rate { per_second: 1000, seconds: 1 });
         let after = |ms| start + Duration::from_millis(ms);
         let mut bucket = Bucket::full(rate, start);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_is_somebodys_and_leaves_something() {
+    fn a_quota_requires_a_valid_owner_and_a_positive_limit() {
         let text = |name: Option<&str>| name.map(str::to_owned);
         let owner = |user, client_id, ip| {
             let owner = QuotaOwner { user: text(user), client_id: text(client_id), ip: text(ip) };

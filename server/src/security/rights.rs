@@ -281,7 +281,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(6000))]
         #[test]
-        fn a_decision_is_that_of_the_rules_one_by_one(
+        fn authorization_matches_a_naive_rule_by_rule_evaluation(
             rules in prop::collection::vec(rule(), 0..24),
             names in prop::collection::vec(prop_oneof!["[abc]{1,5}", "a{14}[abc]{1,5}"], 8),
         ) {
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_write_somewhere_may_produce() {
+    fn write_permission_on_any_topic_allows_producing() {
         let allow = |name: &str, is_prefix| Rule {
             principal: "User:a".to_owned(),
             host: EVERY.to_owned(),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn an_administrator_may_do_all_and_others_nothing_by_themselves() {
+    fn admins_have_all_permissions_and_other_users_none_by_default() {
         let topic = |rights: &Rights| rights.may(Operation::Delete, ResourceKind::Topic, "t");
         assert!(topic(&Rights::of_admin()) && !topic(&Rights::default()));
         assert!(Rights::of_admin().may_create_topic("t"));

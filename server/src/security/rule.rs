@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_means_something() {
+    fn acl_validation_accepts_only_meaningful_rules() {
         rule("t").check().unwrap();
         let cluster =
             Rule { resource: ResourceKind::Cluster, operation: Operation::Alter, ..rule(CLUSTER) };
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_addresses_and_networks() {
+    fn acl_hosts_accept_ip_addresses_and_networks() {
         let covers = |host: &str, from: &str| {
             Rule { host: host.to_owned(), ..rule("t") }.covers(from.parse().unwrap())
         };
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_kafkas() {
+    fn acl_enum_codes_match_kafka() {
         assert_eq!(Operation::numbered(12), Some(Operation::IdempotentWrite));
         assert_eq!((Operation::All.number(), ResourceKind::Cluster.number()), (2, 4));
         assert_eq!(Operation::numbered(0), None);

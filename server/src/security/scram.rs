@@ -341,7 +341,7 @@ mod tests {
 
     /// The exchange of RFC 7677, section 3.
     #[test]
-    fn the_exchange_is_that_of_the_rfc() {
+    fn the_scram_exchange_matches_the_rfc_example() {
         let first = FirstMessage::read(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
         assert_eq!(first.name, "user");
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_message_that_wants_more_is_refused() {
+    fn a_client_first_message_with_unsupported_features_is_rejected() {
         let name = |text: &str| FirstMessage::read(text.as_bytes()).map(|first| first.name);
         assert_eq!(name("n,,n=a=2Cb=3Dc,r=x").as_deref(), Some("a,b=c"));
         assert_eq!(name("n,a=u,n=u,r=x").as_deref(), Some("u"));
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nonce_that_was_sent_twice_is_taken_in_private_only() {
+    fn a_repeated_client_nonce_is_accepted_only_on_a_private_connection() {
         let first = || FirstMessage::read(b"n,,n=u,r=abc").unwrap();
         let verifier = Verifier::of(Mechanism::Sha512, "secret");
         let exchange = Exchange::with_nonce(Mechanism::Sha512, first(), verifier.clone(), "def");
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_has_a_salt_that_stays_and_no_password() {
+    fn an_unknown_user_gets_a_stable_salt_and_no_valid_password() {
         let nobody = || Verifier::of_nobody(Mechanism::Sha256, b"key", "eve");
         assert_eq!(nobody().salt, nobody().salt);
         assert!(!nobody().is_of(Mechanism::Sha256, ""));

@@ -76,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn controls_become_visible_and_other_text_is_unchanged() {
+    fn control_characters_are_escaped_and_other_text_is_unchanged() {
         let hostile = "a\x1b]0;X\x07\r\n\t\u{9b}\u{202e}\x7f";
         assert_eq!(escape_line(hostile), r"a\x1b]0;X\x07\r\n\t\u{9b}\u{202e}\x7f");
         assert_eq!(escape_text("a\r\n\tb"), "a\\r\n\tb");

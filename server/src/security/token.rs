@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_known_by_its_hash_until_it_ends() {
+    fn a_token_is_identified_by_its_hash_and_valid_until_it_expires() {
         let (text, hash) = TokenHash::make();
         assert_eq!(TokenHash::of(&text), Some(hash));
         assert_ne!(TokenHash::of(&format!("{text}x")), Some(hash));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_can_be_sent_by_every_client() {
+    fn user_names_are_limited_to_what_every_client_can_send() {
         for name in ["alice", "Zoë", "a b", "CN;x", "ops/3"] {
             assert_eq!(UserName::new(name).unwrap().principal(), format!("User:{name}"));
         }

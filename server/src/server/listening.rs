@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_means_nothing_to_others_is_not_told_them() {
+    fn a_wildcard_address_is_not_advertised() {
         let all = address("0.0.0.0:80");
         let error = advertised("http", None, all).unwrap_err().to_string();
         assert!(error.contains("advertise-http"), "{error}");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_beyond_this_machine_says_that_it_is_meant() {
+    fn listening_on_a_non_loopback_address_requires_an_explicit_opt_in() {
         for here in ["127.0.0.1:1", "127.9.8.7:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
             let listening = [("http", address(here)), ("peer", address(here))];
             assert!(check_exposure(true, false, listening.into_iter()).is_ok(), "{here}");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_is_reached_where_the_founders_say() {
+    fn an_initial_member_must_listen_on_its_configured_peer_address() {
         let founder = |peer: &str| Config {
             initial: vec![Founder { id: 1, peer: peer.into() }],
             ..Config::default()
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_file_is_whole_or_not_there() {
+    fn the_addresses_file_is_written_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("addresses.json");
         let (http, peer) = (address("127.0.0.1:1"), address("127.0.0.1:2"));

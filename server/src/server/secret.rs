@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_one_user_share_a_secret_that_only_he_can_read() {
+    fn nodes_of_one_os_user_share_a_secret_readable_only_by_that_user() {
         let home = tempfile::tempdir().unwrap();
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let first = find_with(None, one.path(), Some(home.path())).unwrap();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_that_is_given_goes_before_what_was_kept() {
+    fn an_explicit_secret_file_overrides_the_stored_secret() {
         let data = tempfile::tempdir().unwrap();
         let given = data.path().join("given");
         fs::write(&given, "  a secret of some length\n\n").unwrap();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_holds_no_secret_is_named() {
+    fn an_invalid_secret_file_is_named_in_the_error() {
         let data = tempfile::tempdir().unwrap();
         let given = data.path().join("given");
         let refusal = || find_with(Some(&given), data.path(), None).unwrap_err().to_string();

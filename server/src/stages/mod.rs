@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_waited_for_what_came_last() {
+    fn proposal_latency_is_attributed_to_the_stage_that_finished_last() {
         use Stage::{Apply, Log, Replicate, Turn};
         let usual = split(10, Some(30), Some(90));
         assert_eq!(usual, [(Turn, 10), (Log, 20), (Replicate, 60), (Apply, 10)]);
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_task_of_a_request_notes_its_long_parts_and_all_if_it_is_traced() {
+    async fn a_request_records_only_slow_stages_unless_it_is_traced() {
         let stages = Stages::since(Instant::now());
         stages.follow(async { drop(begin(Stage::Read, None)) }).await;
         assert_eq!(stages.parts(), []);
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn parts_of_another_node_lie_between_question_and_answer() {
+    async fn remote_stages_are_placed_between_the_request_and_the_response() {
         let began = Instant::now();
         let stages = Stages::since(began);
         let part = StageInterval {

@@ -73,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn parts_one_after_the_other_are_all_of_it() {
+    fn sequential_stages_are_all_on_the_critical_path() {
         let parts = [part(Body, 1, (0, 5)), part(Log, 1, (6, 20)), part(Replicate, 1, (20, 90))];
         assert_eq!(path(&parts, 100), [(Replicate, 70), (Log, 14), (Body, 5)]);
         assert_eq!(path(&[], 100), []);
     }
 
     #[test]
-    fn of_partitions_at_the_same_time_the_last_counts() {
+    fn the_critical_path_follows_the_last_partition_to_finish() {
         let parts = [
             part(Log, 1, (0, 80)),
             part(Apply, 1, (80, 81)),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_another_node_is_what_that_node_did_not_use() {
+    fn forwarding_time_excludes_time_spent_on_the_remote_node() {
         let parts = [
             part(Forward, 1, (0, 100)),
             part(Turn, 1, (30, 40)),

@@ -73,7 +73,7 @@ mod tests {
     const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn a_trace_is_read_as_the_standard_has_it() {
+    fn a_traceparent_header_is_parsed_per_the_w3c_standard() {
         let trace = Trace::parse(GIVEN).unwrap();
         assert_eq!(trace.id, 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736);
         assert_eq!((trace.parent, trace.is_sampled), (Some(0x00f0_67aa_0ba9_02b7), true));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_trace_is_none() {
+    fn an_invalid_traceparent_header_is_ignored() {
         let wrong = [
             String::new(),
             GIVEN.to_uppercase(),

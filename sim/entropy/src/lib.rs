@@ -167,7 +167,7 @@ mod tests {
     use std::time::{Instant, UNIX_EPOCH};
 
     #[test]
-    fn a_thread_has_the_time_that_it_is_told() {
+    fn clock_override_applies_only_to_the_calling_thread() {
         scope(|scope| {
             scope.spawn(|| {
                 set_time(Duration::ZERO);

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_keeps_its_peaks() {
+    fn downsampling_a_long_series_keeps_its_peaks() {
         let mut points: Vec<(f64, f64)> = (0..5000).map(|x| (f64::from(x), 1.0)).collect();
         points[4321].1 = 9.0;
         let thin = thinned(&points);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_makes_no_plot() {
+    fn empty_data_produces_no_plot() {
         let plot = Plot { title: "t", x: "s", y: "ms", scale: Scale::Linear, lines: Vec::new() };
         assert_eq!(plot.svg(), "");
     }

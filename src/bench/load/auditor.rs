@@ -196,7 +196,7 @@ mod tests {
     use crate::bench::wire::record::RecordWriter;
 
     #[test]
-    fn what_is_read_before_its_outcome_is_known_waits_for_it() {
+    fn a_record_read_before_its_produce_outcome_is_held_until_it_is_known() {
         let mut pen = RecordWriter::new(1, 64, RecordWriter::filler(64));
         let first = pen.next();
         let values: Vec<Vec<u8>> = (0..3)
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sent_makes_a_difference() {
+    fn a_record_that_was_never_produced_fails_the_audit() {
         let (ledger, mut sums) = (WriteOutcomeTracker::default(), AuditTallies::default());
         let mut value = Vec::new();
         RecordWriter::new(9, 64, RecordWriter::filler(64)).write(0, &mut value);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_parts_go_while_enough_is_left() {
+    fn whole_parts_are_trimmed_while_enough_bytes_remain() {
         let mut kept = RetainedRanges::default();
         let part = 8 << 20;
         for number in 1..=3 {

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_taken_is_counted_once() {
+    fn taking_the_recorded_samples_resets_the_recorder() {
         let recorder = Recorder::default();
         recorder.request(Duration::from_millis(2), 10, 1000);
         recorder.page(500, [Duration::from_millis(4), Duration::from_hours(2)]);

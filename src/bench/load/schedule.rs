@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_requests_are_due_at_fixed_times() {
+    fn open_loop_requests_are_scheduled_at_fixed_times() {
         let (first, every) = (Duration::from_millis(5), Duration::from_millis(20));
         let pace = Pace::Open { first, every };
         let due = |n| pace.due(n).unwrap().as_millis();

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_the_longest_that_reaches_into_the_span() {
+    fn the_longest_gap_overlapping_the_interval_is_reported() {
         let (log, zero) = (AckTimes::default(), Instant::now());
         let at = |ms| zero + Duration::from_millis(ms);
         for ms in [0, 90, 100, 150, 155, 300] {

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_event_has_its_value() {
+    fn the_value_of_each_sse_event_is_extracted() {
         let events = "id: 0:7\ndata: {\"partition\":0,\"value\":\"abcd\",\"headers\":[]}\n\n: hb\n\n\
                       id: 0:8\ndata: {\"partition\":0,\"value\":\"efgh\",\"headers\":[]}\n\n";
         assert_eq!(values(events, 4).collect::<Vec<_>>(), [b"abcd", b"efgh"]);

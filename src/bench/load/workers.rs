@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_partition_has_somebody_and_everybody_a_partition() {
+    fn every_partition_has_a_worker_and_every_worker_a_partition() {
         assert_eq!(share(1, 3, 7), [1, 4]);
         assert_eq!(share(0, 3, 7), [0, 3, 6]);
         assert_eq!(share(6, 16, 4), [2]);

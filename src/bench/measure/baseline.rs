@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_is_a_fraction_of_each_roof() {
+    fn a_result_is_reported_as_a_fraction_of_each_baseline() {
         let baseline = Baseline {
             file_megabytes_per_second: 300.0,
             file_megabytes_per_second_each_copy: 100.0,

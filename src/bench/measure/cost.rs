@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_told_of_the_largest_broker() {
+    fn memory_is_reported_for_the_broker_that_uses_the_most() {
         let sample = |resident: &[u64]| Sample {
             second: 1.0,
             broker_cpu_percent: None,

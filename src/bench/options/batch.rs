@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_makes_it_a_size() {
+    fn a_batch_value_with_a_unit_is_parsed_as_a_byte_size() {
         assert_eq!("1000".parse(), Ok(RequestSize::Records(1000)));
         assert_eq!("64KiB".parse(), Ok(RequestSize::Bytes(65_536)));
         assert_eq!("1MiB".parse(), Ok(RequestSize::Bytes(1 << 20)));

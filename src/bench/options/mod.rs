@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_holds_what_was_asked_for() {
+    fn records_per_request_follows_the_batch_options() {
         for (line, records) in [
             ("", 655),
             ("--path single", 1),
@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_option_and_its_bounds() {
+    fn a_validation_error_names_the_option_and_its_bounds() {
         for (line, told) in [
             ("--record-size 31", "--record-size 31: must be 32 to 1048576"),
             ("--path single --batch 2", "--batch 2: --path single sends one record per request"),

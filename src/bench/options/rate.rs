@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percent_sign_makes_it_a_share() {
+    fn a_rate_with_a_percent_sign_is_parsed_as_a_percentage() {
         assert_eq!("3000".parse(), Ok(Rate::Records(3000)));
         assert_eq!("50%".parse(), Ok(Rate::Percent(50)));
         for wrong in ["", "0", "0%", "101%", "%", "-1", "1.5", "half", "100000001"] {

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_matched_by_name_and_settings_that_differ_are_told() {
+    fn metrics_are_matched_by_name_and_differing_settings_are_reported() {
         let before = earlier(json!({
             "version": "0.1.0", "engine": "segment", "load": {"partitions": 4}, "memory": [10, 0],
             "runs": [{"name": "b", "rate": 50}, {"name": "a", "rate": 200.0}],
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_result_of_the_same_command_is_refused() {
+    fn a_file_that_is_not_a_result_of_the_same_command_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, told) in [
             ("", "not a single JSON value"),

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_is_that_of_the_second_half_where_it_was_most() {
+    fn memory_growth_is_the_per_broker_maximum_over_the_second_half() {
         let look = |resident_bytes: &[u64]| ChurnMemorySample {
             seconds: 0,
             topics: 0,

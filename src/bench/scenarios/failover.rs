@@ -354,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_are_told_by_rank() {
+    fn failover_gaps_are_reported_as_percentiles() {
         let gaps = (1..=10).rev().map(Duration::from_millis).collect();
         let gaps = AckGapDistribution::of(Fault::Kill, gaps);
         let whole = |ms: f64| format!("{ms:.0}");

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn each_load_has_a_name_of_its_own_and_a_share_follows_its_whole() {
+    fn step_names_are_unique_and_a_partial_load_follows_its_full_load() {
         let Line { args } = Line::try_parse_from(["suite", "--demo"]).unwrap();
         let Plan { steps, is_series, .. } = plan(&args).unwrap();
         let names: BTreeSet<&str> = steps.iter().map(|step| step.name.as_str()).collect();

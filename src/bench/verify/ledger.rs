@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_acknowledged_must_be_there() {
+    fn only_acknowledged_records_are_required_to_be_present() {
         let mut pen = RecordWriter::new(1, 64, RecordWriter::filler(64));
         let values: Vec<Vec<u8>> = (0..4)
             .map(|_| {

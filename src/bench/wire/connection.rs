@@ -217,7 +217,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[test]
-    fn a_head_tells_the_status_and_where_the_body_ends() {
+    fn response_headers_give_the_status_and_body_framing() {
         let head = |text: &str| {
             ResponseHead::read(text.as_bytes()).ok().map(|head| (head.status, head.body))
         };
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_tells_the_offsets_and_whether_it_is_the_last() {
+    fn response_headers_give_the_offsets_and_connection_close() {
         let text = "HTTP/1.1 200 OK\r\nNext-Offset: 7\r\nLog-Start-Offset: 3\r\n\
                     Connection: close\r\ncontent-length: 0\r\n\r\n";
         let head = ResponseHead::read(text.as_bytes()).unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_in_chunks_is_put_together_wherever_it_is_cut() {
+    async fn a_chunked_body_is_reassembled_at_any_split_point() {
         let text = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
                     5\r\nhello\r\n6;x=y\r\n world\r\n0\r\nTrailer: 1\r\n\r\n";
         for cut in 0..text.len() {

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_now_is_asked_for_again() {
+    fn a_temporarily_failing_fetch_is_retried() {
         let page = Page::of(answer(200, b"")).unwrap();
         assert_eq!((page.log_start, page.next), (2, 9));
         let error = |retriable: bool| {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_say_the_same_as_whole_batches_and_a_torn_one_is_an_error() {
+    fn batch_headers_match_full_parsing_and_a_truncated_batch_is_an_error() {
         let batch = |records: u32| {
             let mut batch = BatchBuilder::new();
             for _ in 0..records {

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_says_its_number_and_its_time() {
+    fn a_record_encodes_its_sequence_number_and_timestamp() {
         let values = three();
         assert!(values.iter().all(|value| value.len() == 100));
         assert_eq!(number(&values[1]), Some((3 << COUNT_BITS) + 1));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tally_tells_records_apart_whatever_their_order() {
+    fn a_tally_ignores_order_but_detects_different_records() {
         let values = three();
         let [a, b, c] = [&values[0], &values[1], &values[2]];
         let all = tally(&[a, b, c]);

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_cannot_be_deleted_is_named_with_what_to_do() {
+    async fn a_failed_topic_deletion_is_reported_with_a_remedy() {
         let client = Client::new(&["127.0.0.1:1".to_owned()], Duration::from_millis(1));
         let (topic, mut stop) = (name(), ShutdownSignals::listen().unwrap());
         let failure = remove(&client, &topic, &mut stop).await.unwrap_err();

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_that_cannot_work_names_its_remedy() {
+    fn an_invalid_s3_configuration_error_suggests_a_fix() {
         let (plain, encrypted) = ("http://127.0.0.1:9000", "https://127.0.0.1:9000");
         let missing = refusal(&[("AWS_ENDPOINT_URL", encrypted)]);
         assert!(missing.message.contains("no S3 credentials"), "{missing:?}");

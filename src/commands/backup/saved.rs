@@ -268,7 +268,7 @@ mod tests {
     use protocol::batch::Record;
 
     #[test]
-    fn a_log_is_cut_before_the_first_readable_record_of_a_time() {
+    fn a_log_is_cut_at_the_first_readable_record_at_or_after_a_timestamp() {
         let records = [3, 9, 4, 9].map(|timestamp| Record { timestamp, ..Record::default() });
         let batch = RecordBatch::build(&records, Compression::None).with_base_offset(10);
         let cut = |log_start, until| first_at_or_after(&batch, log_start, until).unwrap();

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_of_a_service_takes_one_line() {
+    fn a_storage_service_error_is_formatted_on_one_line() {
         let answer = "Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n\
                       <Error><Code>NoSuchBucket</Code><Message>There is none.</Message></Error>";
         let error = Error::Generic { store: "S3", source: answer.into() };

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_escape_prints_its_part() {
+    fn every_format_escape_prints_its_field() {
         for (shape, expected) in [
             ("%v\\n", "value\n"),
             ("%t/%p/%o", "t/4/0"),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_escapes_are_named() {
+    fn invalid_format_escapes_are_named_in_the_error() {
         for (shape, why) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
             assert!(shape.parse::<OutputTemplate>().unwrap_err().contains(why), "{shape}");
         }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_recovery_that_reaches_into_the_copy_makes_it_diverge() {
+    fn only_a_recovery_overlapping_the_copied_offsets_causes_divergence() {
         let recorded = epochs(&[(1, 0), (3, 50)]);
         for (source, expected) in [
             (source(&[(1, 0), (3, 50), (4, 100)], 0..200), Lineage::Same),

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_words_are_the_last_lines() {
+    fn a_crash_message_ends_with_the_last_lines_of_the_node_log() {
         let data = tempfile::tempdir().unwrap();
         let log = plan::log(data.path(), 1);
         let lines: Vec<String> = (0..5000).map(|n| format!("line {n}")).collect();

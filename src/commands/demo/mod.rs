@@ -407,7 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_only_node_is_not_to_be_killed() {
+    fn the_only_node_cannot_be_killed() {
         let node = |id| NodePlan {
             id,
             http: format!("127.0.0.1:{id}"),

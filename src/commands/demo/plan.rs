@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_ports_are_a_thousand_apart() {
+    fn default_ports_of_nodes_are_1000_apart() {
         let plan = Plan::make(3, Ports::Usual).unwrap();
         let http: Vec<&str> = plan.nodes.iter().map(|node| node.http.as_str()).collect();
         assert_eq!(http, ["127.0.0.1:8080", "127.0.0.1:9080", "127.0.0.1:10080"]);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_takes_the_ports_it_had() {
+    fn a_restart_reuses_the_previous_ports() {
         let data = tempfile::tempdir().unwrap();
         let plan = Plan::load_or_make(data.path(), Some(3), Ports::Any).unwrap();
         assert_eq!(Plan::load_or_make(data.path(), None, Ports::Usual).unwrap(), plan);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_is_named() {
+    fn the_error_for_a_port_in_use_names_the_port() {
         let data = tempfile::tempdir().unwrap();
         let plan = Plan::load_or_make(data.path(), Some(1), Ports::Any).unwrap();
         let http = &plan.nodes.first().unwrap().http;

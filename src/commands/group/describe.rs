@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_has_is_told_by_topic() {
+    fn a_members_assignment_is_listed_by_topic() {
         let place = |topic: &str, partition| PlaceView { topic: topic.to_owned(), partition };
         assert_eq!(places(&[]), "-");
         assert_eq!(places(&[place("b", 1), place("a", 0), place("b", 3)]), "a:0 b:1,3");

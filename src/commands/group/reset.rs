@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_that_the_log_does_not_have_is_told() {
+    fn an_out_of_range_reset_offset_is_reported() {
         let row = |from, to| ResetRow { topic: "t".to_owned(), partition: 0, from, to };
         for (to, row, asked) in [
             (ResetTo::Offset(4), row(Some(2), 4), None),

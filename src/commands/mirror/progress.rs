@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lag_is_the_age_of_the_last_look_that_is_fully_copied() {
+    fn the_lag_is_the_age_of_the_last_fully_copied_poll() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let ends = |end| Some(PartitionEnds { high_watermark: end, ..PartitionEnds::default() });

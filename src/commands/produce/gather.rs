@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_go_round_a_batch_at_a_time() {
+    fn keyless_records_are_distributed_round_robin_per_batch() {
         let mut gather = gather(None);
         let closed: Vec<_> = (1..=8).flat_map(|n| push(&mut gather, n, None, "v")).collect();
         assert_eq!(closed, [1, 2, 0, 1]);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_stay_together_as_they_were() {
+    fn keyless_records_from_one_source_partition_stay_together() {
         let mut gather = gather(None);
         let mut push = |partition| {
             let record = ParsedRecord { partition: Some(partition), ..ParsedRecord::default() };

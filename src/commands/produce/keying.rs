@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_of_the_table_holds() {
+    fn each_keying_mode_splits_a_line_into_key_and_value() {
         let before = KeySource::Before(b":".to_vec());
         let field = KeySource::Field("f".to_owned());
         assert_eq!(split(&KeySource::Without, "a:b"), Ok(none("a:b")));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_json_is_what_stands_there() {
+    fn a_key_from_a_json_field_keeps_its_literal_value() {
         let field = KeySource::Field("a.b".to_owned());
         for (line, key) in [
             (r#"{"a":{"b":"é"}}"#, "é"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_what_stands_for_it() {
+    fn null_markers_produce_null_keys_and_values() {
         let before = KeySource::Before(b":".to_vec());
         let tombstone = || NullRules { empty_value: true, marker: None };
         let marker = || NullRules { empty_value: false, marker: Some("NULL".to_owned()) };

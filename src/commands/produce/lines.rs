@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_has_beside_its_text_is_left_away() {
+    fn bom_and_trailing_cr_are_stripped_and_utf16_is_rejected() {
         assert_eq!(text(1, b"\xef\xbb\xbfa\r"), Ok(&b"a"[..]));
         assert_eq!(text(2, b"\xef\xbb\xbfa\rb"), Ok(&b"\xef\xbb\xbfa\rb"[..]));
         assert_eq!(text(1, b"\0a\0"), Ok(&b"\0a\0"[..]), "binary data is not mistaken for UTF-16");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_are_whole_however_they_were_read() {
+    async fn lines_are_reassembled_across_read_boundaries() {
         let expected =
             [(1, "one".to_owned()), (2, String::new()), (3, "two".to_owned()), (4, "x".to_owned())];
         for parts in [

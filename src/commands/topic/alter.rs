@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_replicas_that_was_asked_for_is_told_before_they_are_there() {
+    fn alter_reports_the_target_and_current_replication_factor() {
         let topic = |replication_factor| TopicView {
             name: "t".to_owned(),
             id: uuid::Uuid::nil(),

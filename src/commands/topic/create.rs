@@ -120,7 +120,7 @@ mod tests {
     use protocol::api::{PartitionView, SettingView};
 
     #[test]
-    fn a_topic_that_exists_is_compared_with_what_was_said() {
+    fn an_existing_topic_is_compared_with_the_requested_settings() {
         let partition = |partition| PartitionView {
             partition,
             leader: None,

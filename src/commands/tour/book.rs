@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_the_chapters_are_the_book() {
+    fn the_word_list_reconstructs_every_chapter() {
         let words = words();
         let chapters: BTreeMap<&str, String> =
             words.iter().fold(BTreeMap::new(), |mut all, word| {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_doubled_changed_or_out_of_order_is_found() {
+    fn lost_duplicated_changed_or_reordered_records_are_detected() {
         let words = words();
         assert_eq!(compare(&words, &read_back(&words)), Ok(()));
         let wrong = |change: fn(&mut Vec<Word>)| {

@@ -137,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn only_many_small_writes_are_waited_for() {
+    fn the_commit_delay_applies_only_to_many_small_writes() {
         assert!(is_worth_waiting([200; OPS_MIN].into_iter()));
         assert!(!is_worth_waiting([200].into_iter()));
         assert!(!is_worth_waiting([BYTES_MAX; OPS_MIN].into_iter()));
     }
 
     #[test]
-    fn idle_time_is_read_as_the_kernel_writes_it() {
+    fn idle_time_is_parsed_from_proc_stat() {
         let line = "cpu  100 1 20 3000 400 0 5 7 90 1";
         assert_eq!(CpuTime::parse(line), Some(CpuTime { idle: 3400, total: 3533 }));
         for wrong in ["", "cpu0 1 2 3 4 5", "cpu  1 2 3", "cpu  1 2 x 4 5"] {

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn unsynced_sectors_are_kept_lost_or_torn_each_on_its_own() {
+    fn unsynced_sectors_are_independently_kept_lost_or_torn() {
         let mut shapes = std::collections::BTreeSet::new();
         for seed in 0..200 {
             let (disk, file) = disk_with_file(seed);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsynced_length_is_lost_or_kept_in_order() {
+    fn a_power_cut_keeps_a_prefix_of_unsynced_length_changes() {
         let mut lengths = std::collections::BTreeSet::new();
         for seed in 0..100 {
             let (disk, file) = disk_with_file(seed);
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn names_survive_as_a_prefix_and_always_after_a_directory_sync() {
+    fn a_power_cut_keeps_a_prefix_of_directory_changes_and_all_synced_ones() {
         let b = Path::new("/data/b");
         let (mut first, mut second) = (0, 0);
         for seed in 0..100 {
@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_and_a_short_write_leave_a_part() {
+    fn a_full_disk_or_a_short_write_leaves_partial_data() {
         let (disk, file) = disk_with_file(1);
         disk.limit_space(Some(3));
         assert_eq!(write(&*file, 0, b"12345").unwrap_err().raw_os_error(), Some(28));
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_process_leaves_what_it_wrote_and_a_later_power_cut_may_still_take_it() {
+    fn unsynced_writes_survive_a_kill_but_may_be_lost_in_a_later_power_cut() {
         let mut kept = 0;
         for seed in 0..50 {
             let (disk, file) = disk_with_file(seed);
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_stops_leaves_what_was_written_until_then() {
+    fn a_stopped_disk_keeps_earlier_writes() {
         let (disk, file) = disk_with_file(1);
         file.set_len(2).unwrap();
         write(&*file, 0, b"a").unwrap();
@@ -575,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn without_power_nothing_answers() {
+    fn disk_operations_fail_after_a_power_cut() {
         let (disk, file) = disk_with_file(1);
         let after = disk.power_cut();
         assert!(file.sync_data().is_err() && disk.list(Path::new("/")).is_err());

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_slices_than_one_call_takes_are_all_written() {
+    fn a_vectored_write_beyond_the_iovec_limit_writes_all_slices() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.create(&dir.path().join("a")).unwrap();
         let bytes: Vec<[u8; 3]> = (0..3000_u16).map(|n| [n.to_le_bytes()[0], 7, 9]).collect();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_exists_is_not_created() {
+    fn creating_an_existing_file_fails() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a");
         RealDisk.create(&path).unwrap();

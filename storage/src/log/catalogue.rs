@@ -278,7 +278,7 @@ mod tests {
     const OLD_ROW: &[u8] = &[1, 1, 7, 40, 2, 9, 50, 19, 251, 44, 1, 1, 2, 9];
 
     #[test]
-    fn a_row_of_an_earlier_version_is_read_and_a_new_one_knows_when_its_records_came() {
+    fn old_catalogue_rows_decode_and_new_rows_store_the_append_time() {
         let position = Position::new(Term::new(2), Index::new(9));
         let mut terms = Terms::default();
         terms.push(position);

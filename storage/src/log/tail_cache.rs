@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_payload_does_not_keep_the_buffer_that_it_came_in() {
+    fn a_small_payload_does_not_retain_its_source_buffer() {
         for (kind, payload) in
             [(EntryKind::Data, batch(b"small")), (EntryKind::Command, Bytes::from_static(b"do"))]
         {

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn only_entries_of_the_term_that_committed_are_surely_committed() {
+    fn only_entries_of_the_committing_term_are_known_to_be_committed() {
         let log = terms(&[(1, 0), (1, 1), (3, 2), (3, 3)]);
         let surely = |term, index| {
             let found = log.surely_committed(Position::new(Term::new(term), Index::new(index)));

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_truncated_entries_does_not_count() {
+    fn a_write_of_truncated_entries_does_not_advance_the_watermark() {
         let mut marks = Watermarks::at(index(10));
         marks.truncate(index(12));
         marks.write(index(20));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_pending_cuts_the_lower_caps() {
+    fn the_lower_of_two_pending_truncations_caps_the_written_watermark() {
         let mut marks = Watermarks::at(index(10));
         marks.truncate(index(9));
         marks.truncate(index(5));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_completion_after_a_cut_does_not_pass_what_is_written() {
+    fn a_sync_completing_after_truncation_stops_at_the_written_watermark() {
         let mut marks = Watermarks::at(index(10));
         marks.write(index(20));
         marks.truncate(index(12));

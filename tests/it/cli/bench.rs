@@ -73,7 +73,7 @@ fn earlier(result: &Value) -> tempfile::NamedTempFile {
 }
 
 #[test]
-fn producing_says_what_was_written_and_what_it_cost() {
+fn bench_produce_reports_throughput_and_resource_usage() {
     let before = earlier(&json!({
         "bench": "produce", "version": "0.0.9", "engine": "segment",
         "load": {"partitions": 1}, "written": {"records_per_second": 100},
@@ -123,7 +123,7 @@ fn producing_says_what_was_written_and_what_it_cost() {
 }
 
 #[test]
-fn a_wrong_option_is_named_with_its_bounds_before_anything_is_started() {
+fn an_out_of_range_bench_option_is_reported_with_its_bounds_before_the_run() {
     for (line, told) in [
         ("bench produce --demo --record-size 8", "--record-size 8: must be 32 to 1048576"),
         ("bench produce --demo --batch 5MiB", "at most 4194304"),
@@ -173,7 +173,7 @@ fn every_kind_of_run_compares_what_was_read_with_what_was_acknowledged() {
 }
 
 #[test]
-fn several_runs_have_a_line_each_and_stand_beside_earlier_ones() {
+fn bench_prints_one_line_per_run_and_compares_with_earlier_runs() {
     let before = earlier(&json!({
         "bench": "produce", "version": "0.0.9",
         "runs": [{"name": "2 partitions", "engine": "sled", "written": {"records_per_second": 1}}],
@@ -198,7 +198,7 @@ fn several_runs_have_a_line_each_and_stand_beside_earlier_ones() {
 }
 
 #[test]
-fn leaders_go_and_nothing_is_lost() {
+fn bench_failover_loses_no_records() {
     let directory = tempfile::tempdir().unwrap();
     let page = directory.path().join("page.html");
     let report = report(&format!("bench failover --demo --times 1 --html {}", page.display()));
@@ -217,7 +217,7 @@ fn leaders_go_and_nothing_is_lost() {
 }
 
 #[test]
-fn idle_partitions_are_watched_and_led_again() {
+fn bench_idle_reports_memory_and_leader_recovery_time() {
     let report = report("bench idle --demo --partitions 12 --duration 1s");
     let nodes = report["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 3, "{report}");
@@ -226,7 +226,7 @@ fn idle_partitions_are_watched_and_led_again() {
 }
 
 #[test]
-fn topics_groups_and_keys_come_and_go() {
+fn bench_churn_reports_topic_counts_and_memory() {
     let report = report("bench churn --demo --duration 1s");
     let last = report["looks"].as_array().unwrap().last().unwrap();
     assert!(last["topics"].as_u64().unwrap() > 0, "{report}");
@@ -234,7 +234,7 @@ fn topics_groups_and_keys_come_and_go() {
 }
 
 #[test]
-fn a_node_leaves_and_what_it_had_is_there() {
+fn bench_decommission_preserves_the_removed_nodes_data() {
     let report = report("bench decommission --demo --size 8MiB --rate 50 --duration 1s");
     assert_compared(&report);
     assert!(report["megabytes_per_second"].as_f64().unwrap() > 0.0, "{report}");
@@ -242,7 +242,7 @@ fn a_node_leaves_and_what_it_had_is_there() {
 }
 
 #[test]
-fn connections_are_opened_and_left_idle_and_others_write_meanwhile() {
+fn bench_connections_measures_writes_with_new_and_idle_connections() {
     let report = report("bench connections --demo --secure --idle 50 --rate 20 --duration 1s");
     assert_eq!((&report["encrypted"], &report["idle_connections"]), (&true.into(), &50.into()));
     assert!(report["resident_bytes"][0].as_u64() > Some(0), "{report}");
@@ -252,7 +252,7 @@ fn connections_are_opened_and_left_idle_and_others_write_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_is_somebody_elses_is_left_as_it_was() {
+async fn bench_leaves_an_existing_cluster_unchanged() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("orders", 2, json!({})).await;
     let topics = async || cluster.get(0, "/v1/topics").await.unwrap();

@@ -56,7 +56,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
 }
 
 #[test]
-fn what_is_produced_is_consumed_in_the_order_of_its_keys() {
+fn produced_records_are_consumed_in_order_per_key() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "events", "-p", "6"]);
     for (codec, count) in [("none", 1000), ("gzip", 10), ("snappy", 10), ("lz4", 10), ("zstd", 10)]
@@ -86,7 +86,7 @@ fn what_is_produced_is_consumed_in_the_order_of_its_keys() {
 }
 
 #[test]
-fn consuming_begins_and_ends_where_it_is_told() {
+fn consume_starts_and_stops_at_the_requested_positions() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "one"]);
     let output = demo.produce(&["one", "-k", "k"], "a\nb\nc\nd");
@@ -109,7 +109,7 @@ fn consuming_begins_and_ends_where_it_is_told() {
 }
 
 #[test]
-fn a_reader_that_leaves_ends_the_command_quietly() {
+fn consume_exits_quietly_on_a_broken_pipe() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "pipe"]);
     let output = demo.produce(&["pipe"], &lines(50_000));
@@ -142,7 +142,7 @@ fn interrupted_commands_end_with_130() {
 }
 
 #[test]
-fn a_consumer_and_a_producer_go_on_when_a_node_is_killed() {
+fn a_consumer_and_a_producer_continue_when_a_node_is_killed() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "kill", "-p", "3", "-r", "3"]);
     let mut consumer = demo
@@ -167,7 +167,7 @@ fn a_consumer_and_a_producer_go_on_when_a_node_is_killed() {
 }
 
 #[test]
-fn a_demo_started_again_goes_on_with_what_it_has() {
+fn a_restarted_demo_keeps_its_data() {
     let demo = Demo::start();
     assert_eq!(demo.json(&["cluster", "health"])["healthy"], true);
     let cluster = demo.json(&["cluster", "info"]);
@@ -182,7 +182,7 @@ fn a_demo_started_again_goes_on_with_what_it_has() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_named() {
+fn the_error_for_a_port_in_use_names_the_port() {
     let demo = Demo::start();
     let second = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["demo", "--data"])
@@ -217,7 +217,7 @@ fn refused(demo: &Demo, args: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn what_is_named_wrongly_is_told_with_what_may_have_been_meant() {
+fn errors_for_misspelled_names_include_suggestions() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "orders", "-p", "3", "-r", "3"]);
     for args in [
@@ -259,7 +259,7 @@ fn what_is_named_wrongly_is_told_with_what_may_have_been_meant() {
 }
 
 #[test]
-fn replicas_and_leaders_are_told_as_they_become() {
+fn commands_report_replica_and_leader_changes() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "t", "-r", "3"]);
     let had = demo.json(&["topic", "describe", "t"])["partitions"][0]["replicas"].clone();

@@ -14,7 +14,7 @@ fn logs(demo: &Demo) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_setting_of_the_cluster_takes_effect_on_each_broker_and_stays() {
+async fn a_cluster_setting_takes_effect_on_every_broker_and_persists() {
     let demo = Demo::start();
     let own = demo.said(&["config", "get", "log-level"]);
     demo.said(&["config", "set", "log-level", "debug"]);
@@ -57,7 +57,7 @@ async fn a_setting_of_the_cluster_takes_effect_on_each_broker_and_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_reads_its_file_again_at_sighup() {
+async fn a_node_reloads_its_config_file_on_sighup() {
     let dir = tempfile::tempdir().unwrap();
     let (file, log) = (dir.path().join("ottla.toml"), dir.path().join("log"));
     std::fs::write(&file, "log-level = \"info\"\n").unwrap();

@@ -153,7 +153,7 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_is_drained_by_a_command_that_ends() {
+async fn a_command_drains_a_group_and_exits() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 4, json!({})).await;
     let drain = ["consume", "t", "-g", "g", "--no-follow"];
@@ -184,7 +184,7 @@ async fn a_command_that_drains_a_group_gives_up_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_go_on_when_a_broker_is_killed_and_take_over_from_each_other() {
+async fn group_members_survive_a_broker_kill_and_take_over_from_each_other() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("a", 4, json!({})).await;
     cluster.create_topic("b", 4, json!({})).await;

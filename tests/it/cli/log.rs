@@ -34,7 +34,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_disk_is_read_as_it_is_and_stays_so() {
+fn log_dump_reads_a_data_directory_without_modifying_it() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "orders"]);
     for lines in ["one\ntwo\n", "three\n"] {
@@ -70,7 +70,7 @@ fn a_disk_is_read_as_it_is_and_stays_so() {
 }
 
 #[test]
-fn what_is_no_data_of_a_node_is_said_so() {
+fn log_dump_reports_an_invalid_data_directory_log_or_engine() {
     let data = tempfile::tempdir().unwrap();
     let output = dump(data.path(), &[]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");

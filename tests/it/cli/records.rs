@@ -29,7 +29,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn files_of_any_editor_are_the_same_lines() {
+fn produce_reads_the_same_lines_from_any_editors_file_format() {
     let demo = Demo::start();
     for (number, file) in
         ["é\nb\n", "é\nb", "\u{feff}é\nb\n", "é\r\nb\r\n", "\u{feff}é\r\nb"].into_iter().enumerate()
@@ -53,7 +53,7 @@ fn files_of_any_editor_are_the_same_lines() {
 }
 
 #[test]
-fn what_was_read_can_be_sent_again() {
+fn consumed_output_can_be_produced_again() {
     let demo = Demo::start();
     let mut lines = String::new();
     for (key, value) in [
@@ -96,7 +96,7 @@ fn what_was_read_can_be_sent_again() {
 }
 
 #[test]
-fn keys_are_what_stands_in_the_lines() {
+fn keys_are_taken_verbatim_from_input_lines() {
     let demo = Demo::start();
     demo.said(&["topic", "create", "keys"]);
     for (args, line) in [
@@ -132,7 +132,7 @@ fn lines_before_a_bad_one_are_kept() {
 }
 
 #[test]
-fn quiet_commands_say_what_was_asked_for_and_no_more() {
+fn quiet_commands_print_only_the_requested_output() {
     let demo = Demo::start();
     assert_eq!(demo.said(&["-q", "topic", "create", "quiet", "-c", "retention.ms=-1"]), "");
     let output = demo.produce(&["quiet", "-q"], "x\ny\nz\n");

@@ -31,7 +31,7 @@ fn nodes<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
 }
 
 #[test]
-fn it_shows_its_steps_holds_and_leaves_nothing() {
+fn the_tour_prints_its_steps_passes_verification_and_cleans_up() {
     let (mut command, temporary) = tour();
     let output = command.args(["--format", "json"]).output().unwrap();
     let steps = String::from_utf8(output.stderr).unwrap();
@@ -49,7 +49,7 @@ fn it_shows_its_steps_holds_and_leaves_nothing() {
 }
 
 #[test]
-fn ctrl_c_ends_it_and_leaves_nothing() {
+fn ctrl_c_stops_the_tour_and_cleans_up() {
     let (mut command, temporary) = tour();
     let mut tour = command.spawn().unwrap();
     let mut steps = BufReader::new(tour.stderr.take().unwrap()).lines().map(Result::unwrap);
@@ -64,7 +64,7 @@ fn ctrl_c_ends_it_and_leaves_nothing() {
 }
 
 #[test]
-fn where_it_cannot_write_it_says_so() {
+fn the_tour_reports_an_unwritable_directory() {
     let (mut command, temporary) = tour();
     let nowhere = temporary.path().join("nowhere");
     let output = command.env("TMPDIR", &nowhere).output().unwrap();

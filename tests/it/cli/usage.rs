@@ -16,7 +16,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn help_lists_every_verb_and_every_exit_code() {
+fn help_lists_every_subcommand_and_exit_code() {
     let output = ottla(&["--help"]);
     assert_eq!(output.status.code(), Some(0));
     let help = text(&output.stdout);
@@ -30,7 +30,7 @@ fn help_lists_every_verb_and_every_exit_code() {
 }
 
 #[test]
-fn a_mistake_on_the_command_line_is_exit_2() {
+fn a_usage_error_exits_with_code_2() {
     for args in [
         &["nonsense"][..],
         &["topic", "create", "a/b"],
@@ -58,7 +58,7 @@ fn a_mistake_on_the_command_line_is_exit_2() {
 }
 
 #[test]
-fn nobody_answering_is_exit_6_with_a_hint() {
+fn an_unreachable_server_causes_exit_code_6_with_a_hint() {
     for args in [
         &["topic", "list"][..],
         &["topic", "create", "t"],
@@ -106,7 +106,7 @@ fn errors_are_json_if_asked_for() {
 }
 
 #[test]
-fn a_mistake_is_json_too() {
+fn usage_errors_are_json_when_requested() {
     for (args, message, hint) in [
         (&["topic", "crate", "t"][..], "unrecognized subcommand 'crate'", "'create'"),
         (&["topic", "create"], "the following required arguments", "ottla topic create"),
@@ -129,7 +129,7 @@ fn a_mistake_is_json_too() {
 }
 
 #[test]
-fn the_usage_names_only_what_is_needed() {
+fn the_usage_line_names_only_required_arguments() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     let command = command.args(["topic", "create"]).env("OTTLA_SERVER", NOBODY);
     let said = text(&command.output().unwrap().stderr);
@@ -138,7 +138,7 @@ fn the_usage_names_only_what_is_needed() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_exit_3() {
+fn a_missing_file_causes_exit_code_3() {
     let output = ottla(&["produce", "t", "/nonexistent/lines", "--server", NOBODY]);
     assert_eq!(output.status.code(), Some(3));
     assert!(text(&output.stderr).contains("/nonexistent/lines"));
@@ -158,7 +158,7 @@ fn every_shell_gets_completions() {
 }
 
 #[test]
-fn the_version_is_told_in_both_formats() {
+fn the_version_is_printed_as_text_and_as_json() {
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(text(&ottla(&["version"]).stdout), format!("ottla {version}\n"));
     let json: Value =

@@ -44,7 +44,7 @@ async fn take(consumer: &mut Consumer, count: usize) -> Vec<Record> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_place_is_found() {
+async fn the_consumer_resolves_every_kind_of_start_position() {
     let cluster = with_values(1, &["a", "b", "c"]).await;
     let later = jiff::Timestamp::now().as_millisecond() + 1_800_000;
     let records = json!({ "records": [{ "value": "d", "timestamp": later }] });
@@ -75,7 +75,7 @@ async fn every_place_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_poll_may_wait_or_not() {
+async fn a_poll_waits_for_records_unless_its_timeout_is_zero() {
     let cluster = with_values(1, &[]).await;
     let mut consumer = builder(&cluster).build().unwrap();
     consumer.assign([(at(0), Place::Earliest)]).unwrap();
@@ -89,7 +89,7 @@ async fn a_poll_may_wait_or_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_goes_on_where_the_last_one_ended_and_a_seek_goes_back() {
+async fn a_new_stream_resumes_at_the_last_position_and_seek_rewinds() {
     let cluster = with_values(1, &["a", "b", "c"]).await;
     let mut consumer = builder(&cluster).build().unwrap();
     consumer.assign_topic("t", Place::Earliest).await.unwrap();
@@ -121,7 +121,7 @@ async fn a_paused_partition_waits_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_were_trimmed_are_passed_over_or_an_error() {
+async fn trimmed_records_are_skipped_or_cause_an_error() {
     let cluster = with_values(1, &["a", "b", "c"]).await;
     let client = client::Client::new(&[cluster.address(0).to_string()], DEADLINE);
     client.trim(&TopicName::new("t").unwrap(), PartitionId(0), 2).await.unwrap();
@@ -138,7 +138,7 @@ async fn records_that_were_trimmed_are_passed_over_or_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_group_there_is_nothing_to_commit_to() {
+async fn committing_offsets_requires_a_group() {
     let cluster = with_values(1, &["a"]).await;
     let mut consumer = builder(&cluster).build().unwrap();
     consumer.assign_topic("t", Place::Earliest).await.unwrap();
@@ -153,7 +153,7 @@ async fn without_a_group_there_is_nothing_to_commit_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_topics_come_whole_and_in_order_through_a_small_buffer() {
+async fn large_topics_are_consumed_fully_and_in_order_with_a_small_buffer() {
     let cluster = with_values(3, &[]).await;
     let producer = client::Producer::builder([cluster.address(0).to_string()])
         .batch_bytes(4096)

@@ -81,7 +81,7 @@ fn all() -> BTreeSet<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_members_share_and_what_moves_is_told_and_committed_first() {
+async fn a_rebalance_notifies_consumers_and_commits_before_partitions_move() {
     let cluster = cluster().await;
     let (mut first, told) = with_told(builder(&cluster));
     produce(&cluster, 0..200).await;
@@ -117,7 +117,7 @@ async fn two_members_share_and_what_moves_is_told_and_committed_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_comes_later_goes_on_at_what_was_committed() {
+async fn a_later_consumer_resumes_at_the_committed_offset() {
     let cluster = cluster().await;
     produce(&cluster, 0..100).await;
     let mut first = builder(&cluster).manual_commit().build().unwrap();
@@ -151,7 +151,7 @@ async fn who_comes_later_goes_on_at_what_was_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_expelled_hears_what_it_lost_and_comes_again() {
+async fn an_evicted_member_is_notified_of_lost_partitions_and_rejoins() {
     let cluster = cluster().await;
     produce(&cluster, 0..40).await;
     let (mut consumer, told) = with_told(builder(&cluster).manual_commit());
@@ -171,7 +171,7 @@ async fn a_member_that_was_expelled_hears_what_it_lost_and_comes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_a_name_of_its_own_comes_back_without_a_rebalance() {
+async fn a_static_member_rejoins_without_a_rebalance() {
     let cluster = cluster().await;
     let mut named = builder(&cluster).instance_id("one").build().unwrap();
     let (mut other, told) = with_told(builder(&cluster).instance_id("two"));
@@ -212,7 +212,7 @@ impl OnRebalance for CommitsItself {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_gives_partitions_up_can_still_commit_them() {
+async fn a_consumer_can_commit_partitions_during_revocation() {
     let cluster = cluster().await;
     produce(&cluster, 0..40).await;
     let done = Arc::default();

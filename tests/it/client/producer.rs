@@ -35,7 +35,7 @@ async fn batches(cluster: &Cluster, topic: &str) -> Vec<protocol::batch::RecordB
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_is_where_its_future_says() {
+async fn a_send_future_returns_the_position_of_its_record() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": 3 })).await;
     let producer = builder(&cluster).build().unwrap();
@@ -124,7 +124,7 @@ async fn a_full_buffer_makes_send_wait_until_something_is_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closure_chooses_partitions_and_records_without_a_key_take_turns() {
+async fn a_custom_partitioner_is_used_and_keyless_records_rotate_partitions() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": 3 })).await;
     let last = |_: &[u8], partitions: u32| PartitionId(partitions - 1);
@@ -153,7 +153,7 @@ async fn a_closure_chooses_partitions_and_records_without_a_key_take_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failure_says_what_became_of_the_record_and_those_behind_it_go_on() {
+async fn a_failed_send_reports_its_outcome_and_later_records_succeed() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
     let small = json!({ "partitions": 1, "config": { "max.message.bytes": "2000" } });
@@ -183,7 +183,7 @@ async fn a_failure_says_what_became_of_the_record_and_those_behind_it_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acks_of_the_leader_alone_are_for_producers_without_sequences() {
+async fn a_non_idempotent_producer_can_use_leader_acks() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
     let builder = builder(&cluster);

@@ -11,7 +11,7 @@ on_engines! {
     a_whole_cluster_killed_at_once_returns_with_every_acknowledged_record: segment sled;
     a_rolling_restart_goes_unnoticed: segment sled;
     a_node_that_was_down_catches_up_and_can_lead: segment sled;
-    a_follower_behind_the_purge_point_catches_up_through_the_marker: segment sled;
+    follower_behind_the_purge_point_catches_up_via_snapshot: segment sled;
     a_paused_leader_returns_and_tells_nothing_that_is_not_committed: segment sled;
     a_leader_without_followers_gives_no_definite_answer_it_cannot_know: segment;
     // sled keeps freed space in its own free list, and returns it to the file system only later.
@@ -182,7 +182,7 @@ async fn a_node_that_was_down_catches_up_and_can_lead(engine: &'static str) {
     check(&cluster, "absent", &ledger).await;
 }
 
-async fn a_follower_behind_the_purge_point_catches_up_through_the_marker(engine: &'static str) {
+async fn follower_behind_the_purge_point_catches_up_via_snapshot(engine: &'static str) {
     // Use small segments, so that a trim actually purges log entries.
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
@@ -298,7 +298,7 @@ async fn drop_and_move(mut stranger: Cluster, cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_replica_leaves_a_leader_that_hangs() {
+async fn a_non_replica_node_stops_forwarding_to_a_hung_leader() {
     let cluster = Cluster::start(Options { nodes: 4, ..Options::three("segment") }).await;
     cluster.create_topic("t", 1, json!({})).await;
     let view = cluster.describe("t").await.unwrap();

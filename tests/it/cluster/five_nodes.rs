@@ -5,7 +5,7 @@ use crate::harness::{Cluster, Options};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_five_replicas_two_may_die() {
+async fn five_replicas_tolerate_two_failures() {
     let options = Options { nodes: 5, ..Options::three("segment") };
     let mut cluster = Cluster::start(options).await;
     let answer = cluster

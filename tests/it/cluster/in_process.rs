@@ -117,7 +117,7 @@ async fn any_broker_creates_produces_and_fetches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_create_is_known_everywhere_when_it_returns() {
+async fn a_new_topic_is_visible_on_all_brokers_when_create_returns() {
     let cluster = Cluster::start(3).await;
     for round in 0..5 {
         let name = format!("t{round}");
@@ -141,7 +141,7 @@ async fn a_create_is_known_everywhere_when_it_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_create_again_is_the_same_topic_or_a_conflict() {
+async fn a_repeated_create_returns_the_same_topic_or_a_conflict() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     let Created::New(first) =
@@ -169,7 +169,7 @@ async fn a_create_again_is_the_same_topic_or_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_made_while_a_node_still_starts_has_all_its_replicas() {
+async fn a_topic_created_while_a_node_is_starting_has_all_its_replicas() {
     let mut cluster = Cluster::prepare(3, |_| {});
     cluster.start_node(0).await;
     cluster.start_node(1).await;
@@ -185,7 +185,7 @@ async fn a_topic_made_while_a_node_still_starts_has_all_its_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fetch_begins_where_it_says() {
+async fn a_fetch_starts_at_the_requested_position() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     broker.cluster().create_topic(new_topic("t", 1, 3), deadline()).await.unwrap();
@@ -234,7 +234,7 @@ async fn a_long_poll_returns_with_the_first_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_conditional_append_tells_the_end() {
+async fn a_rejected_conditional_append_reports_the_end_offset() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     broker.cluster().create_topic(new_topic("t", 1, 3), deadline()).await.unwrap();
@@ -284,7 +284,7 @@ async fn partitions_are_added_and_spread() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_topic_is_gone_everywhere_also_where_a_node_slept() {
+async fn a_topic_deletion_also_reaches_a_node_that_was_down() {
     let mut cluster = Cluster::start(3).await;
     cluster.broker(0).cluster().create_topic(new_topic("t", 2, 3), deadline()).await.unwrap();
     cluster.broker(0).replicas().produce(to("t", P0, &["x"])).await.unwrap();
@@ -312,7 +312,7 @@ async fn a_deleted_topic_is_gone_everywhere_also_where_a_node_slept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_leader_is_replaced_and_gets_its_place_back() {
+async fn a_stopped_leader_fails_over_and_regains_leadership_after_restart() {
     let mut cluster = Cluster::start(3).await;
     cluster.broker(0).cluster().create_topic(new_topic("t", 3, 3), deadline()).await.unwrap();
     cluster.stop_node(0).await;
@@ -344,7 +344,7 @@ async fn a_stopped_leader_is_replaced_and_gets_its_place_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_restarts_without_its_founders_list() {
+async fn a_cluster_restarts_without_its_initial_member_list() {
     let mut cluster = Cluster::start(3).await;
     cluster.broker(0).cluster().create_topic(new_topic("t", 3, 3), deadline()).await.unwrap();
     cluster.broker(0).replicas().produce(to("t", P0, &["kept"])).await.unwrap();
@@ -366,7 +366,7 @@ async fn a_cluster_restarts_without_its_founders_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_is_joined_by_two_and_then_survives_losing_one() {
+async fn a_single_node_grows_to_three_and_then_survives_losing_one() {
     let mut cluster = Cluster::prepare(3, |_| {});
     let first = cluster.configs[0].peer.clone();
     cluster.configs[0].initial.clear();
@@ -395,7 +395,7 @@ async fn a_node_alone_is_joined_by_two_and_then_survives_losing_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_not_healthy_before_every_founder_has_registered() {
+async fn a_cluster_is_unhealthy_until_all_initial_members_register() {
     let mut cluster = Cluster::prepare(3, |_| {});
     for at in 0..2 {
         cluster.start_node(at).await;
@@ -419,7 +419,7 @@ async fn a_cluster_is_not_healthy_before_every_founder_has_registered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_disk_under_a_used_id_is_refused_with_both_disks() {
+async fn a_node_with_a_wiped_disk_cannot_rejoin_under_its_old_id() {
     let mut cluster = Cluster::start(3).await;
     cluster.stop_node(2).await;
     std::fs::remove_dir_all(&cluster.configs[2].data).unwrap();
@@ -474,7 +474,7 @@ async fn trimmed_records_are_out_of_range() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_through_a_broker_that_left_for_good_goes_to_another_one() {
+async fn a_request_to_a_permanently_removed_broker_is_rerouted() {
     let cluster = Cluster::start(4).await;
     let (stays, left) = (cluster.client(0), cluster.client(3));
     let replicas = serde_json::json!({ "partitions": 1, "replication_factor": 3 });

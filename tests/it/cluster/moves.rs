@@ -46,7 +46,7 @@ async fn until_nothing_moves(cluster: &Cluster, at: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_move_while_records_come_and_their_leader_dies() {
+async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
     let mut cluster = Cluster::start(nodes(5)).await;
     cluster.create_topic("moving", 2, json!({})).await;
     let load = Load::start(&cluster, "moving", 2);
@@ -108,7 +108,7 @@ async fn partitions_move_while_records_come_and_their_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_gone_is_replaced_and_never_comes_back() {
+async fn a_lost_node_is_replaced_and_cannot_rejoin() {
     let mut cluster = Cluster::start(nodes(4).with_flag("--repair-after-ms", 2000)).await;
     cluster.create_topic("kept", 4, json!({})).await;
     let load = Load::start(&cluster, "kept", 4);
@@ -142,7 +142,7 @@ async fn a_node_that_is_gone_is_replaced_and_never_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_has_one_replica_then_three_then_five_and_one_again() {
+async fn the_replication_factor_changes_from_1_to_3_to_5_and_back_to_1() {
     let cluster = Cluster::start(nodes(5)).await;
     done(&cluster, 0, &["topic", "create", "grown", "-p", "3", "--replication-factor", "1"]).await;
     let load = Load::start(&cluster, "grown", 3);
@@ -161,7 +161,7 @@ async fn a_topic_has_one_replica_then_three_then_five_and_one_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_that_are_sent_elsewhere_before_they_are_there_lose_nothing() {
+async fn superseding_an_unfinished_reassignment_loses_no_records() {
     let cluster = Cluster::start(nodes(5)).await;
     done(&cluster, 0, &["topic", "create", "restless", "-p", "4", "--replication-factor", "1"])
         .await;
@@ -181,7 +181,7 @@ async fn partitions_that_are_sent_elsewhere_before_they_are_there_lose_nothing()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn moves_are_planned_shown_called_off_and_refused() {
+async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
     let cluster = Cluster::start(nodes(4)).await;
     done(&cluster, 0, &["topic", "create", "t", "-p", "1", "--replication-factor", "3"]).await;
     let had: Vec<u64> = serde_json::from_value(replicas(&cluster, "t").await.remove(0)).unwrap();
@@ -246,7 +246,7 @@ async fn moves_are_planned_shown_called_off_and_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_has_little_gets_its_part_by_itself() {
+async fn an_underloaded_broker_receives_replicas_automatically() {
     let cluster = Cluster::start(nodes(4).with_flag("--balance-every-ms", 500)).await;
     done(&cluster, 0, &["broker", "drain", "4"]).await;
     done(&cluster, 0, &["topic", "create", "even", "-p", "8", "--replication-factor", "3"]).await;
@@ -264,7 +264,7 @@ async fn a_broker_that_has_little_gets_its_part_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_is_stopped_only_if_the_others_are_enough() {
+async fn a_broker_is_stopped_only_if_enough_other_brokers_remain() {
     let mut cluster = Cluster::start(nodes(3)).await;
     done(&cluster, 0, &["topic", "create", "t", "-p", "2", "--replication-factor", "3"]).await;
     done(&cluster, 0, &["topic", "create", "alone", "--replication-factor", "1"]).await;
@@ -287,7 +287,7 @@ async fn a_broker_is_stopped_only_if_the_others_are_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
+async fn a_cluster_recovers_from_one_disk_after_permanently_losing_the_others() {
     let mut cluster = Cluster::start(nodes(3)).await;
     cluster.create_topic("kept", 2, json!({})).await;
     let load = Load::start(&cluster, "kept", 2);
@@ -340,7 +340,7 @@ async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_names_what_is_wrong_and_what_to_do() {
+async fn the_doctor_command_reports_problems_and_their_fixes() {
     // No trace collector listens on this port.
     let mut options = nodes(3).with_flag("--trace-every", 1);
     options.flags.extend(["--trace-url".to_owned(), "http://127.0.0.1:9".to_owned()]);
@@ -387,7 +387,7 @@ async fn until_repaired(cluster: &Cluster, topic: &str, lost: &[u64]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_disk_of_three_needs_only_an_empty_node_and_so_does_the_next() {
+async fn an_empty_node_replaces_each_successive_lost_disk_in_a_three_node_cluster() {
     let mut cluster = Cluster::start(nodes(3).with_flag("--repair-after-ms", 2000)).await;
     cluster.create_topic("kept", 3, json!({})).await;
     let load = Load::start(&cluster, "kept", 3);
@@ -416,7 +416,7 @@ async fn a_lost_disk_of_three_needs_only_an_empty_node_and_so_does_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_three_replicas_move_at_once_and_producers_and_groups_go_on_where_they_were() {
+async fn producers_and_groups_keep_their_state_when_all_replicas_move_at_once() {
     let mut cluster = Cluster::start(nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     let send = async |cluster: &Cluster| -> Value {
@@ -458,7 +458,7 @@ async fn a_majority_of_the_metadata_voters_leaves_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_to_a_replica_that_is_dead_waits_and_can_be_called_off() {
+async fn a_reassignment_to_a_dead_broker_waits_and_can_be_cancelled() {
     let mut cluster = Cluster::start(nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     cluster.kill(2);

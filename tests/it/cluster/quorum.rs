@@ -36,7 +36,7 @@ async fn tells_of_a_lost_quorum(client: &Client, alive: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_quorum_is_told_by_every_node_that_is_left() {
+async fn every_remaining_node_reports_a_lost_quorum() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client(3);
     client.topic("t", json!({"partitions": 3, "replication_factor": 5})).await;
@@ -80,7 +80,7 @@ async fn replicas(client: &Client, topic: &str) -> Vec<Vec<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_partitions_go_to_brokers_that_answer() {
+async fn new_partitions_are_placed_on_responsive_brokers() {
     let mut cluster = Cluster::start(4).await;
     let client = cluster.client(0);
     client.topic("before", json!({"partitions": 4, "replication_factor": 3})).await;
@@ -95,7 +95,7 @@ async fn new_partitions_go_to_brokers_that_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_is_refused_while_too_few_brokers_answer() {
+async fn topic_creation_is_rejected_while_too_few_brokers_are_responsive() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(0);
     cluster.stop_node(2).await;
@@ -111,7 +111,7 @@ async fn a_topic_is_refused_while_too_few_brokers_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_replicas_than_a_broker_can_carry_are_refused_with_the_figure() {
+async fn exceeding_a_brokers_replica_limit_is_rejected_with_the_counts() {
     let cluster = Cluster::start_with(1, |config| config.replicas_max = 5).await;
     let client = cluster.client(0);
     client.topic("some", json!({"partitions": 4})).await;
@@ -152,7 +152,7 @@ async fn readable_paths(client: &Client) -> Vec<String> {
 
 /// One of three initial members, running alone on an empty disk, cannot know whether a resource exists.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_node_does_not_know_yet_is_not_said_to_be_missing() {
+async fn a_node_without_metadata_yet_never_returns_not_found() {
     let mut cluster = Cluster::prepare(3, |_| {});
     cluster.start_node(0).await;
     let client = cluster.client(0);

@@ -21,7 +21,7 @@ fn refused(data: &Path, flags: &[&str]) -> String {
 }
 
 #[test]
-fn settings_are_checked_without_a_start() {
+fn settings_can_be_validated_without_starting_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let (file, data) = (dir.path().join("ottla.toml"), dir.path().join("data"));
     let check = |settings: &str| {
@@ -35,7 +35,7 @@ fn settings_are_checked_without_a_start() {
 }
 
 #[test]
-fn a_node_that_anybody_could_reach_does_not_start() {
+fn an_unsecured_node_refuses_to_start_on_a_public_address() {
     let dir = tempfile::tempdir().unwrap();
     for flags in [
         ["--http", "0.0.0.0:0", "--peer", "127.0.0.1:0"],
@@ -47,7 +47,7 @@ fn a_node_that_anybody_could_reach_does_not_start() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_with_what_to_do() {
+fn invalid_startup_options_are_rejected_with_a_suggested_fix() {
     let dir = tempfile::tempdir().unwrap();
     let data = |name: &str| dir.path().join(name);
     let [http, peer] = ["--http=127.0.0.1:0", "--peer=127.0.0.1:0"];
@@ -92,7 +92,7 @@ async fn a_node_of_one_cluster_does_not_join_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_have_all_moved_find_each_other() {
+async fn nodes_find_each_other_after_all_their_addresses_change() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 3, json!({})).await;
     let load = Load::start(&cluster, "t", 3);
@@ -131,7 +131,7 @@ async fn nodes_that_have_all_moved_find_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_who_asks_other_nodes_notices_that_one_stops() {
+async fn stopping_a_node_does_not_affect_clients_of_other_nodes() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 6, json!({})).await;
     cluster.until_in_sync("t").await;
@@ -152,7 +152,7 @@ async fn nobody_who_asks_other_nodes_notices_that_one_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_drains_says_so_and_serves() {
+async fn a_draining_node_reports_its_state_and_keeps_serving() {
     // The drain period outlasts the test, so the node is killed at the end.
     let options = Options::three("segment").with_flag("--drain-ms", 600_000);
     let mut cluster = Cluster::start(options).await;

@@ -157,7 +157,7 @@ async fn a_backup_is_restored_with_the_same_offsets_though_a_broker_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_go_on_where_retention_took_the_last_records() {
+async fn backup_and_mirror_preserve_offsets_of_a_fully_trimmed_partition() {
     let (one, other) = (start(1).await, start(1).await);
     done(&one, &["topic", "create", "orders"]).await;
     produce(&one, "orders", 0..100).await;

@@ -44,7 +44,7 @@ async fn a_running_mirror_is_the_only_writer_even_after_the_controller_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_after_the_kill_of_a_mirror_succeeds_and_is_never_overlooked() {
+async fn a_write_after_a_mirror_is_killed_succeeds_and_is_detected_as_a_conflict() {
     let (source, target) = mirrored(1).await;
     let mirror = target.spawn(&source.mirror("--session-timeout 1s"));
     target.until_end("t", 0, 2).await;

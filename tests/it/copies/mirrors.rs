@@ -5,7 +5,7 @@ use crate::harness::eventually;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_and_retention_do_not_make_a_copy_look_foreign() {
+async fn a_mirror_recognizes_its_copy_after_compaction_and_retention() {
     let source = Site::start(1, &[]).await;
     let settings = "-c cleanup.policy=compact -c delete.retention.ms=100";
     // At feature level 1 the target records no origins, so only the records can show that a topic is a copy.
@@ -62,7 +62,7 @@ async fn a_topic_that_was_created_again_is_refused_as_a_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_the_source_removed_first_are_named() {
+async fn a_mirror_reports_offsets_trimmed_before_they_were_copied() {
     let (source, target) = Site::pair().await;
     source.done("topic create t").await;
     source.produce("t", 0, "k=0").await;
@@ -103,7 +103,7 @@ async fn a_group_never_moves_backwards_in_the_target() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_mirror_survives_the_broker_it_was_given_and_trouble_with_other_topics() {
+async fn a_mirror_survives_bootstrap_broker_loss_and_errors_in_other_topics() {
     let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
     for topic in ["t", "deleted", "foreign"] {
         source.done(&format!("topic create {topic}")).await;

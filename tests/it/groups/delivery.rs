@@ -58,7 +58,7 @@ async fn cluster() -> (Cluster, Ways) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_poll_whose_delivery_was_not_confirmed_has_given_nothing() {
+async fn a_poll_with_unconfirmed_delivery_does_not_advance_the_position() {
     let (cluster, ways) = cluster().await;
     let session_timeout = Some(Duration::from_mins(2));
     let join = JoinGroup { session_timeout, ..joining("g", topics(&["t"])) };
@@ -91,7 +91,7 @@ async fn a_poll_whose_delivery_was_not_confirmed_has_given_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_whose_answer_was_lost_has_deleted() {
+async fn a_deletion_takes_effect_even_if_its_response_is_lost() {
     let (cluster, ways) = cluster().await;
     Member::join(cluster.broker(0), joining("g", topics(&["t"]))).await.leave().await;
     let coordinator = coordinator(&cluster, "g").await;
@@ -212,7 +212,7 @@ async fn done(expected: &[u16], ask: impl Fn() -> RequestBuilder) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_its_caller_did_not_read_to_the_end_is_given_again() {
+async fn a_partially_read_response_is_redelivered() {
     let (cluster, _ways) = cluster().await;
     let native = Http::native(&cluster, "native").await;
     let v2 = Http::v2(&cluster, "v2").await;
@@ -239,7 +239,7 @@ async fn an_answer_that_its_caller_did_not_read_to_the_end_is_given_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_goes_has_received_what_arrived() {
+async fn a_leaving_member_commits_only_fully_delivered_records() {
     let (cluster, _ways) = cluster().await;
     let long = json!("x".repeat(800 << 10)).to_string();
     produce(cluster.broker(0), &at("t", 3), &[&long]).await;
@@ -267,7 +267,7 @@ async fn who_goes_has_received_what_arrived() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_arrived_comes_once_through_whichever_node_it_is_asked_for() {
+async fn records_are_delivered_once_whichever_node_is_polled() {
     let (cluster, _ways) = cluster().await;
     let members = [Http::v2(&cluster, "v2").await, Http::native(&cluster, "native").await];
     let terms = [members[0].term().await, members[1].term().await];

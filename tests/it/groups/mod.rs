@@ -31,7 +31,7 @@ async fn coordinator(cluster: &Cluster, ask: usize, name: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_reads_through_any_node_and_goes_on_where_another_left() {
+async fn a_member_polls_through_any_node_and_resumes_where_another_stopped() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 2).await;
     for partition in 0..2 {
@@ -62,7 +62,7 @@ async fn a_member_reads_through_any_node_and_goes_on_where_another_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_share_the_partitions_and_a_silent_one_loses_its_own() {
+async fn members_share_partitions_and_lose_them_on_session_timeout() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 4).await;
     let mut one = Member::join(cluster.broker(0), joining("g", topics(&["t"]))).await;
@@ -88,7 +88,7 @@ async fn members_share_the_partitions_and_a_silent_one_loses_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_hundred_members_that_come_at_once_are_settled_soon() {
+async fn a_group_stabilizes_quickly_when_200_members_join_at_once() {
     const PARTITIONS: u32 = 20;
     let cluster = Cluster::start(1).await;
     let broker = cluster.broker(0);
@@ -111,7 +111,7 @@ async fn two_hundred_members_that_come_at_once_are_settled_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_generation_is_fenced_and_partitions_move_through_nobodys_hands() {
+async fn a_stale_generation_is_fenced_and_revocation_precedes_reassignment() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 2).await;
     let broker = cluster.broker(1);
@@ -150,7 +150,7 @@ async fn a_stale_generation_is_fenced_and_partitions_move_through_nobodys_hands(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_release_in_time_is_expelled_or_made_to() {
+async fn a_member_that_misses_the_rebalance_timeout_is_evicted_or_forced_to_revoke() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 2).await;
     let broker = cluster.broker(2);
@@ -175,7 +175,7 @@ async fn who_does_not_release_in_time_is_expelled_or_made_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_static_member_comes_back_without_a_rebalance_and_fences_its_former_self() {
+async fn a_static_member_rejoins_without_a_rebalance_and_fences_its_old_instance() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 2).await;
     let broker = cluster.broker(0);
@@ -196,7 +196,7 @@ async fn a_static_member_comes_back_without_a_rebalance_and_fences_its_former_se
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_that_come_grow_and_go_are_noticed() {
+async fn a_group_detects_created_expanded_and_deleted_topics() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     create(broker, "logs-a", 1).await;
@@ -234,7 +234,7 @@ async fn topics_that_come_grow_and_go_are_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_was_lost_is_given_again() {
+async fn a_lost_poll_response_is_redelivered() {
     let mut cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 1).await;
     produce(cluster.broker(0), &at("t", 0), &["a"]).await;
@@ -261,7 +261,7 @@ async fn an_answer_that_was_lost_is_given_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_latest_began_is_kept_when_the_coordinator_changes() {
+async fn the_start_offset_of_reset_latest_survives_coordinator_failover() {
     let mut cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 1).await;
     produce(cluster.broker(0), &at("t", 0), &["old"]).await;
@@ -283,7 +283,7 @@ async fn where_latest_began_is_kept_when_the_coordinator_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn latest_is_from_when_the_group_joined_and_all_of_what_came_later() {
+async fn reset_latest_starts_at_group_join_and_reads_newer_topics_in_full() {
     let cluster = Cluster::start(3).await;
     create(cluster.broker(0), "logs-a", 1).await;
     produce(cluster.broker(0), &at("logs-a", 0), &["old"]).await;
@@ -324,7 +324,7 @@ async fn latest_is_from_when_the_group_joined_and_all_of_what_came_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_left_of_a_trimmed_log_is_read_whatever_the_reset() {
+async fn a_trimmed_offset_resumes_at_log_start_under_any_reset_policy() {
     let cluster = Cluster::start(1).await;
     create(cluster.broker(0), "t", 1).await;
     for (name, reset) in [("e", OffsetReset::Earliest), ("l", OffsetReset::Latest)] {
@@ -345,7 +345,7 @@ async fn what_is_left_of_a_trimmed_log_is_read_whatever_the_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_commits_and_generations_outlive_the_coordinators_leader() {
+async fn acknowledged_commits_and_generations_survive_coordinator_failover() {
     let mut cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 2).await;
     let join = joining("g", topics(&["t"]));
@@ -465,7 +465,7 @@ async fn commit_often(broker: &Broker, name: &str, at: &TopicPartition, last: u6
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpoints() {
+async fn command_logs_stay_short_and_a_returning_node_catches_up_from_checkpoints() {
     /// The Raft group ids of the metadata and of the only coordinator. Group 1 is the topic's partition.
     const LOGS: [u64; 2] = [0, 2];
     const COMMITS: u64 = 100;
@@ -544,7 +544,7 @@ async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_at_rest_is_listed_moved_and_deleted() {
+async fn an_idle_group_can_be_listed_reset_and_deleted() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     create(broker, "t", 2).await;
@@ -595,7 +595,7 @@ async fn a_group_at_rest_is_listed_moved_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_goes_where_it_is_sent_and_begins_anew_where_records_are_gone() {
+async fn a_member_can_seek_and_resets_its_offset_when_records_are_gone() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(0);
     create(broker, "t", 2).await;

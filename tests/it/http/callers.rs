@@ -33,7 +33,7 @@ fn status(answer: &str) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_two_parsers_read_differently_is_refused() {
+async fn an_ambiguously_framed_http_request_is_rejected() {
     let cluster = Cluster::start(1).await;
     let address = cluster.address(0);
     let close = "Connection: close\r\n";
@@ -64,7 +64,7 @@ async fn a_request_that_two_parsers_read_differently_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_answers_to_its_own_names_only() {
+async fn a_node_rejects_requests_for_unknown_host_names() {
     let cluster = Cluster::start_with(1, |config| {
         config.advertise_http = Some("node1.ottla.example:80".into());
         config.http_hosts = vec!["*.cluster.local".parse().unwrap()];
@@ -90,7 +90,7 @@ async fn a_node_answers_to_its_own_names_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_of_another_origin_changes_nothing() {
+async fn a_cross_origin_request_cannot_change_state() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;
@@ -138,7 +138,7 @@ async fn a_page_of_another_origin_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_get_that_moves_a_consumer_is_known_to_do_so() {
+async fn every_get_that_advances_a_consumer_is_treated_as_state_changing() {
     let described = serde_json::to_value(server::http::description()).unwrap();
     let reads_records = |path: &&String| {
         path.ends_with("/records") && (path.contains("/groups/") || path.contains("/consumers/"))
@@ -159,7 +159,7 @@ async fn every_get_that_moves_a_consumer_is_known_to_do_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_allowed_origin_is_told_what_its_pages_may_do() {
+async fn an_allowed_origin_receives_cors_headers() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({})).await;
     let good = "https://console.example";
@@ -219,7 +219,7 @@ async fn sends_first(address: SocketAddr, head: &str, body: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_early_answer_is_read_by_who_still_sends() {
+async fn a_client_that_is_still_sending_can_read_an_early_response() {
     const BODY_BYTES: usize = 24 << 20;
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({})).await;
@@ -267,7 +267,7 @@ async fn an_early_answer_is_read_by_who_still_sends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_were_announced_and_did_not_come_count_nothing() {
+async fn declared_but_unsent_body_bytes_do_not_count_against_the_budget() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({})).await;
     let limits =
@@ -303,7 +303,7 @@ async fn until_in_flight(client: &Client, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_address_fills_its_own_part_of_the_budget_only() {
+async fn one_client_address_can_use_only_its_share_of_the_budget() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({})).await;
     let limits = Limits {
@@ -344,7 +344,7 @@ async fn one_address_fills_its_own_part_of_the_budget_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_few_bytes_that_inflate_to_many_are_refused_within_the_budget() {
+async fn a_decompression_bomb_is_rejected_within_the_memory_budget() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({})).await;
     let limits = Limits { bodies_bytes_max: 4 << 20, ..Limits::DEFAULT };
@@ -372,7 +372,7 @@ async fn a_few_bytes_that_inflate_to_many_are_refused_within_the_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_that_nobody_takes_are_bounded_together() {
+async fn unread_responses_share_one_memory_limit() {
     const VALUE_BYTES: usize = 900 << 10;
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
@@ -419,7 +419,7 @@ async fn answers_that_nobody_takes_are_bounded_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_callers_make_up_is_no_label_of_a_metric() {
+async fn client_supplied_values_never_become_metric_labels() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     for at in 0..20 {
@@ -440,7 +440,7 @@ async fn what_callers_make_up_is_no_label_of_a_metric() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_is_no_json_is_refused_in_words() {
+async fn a_non_json_body_is_rejected_with_a_readable_message() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;
@@ -468,7 +468,7 @@ async fn a_body_that_is_no_json_is_refused_in_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_reader_is_let_go_after_a_named_time() {
+async fn a_slow_reader_is_disconnected_after_the_configured_timeout() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;

@@ -241,7 +241,7 @@ async fn produce(client: &Client, topic: &str, values: std::ops::Range<i64>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_is_every_nodes_and_outlives_the_one_that_made_it() {
+async fn a_consumer_instance_works_on_any_node_and_outlives_its_creating_node() {
     let mut cluster = Cluster::start(3).await;
     let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
     clients[0].topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
@@ -342,7 +342,7 @@ async fn each_route_of_an_instance_does_what_is_documented() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_reads_its_format_and_commits_by_itself_if_it_is_told_to() {
+async fn a_consumer_instance_honors_its_format_and_auto_commit_settings() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({ "partitions": 1 })).await;

@@ -16,20 +16,16 @@ const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// Errors that this test cannot trigger, each with the file and name of the test that does.
 const PROVOKED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
-    (
-        ErrorKind::Internal,
-        "server/src/http/middleware/guard.rs",
-        "a_handler_that_panics_is_answered_with_a_500",
-    ),
+    (ErrorKind::Internal, "server/src/http/middleware/guard.rs", "a_handler_panic_returns_500"),
     (
         ErrorKind::Unauthenticated,
         "tests/it/security/secured.rs",
-        "who_logs_in_may_do_what_the_rules_say",
+        "an_authenticated_user_is_authorized_according_to_the_acls",
     ),
     (
         ErrorKind::NotAllowed,
         "tests/it/security/secured.rs",
-        "who_logs_in_may_do_what_the_rules_say",
+        "an_authenticated_user_is_authorized_according_to_the_acls",
     ),
 ];
 
@@ -85,7 +81,7 @@ impl Seen {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_row_of_the_table_is_provoked() {
+async fn every_error_in_the_error_table_can_be_triggered() {
     let mut seen = Seen::default();
     let mut one = Cluster::start(1).await;
     names(&mut seen, &one.client(0)).await;

@@ -98,7 +98,7 @@ async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_that_has_confirmed_nothing_goes_on_when_the_coordinator_dies() {
+async fn a_stream_with_no_confirmed_delivery_survives_coordinator_failure() {
     let mut cluster = Cluster::start(3).await;
     cluster.client(0).topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
     // Join a member, so that the group has a coordinator.
@@ -126,7 +126,7 @@ async fn a_stream_that_has_confirmed_nothing_goes_on_when_the_coordinator_dies()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_comes_back_has_acknowledged_what_it_saw() {
+async fn reconnecting_with_a_last_event_id_acknowledges_the_records_up_to_it() {
     let (cluster, client) = one_node(1).await;
     produce(&client, 1, 0..6).await;
     let mut events = Events::open(client.get(STREAM)).await;
@@ -173,7 +173,7 @@ async fn a_reader_that_comes_back_has_acknowledged_what_it_saw() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_may_commit_what_the_connection_took() {
+async fn a_stream_can_auto_commit_records_written_to_the_connection() {
     let (cluster, client) = one_node(2).await;
     produce(&client, 2, 0..10).await;
     let lines = client.get(&format!("{STREAM}&auto_commit=true&client_id=tail"));
@@ -209,7 +209,7 @@ async fn a_stream_may_commit_what_the_connection_took() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_goes_on_when_the_coordinators_node_is_gone() {
+async fn a_group_stream_continues_after_the_coordinator_node_fails() {
     let mut cluster = Cluster::start(3).await;
     let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
     clients[0].topic("t", json!({ "partitions": 2, "replication_factor": 3 })).await;

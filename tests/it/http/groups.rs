@@ -82,7 +82,7 @@ fn committed(offsets: &Value) -> BTreeMap<u64, u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_share_the_work_through_any_node_and_take_over_what_one_leaves() {
+async fn members_share_partitions_through_any_node_and_take_over_when_one_leaves() {
     let cluster = Cluster::start(3).await;
     let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
     clients[0].topic("t", json!({ "partitions": 6, "replication_factor": 3 })).await;
@@ -151,7 +151,7 @@ fn earliest() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delivery_that_was_lost_on_the_way_is_given_again() {
+async fn a_delivery_lost_in_transit_is_redelivered() {
     let (cluster, client) = one_node(1).await;
     produce(&client, "t", 1, 0..10).await;
     let member = Member::join(&client, "g", earliest()).await;
@@ -190,7 +190,7 @@ async fn a_delivery_that_was_lost_on_the_way_is_given_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_are_the_members_or_the_callers() {
+async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
     let (cluster, client) = one_node(2).await;
     produce(&client, "t", 2, 0..20).await;
     let by_hand = json!({ "topics": ["t"], "auto_offset_reset": "earliest", "auto_commit": false });
@@ -249,7 +249,7 @@ async fn commits_are_the_members_or_the_callers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_is_put_elsewhere_and_told_so_before() {
+async fn group_offsets_can_be_reset_and_the_reset_previewed() {
     let (cluster, client) = one_node(1).await;
     let records: Vec<Value> =
         (0..10).map(|at| json!({ "value": at.to_string(), "timestamp": at * 1000 })).collect();
@@ -290,7 +290,7 @@ async fn a_group_is_put_elsewhere_and_told_so_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_fetches_by_itself_moves_by_generations() {
+async fn a_member_with_client_delivery_rebalances_by_acknowledging_generations() {
     let (cluster, client) = one_node(4).await;
     let wanted = json!({ "topics": ["t"], "delivery": "client", "session_timeout_ms": 60000 });
     let one = Member::join(&client, "g", wanted.clone()).await;
@@ -362,7 +362,7 @@ async fn a_member_that_fetches_by_itself_moves_by_generations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_static_member_that_comes_again_has_what_it_had_and_fences_its_past() {
+async fn a_rejoining_static_member_keeps_its_assignment_and_fences_the_old_instance() {
     let (cluster, client) = one_node(2).await;
     produce(&client, "t", 2, 0..4).await;
     let wanted =
@@ -381,7 +381,7 @@ async fn a_static_member_that_comes_again_has_what_it_had_and_fences_its_past() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_position_can_be_put_anywhere_in_what_a_member_has() {
+async fn a_member_can_seek_to_any_offset_in_its_assigned_partitions() {
     let (cluster, client) = one_node(1).await;
     let records_in: Vec<Value> =
         (0..10).map(|at| json!({ "value": at.to_string(), "timestamp": at * 1000 })).collect();

@@ -56,7 +56,7 @@ fn batch(compression: Compression, values: &[&str]) -> RecordBatch {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_form_of_produce_that_is_sent_again_is_there_once() {
+async fn a_retried_produce_is_appended_once_in_every_format() {
     let (cluster, client) = one_node(1).await;
     let made = client.post("/v1/producers", JSON, "").send().await.unwrap();
     assert_eq!(made.status(), StatusCode::CREATED);
@@ -105,7 +105,7 @@ async fn each_form_of_produce_that_is_sent_again_is_there_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_five_batches_are_known_and_one_before_them_is_refused() {
+async fn the_last_five_batches_are_deduplicated_and_an_older_one_is_rejected() {
     let (cluster, client) = one_node(1).await;
     for seq in 0..7 {
         let sent = told(send(&client, 0, seq, &seq.to_string()).send().await.unwrap()).await;
@@ -138,7 +138,7 @@ async fn a_new_epoch_begins_at_0_and_fences_the_one_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_in_flight_are_appended_in_their_order_whichever_comes_first() {
+async fn in_flight_requests_are_appended_in_sequence_order_not_arrival_order() {
     let (cluster, client) = one_node(1).await;
     assert_eq!(told(send(&client, 0, 0, "0").send().await.unwrap()).await, (0, false));
     // Send windows of five batches in reverse order, with two concurrent copies of each batch.
@@ -158,7 +158,7 @@ async fn requests_in_flight_are_appended_in_their_order_whichever_comes_first() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_sends_records_without_a_key_of_their_own_to_one_place() {
+async fn an_idempotency_key_routes_keyless_records_to_the_same_partition() {
     let (cluster, client) = one_node(8).await;
     let body = json!({ "records": [{}, {}, { "key": "k" }, { "partition": 3 }] });
     let mut first = Value::Null;
@@ -183,7 +183,7 @@ async fn a_key_sends_records_without_a_key_of_their_own_to_one_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_request_that_failed_in_part_a_retry_appends_the_rest() {
+async fn retrying_a_partially_failed_request_appends_only_the_rest() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(2);
     client.topic("t", json!({ "partitions": 6, "replication_factor": 1 })).await;
@@ -226,7 +226,7 @@ async fn of_a_request_that_failed_in_part_a_retry_appends_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_conditional_append_that_is_sent_again_meets_itself_not_its_condition() {
+async fn a_retried_conditional_append_is_a_duplicate_not_a_failed_condition() {
     let (cluster, client) = one_node(1).await;
     for again in [false, true] {
         let request = send(&client, 0, 0, "a").header("if-match", "\"-1\"");
@@ -239,7 +239,7 @@ async fn a_conditional_append_that_is_sent_again_meets_itself_not_its_condition(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_kept_is_refused_and_nothing_is_appended() {
+async fn a_request_whose_idempotence_cannot_be_guaranteed_is_rejected() {
     let (cluster, client) = one_node(1).await;
     client.topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
     let long = json!({ "records": [{ "value": "x".repeat(700) }, { "value": "y".repeat(700) }] });
@@ -267,7 +267,7 @@ async fn what_cannot_be_kept_is_refused_and_nothing_is_appended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_two_producers_of_a_cluster_have_one_id() {
+async fn producer_ids_are_unique_within_a_cluster() {
     let cluster = Cluster::start(3).await;
     let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
     let asking = (0..30).map(async |number: usize| {

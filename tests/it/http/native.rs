@@ -37,7 +37,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_form_of_produce_is_read_back_as_it_was_sent() {
+async fn records_round_trip_in_every_produce_format() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let native =
@@ -129,7 +129,7 @@ async fn other_forms_of_fetch(client: &Client, path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_go_through_untouched_and_codings_are_taken_off() {
+async fn raw_batches_pass_through_unchanged_and_content_encodings_are_decoded() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let mut sent = Vec::new();
@@ -173,7 +173,7 @@ async fn batches_go_through_untouched_and_codings_are_taken_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_without_a_key_stay_together_and_requests_take_turns() {
+async fn keyless_records_share_a_partition_that_rotates_between_requests() {
     let (cluster, client) = one_node("t", 4).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let v3 = format!("/v3/clusters/{id}/topics/t/records:batch");
@@ -258,7 +258,7 @@ async fn an_append_can_depend_on_the_end_of_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acks_say_what_was_promised() {
+async fn a_produce_response_reports_the_durability_of_its_acks_level() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     for (acks, status, durability) in
@@ -279,7 +279,7 @@ async fn acks_say_what_was_promised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_place_in_the_log_has_many_names() {
+async fn a_read_offset_can_be_specified_in_several_ways() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let empty = client.json(&format!("{path}?offset=latest")).await;
@@ -376,7 +376,7 @@ async fn a_long_poll_ends_with_the_first_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_followed_log_gives_each_record_once_and_ends_with_the_node() {
+async fn following_a_log_delivers_each_record_once_and_ends_on_shutdown() {
     let (cluster, client) = one_node("t", 3).await;
     let limits = Limits { heartbeat: Duration::from_millis(100), ..Limits::DEFAULT };
     let interface = Interface::open(cluster.broker(0), limits).await;
@@ -417,7 +417,7 @@ async fn a_followed_log_gives_each_record_once_and_ends_with_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_pages_are_revalidated_and_the_tail_is_not_stored() {
+async fn full_pages_are_revalidated_and_the_log_tail_is_not_cached() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     client.produce("t", &["a", "b", "c"]).await;
@@ -449,7 +449,7 @@ async fn full_pages_are_revalidated_and_the_tail_is_not_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_of_a_topic_can_have_as_many_records_of_each_partition() {
+async fn max_records_each_limits_the_records_per_partition_in_a_topic_page() {
     let (cluster, client) = one_node("t", 2).await;
     for (partition, records) in [(0, 5), (1, 3)] {
         let records: Vec<Value> =
@@ -475,7 +475,7 @@ async fn a_page_of_a_topic_can_have_as_many_records_of_each_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_are_made_changed_and_deleted() {
+async fn topics_can_be_created_altered_and_deleted() {
     let (cluster, client) = one_node("t", 1).await;
     let put = async |name: &str, body: Value| {
         let request = client.ask(Method::PUT, &format!("/v1/topics/{name}"));
@@ -513,7 +513,7 @@ async fn topics_are_made_changed_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_answers_and_names_the_leader() {
+async fn any_node_serves_a_request_and_reports_the_leader() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client(0);
     client.topic("t", json!({ "partitions": 3, "replication_factor": 3 })).await;
@@ -549,7 +549,7 @@ async fn any_node_answers_and_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn http2_is_spoken_from_the_first_byte() {
+async fn http2_works_with_prior_knowledge() {
     let (cluster, _client) = one_node("t", 1).await;
     let mut stream = tokio::net::TcpStream::connect(cluster.address(0)).await.unwrap();
     // The preface and empty settings (RFC 9113, 3.4 and 6.5): frames are length, type, flags, stream.
@@ -570,7 +570,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compressed_batch_that_lies_about_how_many_records_it_has_takes_no_offsets() {
+async fn a_compressed_batch_with_a_false_record_count_consumes_no_offsets() {
     let (_cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let record = Record { value: Some(Bytes::from_static(b"one")), ..Record::default() };
@@ -591,7 +591,7 @@ async fn a_compressed_batch_that_lies_about_how_many_records_it_has_takes_no_off
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_that_wait_leave_room_for_writes_and_callers_that_are_gone_for_others() {
+async fn long_polls_do_not_block_writes_and_disconnects_release_permits() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
     let limits = Limits { reads_max: 1, requests_max: 1, ..Limits::DEFAULT };

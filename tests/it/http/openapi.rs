@@ -28,7 +28,7 @@ fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn no_route_is_registered_past_the_description() {
+fn no_route_bypasses_the_openapi_spec() {
     let mut files = Vec::new();
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
     // The console's routes serve pages and are not part of the API.
@@ -43,7 +43,7 @@ fn no_route_is_registered_past_the_description() {
 }
 
 #[test]
-fn every_handler_is_in_the_description() {
+fn every_handler_is_in_the_openapi_spec() {
     let mut files = Vec::new();
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
     let described: BTreeSet<String> = operations(&description())
@@ -68,7 +68,7 @@ fn every_handler_is_in_the_description() {
 }
 
 #[test]
-fn each_operation_has_a_name_of_its_own_and_a_summary() {
+fn each_operation_has_a_unique_id_and_a_summary() {
     let mut names = BTreeSet::new();
     for (method, path, operation) in operations(&description()) {
         let name = operation["operationId"].as_str().unwrap().to_owned();
@@ -82,7 +82,7 @@ fn each_operation_has_a_name_of_its_own_and_a_summary() {
 }
 
 #[test]
-fn each_operation_tells_of_every_status_of_the_table() {
+fn each_operation_documents_every_status_in_the_error_table() {
     for (method, path, operation) in operations(&description()) {
         for kind in ErrorKind::ALL {
             let status = kind.row().status.to_string();
@@ -92,7 +92,7 @@ fn each_operation_tells_of_every_status_of_the_table() {
 }
 
 #[test]
-fn every_reference_leads_somewhere() {
+fn every_openapi_reference_resolves() {
     fn references(value: &Value, to: &mut BTreeSet<String>) {
         match value {
             Value::Object(fields) => {

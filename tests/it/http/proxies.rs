@@ -9,7 +9,7 @@ const V2_JSON: &str = "application/vnd.kafka.json.v2+json";
 const V2_BINARY: &str = "application/vnd.kafka.binary.v2+json";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v2_has_its_own_shapes() {
+async fn v2_responses_use_the_rest_proxy_v2_schemas() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({ "partitions": 2 })).await;
@@ -80,7 +80,7 @@ async fn v2_has_its_own_shapes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v3_topics_are_made_described_changed_and_deleted() {
+async fn v3_topics_can_be_created_described_altered_and_deleted() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     let clusters = client.json("/v3/clusters").await;
@@ -154,7 +154,7 @@ async fn v3_topics_are_made_described_changed_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v2_is_taken_by_the_names_and_paths_that_its_clients_use() {
+async fn v2_accepts_the_media_types_and_paths_that_its_clients_use() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;
@@ -231,7 +231,7 @@ async fn an_option_of_an_instance_is_honoured_or_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_v3_says_of_a_topic_is_honoured_or_refused() {
+async fn each_v3_topic_option_is_honored_or_rejected() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
@@ -287,7 +287,7 @@ fn documents(text: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v3_appends_records_and_tells_what_became_of_each() {
+async fn v3_produce_reports_a_result_for_each_record() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({ "partitions": 2 })).await;
@@ -355,7 +355,7 @@ async fn v3_appends_records_and_tells_what_became_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v3_answers_a_record_while_the_next_ones_are_still_to_come() {
+async fn v3_streaming_produce_responds_to_a_record_before_the_request_ends() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;

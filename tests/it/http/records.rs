@@ -29,7 +29,7 @@ async fn read(client: &Client, path: &str, media: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_that_mean_the_same_go_to_one_partition_in_every_dialect() {
+async fn equivalent_json_keys_map_to_one_partition_in_every_dialect() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({ "partitions": 12 })).await;
@@ -80,7 +80,7 @@ async fn all_kinds(client: &Client, path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_read_can_be_sent_again_and_is_the_same() {
+async fn fetched_records_can_be_produced_again_unchanged() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("from", json!({})).await;
@@ -109,7 +109,7 @@ async fn what_was_read_can_be_sent_again_and_is_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn headers_are_taken_and_given_as_other_proxies_have_them() {
+async fn record_headers_use_the_same_format_as_other_rest_proxies() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;
@@ -128,7 +128,7 @@ async fn headers_are_taken_and_given_as_other_proxies_have_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_are_no_json_are_told_from_the_json_of_their_text() {
+async fn non_json_bytes_are_distinguishable_from_the_equivalent_json_string() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;
@@ -189,7 +189,7 @@ async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_small_on_the_way_and_large_in_memory_is_refused() {
+async fn a_small_request_that_expands_greatly_in_memory_is_rejected() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;

@@ -31,7 +31,7 @@ async fn produce_to(client: &Client, partition: u32, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_is_followed_and_gone_on_with_after_the_last_event_seen() {
+async fn a_partition_stream_resumes_after_the_last_event_id() {
     let (cluster, client) = one_node(1).await;
     client.produce("t", &["a", "b"]).await;
     let mut events = Events::open(client.get(PARTITION)).await;
@@ -64,7 +64,7 @@ async fn a_partition_is_followed_and_gone_on_with_after_the_last_event_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_wait_at_the_same_offset_keep_their_own_form_and_limit() {
+async fn streams_waiting_at_the_same_offset_keep_their_own_format_and_limit() {
     let (cluster, client) = one_node(1).await;
     let open = async |query: &str| Events::open(client.get(&format!("{PARTITION}{query}"))).await;
     let (gone, mut short) = (open("").await, open("?max_records=1").await);
@@ -88,7 +88,7 @@ async fn streams_that_wait_at_the_same_offset_keep_their_own_form_and_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topics_events_say_how_far_each_partition_was_seen() {
+async fn topic_stream_events_carry_the_position_of_each_partition() {
     let (cluster, client) = one_node(2).await;
     produce_to(&client, 1, "a").await;
     let mut events = Events::open(client.get(&format!("{TOPIC}?offset=latest"))).await;
@@ -121,7 +121,7 @@ async fn a_topics_events_say_how_far_each_partition_was_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_says_that_it_lives_and_why_it_ends() {
+async fn a_stream_sends_heartbeats_and_reports_why_it_ends() {
     let (cluster, client) = one_node(1).await;
     let limits = Limits { heartbeat: Duration::from_millis(50), ..Limits::DEFAULT };
     let interface = Interface::open(cluster.broker(0), limits).await;
@@ -169,7 +169,7 @@ async fn a_stream_says_that_it_lives_and_why_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_partition_of_a_backlog_comes_whole_and_in_order() {
+async fn a_stream_delivers_each_partitions_backlog_completely_and_in_order() {
     let (cluster, client) = one_node(3).await;
     let records: Vec<Value> =
         (0..3000).map(|at| json!({ "partition": at % 3, "value": format!("{at:0100}") })).collect();
@@ -195,7 +195,7 @@ fn counted(metrics: &str, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_read_ahead_for_a_reader_who_takes_nothing() {
+async fn a_stream_does_not_read_ahead_for_a_stalled_reader() {
     const MESSAGE_BYTES: usize = 128 * 1024;
     const MESSAGES: usize = 256;
     let (cluster, client) = one_node(1).await;

@@ -187,7 +187,7 @@ async fn responses_come_in_the_order_of_their_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frame_that_is_none_costs_its_connection_and_nothing_else() {
+async fn a_malformed_frame_closes_only_its_own_connection() {
     let cluster = Cluster::start(1).await;
     let mut other = Connection::to(&cluster, 0).await;
     let versions = api::api_versions::Request::default();
@@ -223,7 +223,7 @@ async fn a_frame_that_is_none_costs_its_connection_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_offsets_are_those_of_the_rest_interface() {
+async fn committed_offsets_are_shared_between_the_kafka_and_rest_apis() {
     let cluster = Cluster::start(1).await;
     create(cluster.broker(0), "t", 1).await;
     produce(cluster.broker(0), &at("t", 0), &["a", "b", "c"]).await;
@@ -287,7 +287,7 @@ async fn leader_told(connection: &mut Connection) -> Option<(i32, i32)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_another_node_is_told_the_leader_and_where_an_epoch_ends() {
+async fn a_non_leader_reports_the_leader_and_epoch_end_offsets_can_be_queried() {
     let mut cluster = Cluster::start(3).await;
     create(cluster.broker(0), "t", 1).await;
     let index = |id: i32| usize::try_from(id).unwrap() - 1;
@@ -327,7 +327,7 @@ async fn who_asks_another_node_is_told_the_leader_and_where_an_epoch_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_replica_knows_the_leader_at_the_first_question() {
+async fn a_non_replica_node_reports_the_leader_on_the_first_request() {
     let cluster = Cluster::start(4).await;
     create(cluster.broker(0), "t", 1).await;
     let topic =
@@ -362,7 +362,7 @@ async fn no_client_is_sent_to_a_leader_that_is_known_to_be_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_commits_in_its_epoch_and_what_is_its_own() {
+async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
     use api::{consumer_group_heartbeat, offset_commit};
     let cluster = Cluster::start(1).await;
     create(cluster.broker(0), "t", 1).await;
@@ -406,7 +406,7 @@ async fn a_member_commits_in_its_epoch_and_what_is_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_its_lease_does_not_say_that_nothing_is_new() {
+async fn a_leader_without_a_lease_does_not_return_an_empty_fetch() {
     let cluster = harness::Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 1, json!({})).await;
     let leader = cluster.leader("t", 0).await;

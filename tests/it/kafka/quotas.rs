@@ -75,7 +75,7 @@ async fn kafka_configs_sets_each_limit_that_kafka_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_creates_too_many_partitions_is_refused_for_a_while() {
+async fn a_client_that_creates_too_many_partitions_is_temporarily_rejected() {
     let cluster = Cluster::start(1).await;
     let mut admin = Connection::to(&cluster, 0).await;
     let limit = ("controller_mutation_rate", 1.0);
@@ -136,7 +136,7 @@ async fn who_creates_too_many_partitions_is_refused_for_a_while() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_keeps_a_node_busy_or_connects_too_often_waits() {
+async fn a_client_over_its_request_or_connection_rate_quota_is_throttled() {
     let cluster = Cluster::start(1).await;
     let mut admin = Connection::to(&cluster, 0).await;
     let limit = ("request_percentage", 1.0);

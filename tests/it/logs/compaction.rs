@@ -32,7 +32,7 @@ macro_rules! on_engines {
 
 on_engines! {
     readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree: segment sled;
-    tombstones_go_once_they_were_kept_long_enough: segment sled;
+    tombstones_are_removed_after_their_retention_time: segment sled;
     a_node_killed_while_it_compacts_loses_nothing: segment sled;
     // sled keeps freed space in its own free list, and returns it to the file system only later.
     disk_usage_is_bounded_under_constant_overwriting: segment;
@@ -297,7 +297,7 @@ async fn readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree
     assert!(next.as_u64().unwrap() >= written as u64, "compaction preserves offsets");
 }
 
-async fn tombstones_go_once_they_were_kept_long_enough(engine: &'static str) {
+async fn tombstones_are_removed_after_their_retention_time(engine: &'static str) {
     let mut cluster = cluster(engine).await;
     compacted_topic(&cluster, "deleted").await;
     let post = async |records: Vec<Value>| {

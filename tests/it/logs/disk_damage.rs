@@ -56,7 +56,7 @@ async fn read(cluster: &Cluster, offset: u64) -> (u16, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_part_of_an_only_copy_is_refused_for_good_and_told_everywhere() {
+async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() {
     let mut cluster = filled(1).await;
     cluster.terminate(0).await;
     damage(&cluster, 0);
@@ -91,7 +91,7 @@ async fn a_damaged_part_of_an_only_copy_is_refused_for_good_and_told_everywhere(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebuilt() {
+async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
     let mut cluster = filled(3).await;
     let leader = cluster.leader("t", 0).await;
     for at in 0..3 {
@@ -149,7 +149,7 @@ async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_nobody_reads_is_found_by_scrubbing_and_its_replica_rebuilt() {
+async fn scrubbing_finds_unread_corruption_and_the_replica_is_rebuilt() {
     let mut cluster = filled(3).await;
     let follower = (cluster.leader("t", 0).await + 1) % 3;
     damage_and_scrub(&mut cluster, &[follower]).await;
@@ -164,7 +164,7 @@ async fn damage_that_nobody_reads_is_found_by_scrubbing_and_its_replica_rebuilt(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_damaged_replicas_go_on_until_the_partition_is_moved_to_the_third() {
+async fn two_corrupt_replicas_keep_running_until_the_partition_moves_to_the_third() {
     let mut cluster = filled(3).await;
     let leader = cluster.leader("t", 0).await;
     damage_and_scrub(&mut cluster, &[(leader + 1) % 3, (leader + 2) % 3]).await;

@@ -118,7 +118,7 @@ async fn until_produced(cluster: &Cluster, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_records_before_anything_breaks_and_what_makes_room_works() {
+async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
@@ -180,7 +180,7 @@ async fn fill_more(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_others_fill_passes_by_itself() {
+async fn a_node_recovers_automatically_after_another_process_fills_its_disk() {
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
@@ -213,7 +213,7 @@ async fn a_disk_that_others_fill_passes_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_without_room_stays_behind_and_catches_up_once_it_has_some() {
+async fn a_replica_with_a_full_disk_lags_and_catches_up_once_space_is_freed() {
     const LEFT_BYTES: u64 = 12 << 20;
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
@@ -308,7 +308,7 @@ fn fail_syncs(process: u32) -> Option<std::process::Child> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_state_cannot_be_synced_ends_with_one_line_and_a_code_of_its_own() {
+async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fails() {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let mut cluster = Cluster::start(options).await;
     create(&cluster, "t").await;

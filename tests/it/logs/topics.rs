@@ -105,7 +105,7 @@ async fn batches_are_stored_in_the_codec_of_their_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_have_the_time_of_their_log_where_the_topic_says_so() {
+async fn records_use_log_append_time_if_the_topic_is_configured_for_it() {
     let cluster = one_node().await;
     let client = cluster.client(0);
     client.topic("t", json!({ "config": { "retention.ms": "-1" } })).await;
@@ -130,7 +130,7 @@ async fn records_have_the_time_of_their_log_where_the_topic_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_without_a_key_refuses_the_request_where_the_topic_is_compacted() {
+async fn a_compacted_topic_rejects_a_request_with_a_keyless_record() {
     let cluster = one_node().await;
     let client = cluster.client(0);
     let wanted = json!({ "partitions": 2, "config": { "cleanup.policy": "compact" } });

@@ -35,7 +35,7 @@ fn documented() -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_part_of_a_nodes_memory_has_a_figure_a_limit_and_a_row_in_the_documentation() {
+async fn each_memory_component_has_a_metric_a_limit_and_documentation() {
     let mut known = BTreeSet::new();
     for engine in [Engine::Segment, Engine::Sled] {
         let cluster = Cluster::start_with(1, |config| config.engine = engine).await;
@@ -71,7 +71,7 @@ async fn each_part_of_a_nodes_memory_has_a_figure_a_limit_and_a_row_in_the_docum
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_body_counts_while_it_comes() {
+async fn a_request_body_counts_toward_memory_use_while_being_received() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     client.topic("t", json!({})).await;

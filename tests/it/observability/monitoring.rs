@@ -24,7 +24,7 @@ async fn ottla(cluster: &Cluster, words: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_metric_of_the_alerts_and_the_dashboard_is_there_and_each_alert_is_explained() {
+async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
     let cluster = start().await;
     // The health metrics appear only once the node has become the controller.
     let metrics = eventually("the cluster health metric appears", async || {
@@ -65,7 +65,7 @@ async fn each_metric_of_the_alerts_and_the_dashboard_is_there_and_each_alert_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn traffic_lag_and_events_are_told() {
+async fn traffic_lag_and_events_are_reported() {
     let cluster = start().await;
     ottla(&cluster, &["topic", "create", "orders"]).await;
     let records: Vec<Value> = (0..5).map(|at| json!({ "value": at })).collect();
@@ -105,7 +105,7 @@ async fn traffic_lag_and_events_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_becomes_what_its_file_says_and_then_stays_so() {
+async fn applying_a_cluster_file_converges_and_is_idempotent() {
     let cluster = start().await;
     ottla(&cluster, &["topic", "create", "orders", "-p", "2"]).await;
     ottla(&cluster, &["config", "set", "log-level", "warn"]).await;

@@ -34,7 +34,7 @@ async fn entries_written(cluster: &Cluster, at: usize) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_waits_for_stopped_followers_says_so() {
+async fn a_write_blocked_on_stopped_followers_reports_the_cause() {
     // The leader must still hold its lease when the writes arrive, even on a busy machine.
     let options = Options::three("segment")
         .with_flag("--slow-request-ms", 0)

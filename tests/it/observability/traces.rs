@@ -51,7 +51,7 @@ async fn traced(nodes: usize) -> (Cluster, Received) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both_followers() {
+async fn a_write_trace_spans_the_receiving_node_the_leader_and_both_followers() {
     let (cluster, received) = traced(3).await;
     cluster.create_topic("orders", 1, json!({})).await;
     let path = "/v1/topics/orders/partitions/0/records";
@@ -109,7 +109,7 @@ async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_sends_the_traces_that_it_still_has() {
+async fn a_stopping_node_flushes_its_pending_traces() {
     let (mut cluster, received) = traced(1).await;
     let parent = format!("00-{TRACE}-{CALLER}-01");
     let request = cluster.client.get(cluster.url(0, "/v1/topics")).header("traceparent", parent);
@@ -120,7 +120,7 @@ async fn a_node_that_stops_sends_the_traces_that_it_still_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_record_is_too_large_for_its_trace() {
+async fn trace_context_never_pushes_a_record_over_the_size_limit() {
     let (cluster, _received) = traced(3).await;
     cluster.create_topic("small", 1, json!({ "max.message.bytes": "1024" })).await;
     let parent = format!("00-{TRACE}-{CALLER}-01");

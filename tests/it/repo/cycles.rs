@@ -168,7 +168,7 @@ fn reached(uses: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<St
 }
 
 #[test]
-fn modules_do_not_use_each_other_in_circles() {
+fn modules_have_no_circular_dependencies() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut circles = BTreeSet::new();
@@ -195,7 +195,7 @@ fn modules_do_not_use_each_other_in_circles() {
 }
 
 #[test]
-fn grouped_imports_are_taken_apart() {
+fn grouped_imports_are_expanded() {
     let code = "use crate::a::{b, c::{D, e}};\nfn f() { let x = crate::g::h(); }";
     let found: Vec<String> = paths(code).iter().map(|path| path.join("::")).collect();
     for path in ["crate::a::b", "crate::a::c::D", "crate::a::c::e", "super::g::h"] {

@@ -61,7 +61,7 @@ fn notification_fetches_the_record_of_each_notice() {
 }
 
 #[test]
-fn work_queue_does_each_job_once_and_every_worker_has_some() {
+fn work_queue_runs_each_job_once_and_uses_every_worker() {
     let lines = run("work_queue");
     let jobs = sentences().count();
     let all: usize = sentences().map(|sentence| sentence.split_whitespace().count()).sum();
@@ -69,7 +69,7 @@ fn work_queue_does_each_job_once_and_every_worker_has_some() {
 }
 
 #[test]
-fn broadcast_gives_all_to_both_groups() {
+fn broadcast_delivers_every_record_to_both_groups() {
     let lines = run("broadcast");
     let all = BOOK.lines().count();
     let with = |word| BOOK.lines().filter(|line| line.contains(word)).count();
@@ -106,7 +106,7 @@ fn word_count_counts_every_word() {
 }
 
 #[test]
-fn pipeline_is_killed_twice_and_loses_and_doubles_nothing() {
+fn pipeline_survives_two_kills_without_loss_or_duplicates() {
     let lines = run("pipeline");
     let killed = lines.iter().filter(|line| line.contains("signal: 6"));
     assert_eq!(killed.count(), 2, "{lines:?}");
@@ -114,7 +114,7 @@ fn pipeline_is_killed_twice_and_loses_and_doubles_nothing() {
 }
 
 #[test]
-fn activity_counts_visitors_paths_and_answers() {
+fn activity_counts_visitors_paths_and_responses() {
     let lines = run("activity");
     let mut hosts: Vec<&str> = LOG.lines().filter_map(|line| line.split(' ').next()).collect();
     hosts.sort_unstable();

@@ -131,7 +131,7 @@ impl Node {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_route_needs_what_its_row_says() {
+async fn each_http_route_requires_its_documented_permission() {
     let mut node = Node::start(&[]).await;
     let stranger = client(&node.path, None);
     let description = node.cluster.get(0, "/openapi.json").await.unwrap();
@@ -205,7 +205,7 @@ macro_rules! try_each {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_request_of_kafka_needs_what_its_row_says() {
+async fn each_kafka_request_requires_its_documented_permission() {
     let mut trial = Trial { node: Node::start(&[]).await, tried: BTreeSet::new() };
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
     trial.node.administer("PUT /v1/groups/g/offsets", &offsets).await;
@@ -255,7 +255,7 @@ async fn each_request_of_kafka_needs_what_its_row_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_group_opens_no_topic_that_its_caller_may_not_read() {
+async fn a_consumer_group_grants_no_access_to_unauthorized_topics() {
     let mut node = Node::start(&[]).await;
     let all = ["TOPIC", "GROUP"].map(|it| acl("eve", "ALLOW", ("ALL", it), "*"));
     node.add_user("eve", all.to_vec()).await;
@@ -368,7 +368,7 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_may_have_missed_changes_of_the_rules_allows_nothing_but_diagnosis() {
+async fn a_node_with_possibly_stale_acls_allows_only_diagnostics() {
     let (mut cluster, path) = closed(3).await;
     cluster.create_one("t").await;
     for at in 0..3 {
@@ -390,7 +390,7 @@ async fn a_node_that_may_have_missed_changes_of_the_rules_allows_nothing_but_dia
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_on_a_full_port_make_room_and_users_do_not() {
+async fn the_connection_limit_evicts_unauthenticated_clients_but_not_users() {
     let mut node = Node::start(&["--http-connections-max=16", "--kafka-connections-max=16"]).await;
     node.add_user("eve", Vec::new()).await;
     let mut user = node.kafka("eve", PASSWORD).await.unwrap();

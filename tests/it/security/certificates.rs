@@ -72,7 +72,7 @@ fn valid_from(path: &Path, second: u64) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_counts_for_its_name_and_its_time_only() {
+async fn a_certificate_is_accepted_only_for_its_name_and_validity_period() {
     let (cluster, path) = closed(1).await;
     let node = &cluster.nodes[0];
     let from = |second| believing(&path, Some(&valid_from(&path, second)));
@@ -135,7 +135,7 @@ async fn a_certificate_can_be_required_and_its_connections_end_when_it_is_revoke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_authority_is_replaced_while_records_come() {
+async fn the_ca_is_rotated_while_records_are_produced() {
     let (mut cluster, old) = closed(3).await;
     cluster.create_topic("t", 1, json!({})).await;
     let id = cluster.get(0, "/v1/cluster").await.unwrap()["cluster_id"].take();

@@ -178,7 +178,7 @@ async fn restart(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_no_secret_gets_no_answer() {
+async fn a_peer_without_the_cluster_secret_gets_no_response() {
     let (cluster, _dir) = three().await;
     produce(&cluster, 0, "a").await;
     let before = reign(&cluster).await;
@@ -205,7 +205,7 @@ async fn who_has_no_secret_gets_no_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_of_no_group_moves_none() {
+async fn a_non_member_cannot_change_the_state_of_a_raft_group() {
     let (mut cluster, _dir) = three().await;
     for value in ["a", "b", "c"] {
         produce(&cluster, 0, value).await;
@@ -257,7 +257,7 @@ async fn disk_of(cluster: &Cluster, at: usize) -> Uuid {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_member_takes_nothing_back() {
+async fn a_faulty_raft_member_cannot_roll_back_committed_entries() {
     let (mut cluster, _dir) = three().await;
     for value in ["a", "b", "c"] {
         produce(&cluster, 0, value).await;
@@ -311,7 +311,7 @@ fn is_done(reply: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_a_node_is_only_that_node_says() {
+async fn only_a_node_itself_can_register_its_address() {
     let (cluster, _dir) = three().await;
     let before = cluster.broker(0).cluster().view();
     let register = |id: u64, disk: Uuid| {
@@ -340,7 +340,7 @@ async fn where_a_node_is_only_that_node_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_of_a_peer_is_checked_where_it_is_appended() {
+async fn a_batch_from_a_peer_is_validated_by_the_node_that_appends_it() {
     let (mut cluster, _dir) = three().await;
     produce(&cluster, 0, "a").await;
     cluster.stop_node(2).await;

@@ -94,7 +94,7 @@ pub async fn ottla(cluster: &Cluster, path: &Path, credentials: &Path, words: &[
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_logs_in_may_do_what_the_rules_say() {
+async fn an_authenticated_user_is_authorized_according_to_the_acls() {
     let (cluster, path) = closed(1).await;
     let root = path.join("admin.password");
     let run = async |who: &Path, words: &[&str]| {
@@ -219,7 +219,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_writes_more_than_his_quota_waits_and_others_do_not() {
+async fn only_the_user_that_exceeds_its_produce_quota_is_throttled() {
     let mut options = options(1);
     let dir = tempfile::tempdir().unwrap();
     let audit = dir.path().join("audit.log");
@@ -257,7 +257,7 @@ async fn who_writes_more_than_his_quota_waits_and_others_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
+async fn clients_authenticate_with_built_in_and_identity_provider_tokens() {
     let provider = Provider::start().await;
     let (cluster, path) = closed_with(1, &["--oidc-issuer", &provider.address]).await;
     let root = path.join("admin.password");
@@ -311,7 +311,7 @@ async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
+async fn the_cli_connects_through_a_saved_context_without_flags() {
     let (cluster, path) = closed(1).await;
     let home = path.join("home");
     let run = async |words: &[&str]| {
@@ -387,7 +387,7 @@ impl PeerTls for Credulous {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_speaks_for_itself_and_for_no_other() {
+async fn a_node_certificate_authenticates_only_its_own_node() {
     let (cluster, path) = closed(1).await;
     let files = ClusterFolder::open(&path).unwrap();
     files.issue_node(NodeId(2), &[]).unwrap();
@@ -443,7 +443,7 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_cluster_is_closed_without_an_outage() {
+async fn a_running_cluster_is_secured_without_an_outage() {
     let mut cluster = Cluster::start(options(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     let id = cluster.get(0, "/v1/cluster").await.unwrap();

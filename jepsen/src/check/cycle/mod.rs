@@ -103,14 +103,14 @@ mod tests {
     }
 
     #[test]
-    fn so_they_are_without_the_order_of_writes() {
+    fn g1c_is_detected_without_write_write_dependencies() {
         let mut tale = crossed();
         tale.header.ww_deps = false;
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn a_write_and_a_read_may_close_a_circle() {
+    fn write_and_read_dependencies_can_form_a_cycle() {
         let one = Operation::Txn(vec![sent(X, 0, 1), sent(Y, 2, 3)]);
         let two = Operation::Txn(vec![polled(&[(X, 0, 1)]), sent(Y, 1, 2)]);
         let tale = HistoryBuilder::new()
@@ -122,19 +122,19 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_read_before_it_is_sent_closes_one_with_real_time() {
+    fn read_before_send_forms_a_realtime_cycle() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 0, 1)]).send(1, Ok, &[(X, 0, 1)]);
         assert_eq!(tale.found(check), ["G1c-realtime: events 1 -realtime-> 3 -wr-> 1"]);
     }
 
     #[test]
-    fn so_does_one_whose_send_fails_later() {
+    fn read_before_a_failed_send_forms_a_realtime_cycle() {
         let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 0, 1)]).send(1, Fail, &[(X, none(), 1)]);
         assert_eq!(tale.found(check), ["G1c-realtime: events 1 -realtime-> 3 -wr-> 1"]);
     }
 
     #[test]
-    fn one_process_that_reads_what_it_sends_later_closes_one_with_its_order() {
+    fn process_reading_its_own_later_send_forms_a_process_cycle() {
         let tale = HistoryBuilder::new()
             .begin(0, poll(&[(X, 0, 1)]))
             .end(0, Ok, poll(&[(X, 0, 1)]))
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn sends_and_reads_in_order_close_none() {
+    fn ordered_sends_and_reads_form_no_cycle() {
         let tale = HistoryBuilder::new()
             .send(0, Ok, &[(X, 0, 1)])
             .send(1, Info, &[(X, 1, 2)])

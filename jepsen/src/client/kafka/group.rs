@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_take_each_partition_once_and_differ_by_one() {
+    fn range_assignment_is_balanced_and_assigns_each_partition_once() {
         let shares = |members| ranges(&[0, 1, 2, 3, 4], members).collect::<Vec<_>>();
         assert_eq!(shares(1), [[0, 1, 2, 3, 4]]);
         assert_eq!(shares(3), [[0].as_slice(), &[1, 2], &[3, 4]]);
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_has_failed_only_if_all_of_it_has() {
+    fn commit_fails_only_if_all_its_partitions_fail() {
         let error = |errors: &[i16]| {
             <offset_commit::Request as CoordinatorRequest>::error(&committed(errors))
         };
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_no_refusal() {
+    fn timeout_is_indeterminate_and_other_group_errors_are_definite() {
         assert!(matches!(refused(ErrorCode::REQUEST_TIMED_OUT), Failure::Info(_)));
         assert!(matches!(refused(ErrorCode::COORDINATOR_NOT_AVAILABLE), Failure::Fail(_)));
         assert!(matches!(refused(ErrorCode::ILLEGAL_GENERATION), Failure::JoinAnew(_)));

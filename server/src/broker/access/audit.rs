@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_line_is_an_object_and_a_full_queue_holds_nobody_up() {
+    async fn audit_lines_are_json_objects_and_a_full_queue_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
         let tasks = Tasks::new();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_file_makes_room_for_a_new_one() {
+    fn audit_file_is_rotated_at_the_size_limit() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
         for _ in 0..FILES_MAX + 2 {

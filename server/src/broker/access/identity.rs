@@ -100,7 +100,7 @@ mod tests {
     use crate::security::Token;
 
     #[test]
-    fn who_was_recognised_goes_on_until_that_counts_no_more() {
+    fn identity_stays_valid_until_its_credential_is_revoked() {
         let user = UserName::new("alice").unwrap();
         let (_, hash) = TokenHash::make();
         let mut image = Image::default();

@@ -164,7 +164,7 @@ mod tests {
     use crate::security::Password;
 
     #[tokio::test]
-    async fn who_fails_often_has_to_wait_and_a_changed_password_is_forgotten() {
+    async fn failed_logins_are_throttled_and_a_changed_password_stops_working() {
         let host: IpAddr = "10.0.0.1".parse().unwrap();
         let name = UserName::new("alice").unwrap();
         let mut image = Image::default();

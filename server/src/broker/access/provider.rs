@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provider_is_reached_where_nobody_else_answers() {
+    fn provider_url_must_be_https_or_loopback() {
         for address in ["https://id.example/a", "http://127.0.0.1:8/", "http://localhost/x"] {
             assert!(is_private(address), "{address}");
         }

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn users_whose_software_calls_itself_the_same_have_a_quota_each() {
+    fn users_with_the_same_client_id_have_separate_quotas() {
         let mut image = Image::default();
         let mut set = |owner: QuotaOwner, measured, limit| {
             let mut quota = Quota::default();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_of_names_takes_more_than_the_memory_there_is_for_them() {
+    fn quota_bucket_count_is_bounded_for_any_number_of_clients() {
         let (mut accounts, start) = (QuotaBuckets::default(), Instant::now());
         for name in 0..ACCOUNTS_MAX {
             accounts.of(&key(name), RATE, start).take(10_000, RATE, start);

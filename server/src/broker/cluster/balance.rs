@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_broker_gets_its_part_and_then_nothing_moves() {
+    fn rebalance_gives_a_new_broker_its_share_with_minimal_moves() {
         let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let plan = balance(&image, &room, &BTreeMap::new());
         assert_eq!(counts(&image, &plan), [9; 4]);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_stay_on_as_many_racks() {
+    fn rebalance_preserves_rack_diversity() {
         let racks = [Some("a"), Some("b"), Some("c"), Some("c")];
         let (image, room) = (image(&racks, 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let plan = balance(&image, &room, &BTreeMap::new());

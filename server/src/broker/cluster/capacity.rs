@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn more_replicas_than_files_can_be_open_are_refused_with_the_figure() {
+    fn replicas_over_the_open_file_limit_are_rejected_with_the_limit() {
         let image = Image::default();
         assert_eq!(check(&image, &create("t", 10), |_| 20), Ok(()));
         let error = check(&image, &create("t", 11), |_| 20).unwrap_err();

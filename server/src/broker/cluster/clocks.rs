@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_wrong_clock_of_three_changes_nothing_and_of_two_removes_nothing_early() {
+    fn one_skewed_clock_does_not_expire_records_early() {
         const DAY: i64 = 86_400_000;
         let times = |all: &[i64]| (1..).map(NodeId).zip(all.iter().copied()).collect();
         for (all, expected) in [
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_of_a_broker_that_was_removed_counts_no_more() {
+    fn removed_brokers_clock_is_ignored() {
         let clocks = Clocks::default();
         clocks.note(NodeId(2), Instant::now(), 1_000_000);
         clocks.forget_removed(&Image::default());
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_told_goes_on_by_itself() {
+    fn reported_peer_clock_advances_with_local_time() {
         let clocks = Clocks::default();
         let asked = Instant::now().checked_sub(Duration::from_secs(20)).unwrap();
         clocks.note(NodeId(2), asked, 1_000_000);

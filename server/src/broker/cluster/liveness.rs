@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_controller_is_believed_until_it_says_otherwise() {
+    fn peer_counts_as_controller_until_it_reports_otherwise() {
         let (liveness, now) = (Liveness::default(), Instant::now());
         assert!(!liveness.answered(NodeId(2)));
         liveness.note(NodeId(2), true, now);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_not_believed_for_ever() {
+    fn liveness_response_expires() {
         let Some(long_ago) = Instant::now().checked_sub(BELIEVED_FOR) else { return };
         let liveness = Liveness::default();
         liveness.note(NodeId(2), true, long_ago);

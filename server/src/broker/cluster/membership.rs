@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_behind_keeps_up_the_number_of_voters_and_does_not_raise_it() {
+    fn lagging_broker_maintains_but_does_not_raise_the_voter_count() {
         let chosen = |suits: &[VoterSuitability], voting| {
             let brokers = suits.iter().zip(1..).map(|(suits, id)| (*suits, NodeId(id), None));
             choose_voters(brokers.collect(), voting).len()

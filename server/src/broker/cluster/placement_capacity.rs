@@ -195,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_does_not_answer_gets_no_replica() {
+    fn unresponsive_broker_gets_no_replica() {
         let placed =
             room(&[1, 2, 4], 100).place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
         assert!(placed.iter().flatten().all(|node| *node != NodeId(3)));
     }
 
     #[test]
-    fn a_broker_whose_disk_is_full_gets_no_replica_that_another_can_have() {
+    fn broker_with_a_full_disk_gets_replicas_only_as_a_last_resort() {
         let room = PlacementCapacity { full: vec![NodeId(2)], ..room(&[1, 2, 3, 4], 100) };
         let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
         assert!(placed.iter().flatten().all(|node| *node != NodeId(2)));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_brokers_that_answer_are_an_error_that_can_pass() {
+    fn too_few_responsive_brokers_is_a_retriable_error() {
         let error =
             room(&[1, 2], 100).place(&Image::with_brokers(3), ("topic t", None), 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinators_are_made_while_one_of_three_brokers_is_away() {
+    fn coordinators_are_placed_while_one_of_three_brokers_is_down() {
         let placed = room(&[1, 3], 100).place_coordinators(&Image::with_brokers(3), 4, 3).unwrap();
         assert!(placed.iter().all(|replicas| replicas.len() == 3));
         assert!(placed.iter().all(|replicas| replicas.last() == Some(&NodeId(2))));

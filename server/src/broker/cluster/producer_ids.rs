@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_of_two_revisions_share_no_id() {
+    fn producer_id_blocks_of_different_revisions_do_not_overlap() {
         assert_eq!(block(7).unwrap(), 7000..8000);
         assert_eq!(block(8).unwrap().start, block(7).unwrap().end);
         assert!(block(1 << 52).is_ok());

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replica_with_the_latest_entry_goes_on_and_others_join_it() {
+    fn recovery_keeps_the_most_up_to_date_replica_and_adds_others() {
         let mut image = Image::with_brokers(5);
         let command = Command::CreateTopic {
             name: TopicName::new("t").unwrap(),

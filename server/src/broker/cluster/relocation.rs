@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_emptied_to_the_others_evenly_and_in_place() {
+    fn draining_a_broker_spreads_its_replicas_evenly_and_moves_no_others() {
         let image = image(5);
         let room = PlacementCapacity::of(&[1, 2, 4, 5]);
         let request =
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_does_not_exist_is_refused_by_name() {
+    fn move_with_an_unknown_broker_is_rejected_with_its_id() {
         let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
         let away = |from, to| MoveRequest::Away {
             brokers: nodes(&[from]),
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_stays_whose_replicas_have_no_other_place() {
+    fn decommission_is_rejected_when_replicas_have_no_destination() {
         let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Decommission };
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_gets_more_replicas_or_fewer() {
+    fn replication_factor_can_be_raised_or_lowered() {
         let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 4, 5]));
         let to = |factor| MoveRequest::ReplicationFactor { topic: topic(), factor };
         let nobody_answers_yet = plan(&image, &PlacementCapacity::of(&[1]), &to(5)).unwrap_err();
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_goes_where_it_is_told_if_it_can() {
+    fn explicit_reassignment_is_applied_only_if_valid() {
         let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 3, 4]));
         let to = |replicas: &[u64]| {
             let (topic, partition) = (topic(), PartitionId(0));
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_moves_is_called_off() {
+    fn only_an_in_progress_move_can_be_cancelled() {
         let (mut image, room) = (image(4), PlacementCapacity::of(&[1, 2, 3, 4]));
         let of = |partition| MoveRequest::CallOff(vec![(topic(), PartitionId(partition))]);
         assert_eq!(plan(&image, &room, &of(0)).unwrap_err().kind, ErrorKind::NotFound);
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_replica_goes_to_a_spare_broker_or_else_comes_anew() {
+    fn damaged_replica_moves_to_a_spare_broker_or_is_rebuilt_in_place() {
         let group = GroupId::new(1);
         let request = MoveRequest::Rebuild(vec![(group, Member::founder(NodeId(2)))]);
         let spare = plan(&image(4), &PlacementCapacity::of(&[1, 2, 3, 4]), &request).unwrap();

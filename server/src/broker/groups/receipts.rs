@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_arrived_that_was_written_to_a_connection_that_holds() {
+    async fn response_counts_as_delivered_if_its_connection_stays_open() {
         assert!(arrived(|receipt| receipt.received()).await);
         assert!(arrived(|receipt| receipt.written(|| false)).await);
         assert!(!arrived(|receipt| receipt.written(|| true)).await);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_being_written_is_waited_for() {
+    async fn delivery_check_waits_for_an_in_flight_response() {
         let (receipts, (group, member)) = (Receipts::default(), whose());
         let receipt = receipts.issue(&group, &member, 5);
         let asked = receipts.arrived(&group, &member, 5);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_last_answer_is_known() {
+    async fn only_the_latest_response_is_tracked() {
         let (receipts, (group, member)) = (Receipts::default(), whose());
         assert_eq!(receipts.received(&group, &member).await, Received::Untold);
         receipts.issue(&group, &member, 5).received();

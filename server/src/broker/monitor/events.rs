@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_of_a_kind_share_an_event_and_old_ones_go() {
+    fn similar_events_are_coalesced_and_old_events_are_evicted() {
         let events = EventLog::new(1);
         let names = |count: usize| (0..count).map(|at| format!("t-{at}")).collect::<Vec<_>>();
         events.add_each("leader", &names(2), |name| format!("leads {name}"));

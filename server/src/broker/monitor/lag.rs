@@ -148,7 +148,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_history_of_a_group_adds_its_topics_up_and_has_an_end() {
+    fn group_lag_history_sums_topics_and_is_bounded() {
         let lag = |group: &str, topic: &str, lag_records| GroupLagView {
             group: group.to_owned(),
             topic: topic.to_owned(),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_waits_since_the_log_ended_beyond_it() {
+    fn time_lag_starts_when_the_log_end_passes_the_group_offset() {
         let (mut ends, start) = (HighWatermarkSamples::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for (second, end) in [(0, 10), (10, 10), (20, 15), (30, 40)] {

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_that_was_waited_for_longest_is_named() {
+    fn slow_request_names_the_node_with_the_longest_wait() {
         let node_of = |parts: &[StageInterval]| {
             let took = parts.iter().map(StageInterval::ended).max().unwrap();
             LatencyBreakdown::of(parts, took, Duration::from_millis(100)).unwrap().node
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn many_slow_requests_are_counted_and_one_event_tells_of_them() {
+    fn slow_requests_are_counted_and_summarized_in_one_event() {
         let slow_request = Duration::from_millis(5);
         let requests =
             SlowRequests::new(LiveConfig::new(Config { slow_request, ..Config::default() }));

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beyond_the_bound_a_caller_is_told_to_come_again() {
+    fn fetch_over_the_admission_limit_gets_busy_with_retry_after() {
         let admission = Admission::new(1, 100);
         let first = admission.fetch().unwrap();
         let error = admission.fetch().unwrap_err();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_larger_than_the_bound_passes_alone() {
+    fn batch_larger_than_the_admission_limit_is_admitted_alone() {
         let admission = Admission::new(1, 100);
         let all = admission.produce(1000).unwrap();
         assert!(admission.produce(1).is_err());

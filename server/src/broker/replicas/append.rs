@@ -520,7 +520,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_without_a_key_stay_together_until_the_next_request() {
+    fn keyless_records_in_one_request_go_to_the_same_partition() {
         let mut turns = 0..;
         let mut request = |records: usize| {
             let mut keyless = KeylessPartition::default();

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn fetched_batches_are_taken_apart_where_they_were_joined() {
+    fn fetched_batches_round_trip_through_the_peer_encoding() {
         let batches = vec![batch(b"a", None), batch(b"a longer one", None)];
         let fetched = || Fetched { from: 4, batches: batches.clone(), tail: TAIL };
         let (control, raw) = fetched().into_parts();

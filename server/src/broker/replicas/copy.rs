@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_left_out_and_what_is_missing_becomes_a_hole() {
+    fn copy_skips_existing_batches_and_fills_gaps_with_holes() {
         assert_eq!(missing_of(42, &[(30, 12)]), Ok(vec![]));
         assert_eq!(missing_of(42, &[(30, 12), (42, 8)]), Ok(vec![(8, 8)]));
         assert_eq!(missing_of(42, &[(42, 8), (60, 10)]), Ok(vec![(8, 8), (0, 10), (10, 10)]));
@@ -249,14 +249,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_copy_is_refused() {
+    fn copy_with_overlapping_or_out_of_range_offsets_is_rejected() {
         assert_eq!(missing_of(42, &[(40, 4)]), Err(ErrorKind::EndMoved));
         assert_eq!(missing_of(0, &[(5, 4), (8, 1)]), Err(ErrorKind::InvalidRequest));
         assert_eq!(missing_of(0, &[(1 << 62, 1)]), Err(ErrorKind::InvalidRequest));
     }
 
     #[test]
-    fn a_call_arrives_with_its_batches() {
+    fn copy_batches_call_round_trips() {
         let call = CopyBatches { batches: vec![batch(3, 2), RecordBatch::hole(5, 7)] };
         let ((), batches) = call.clone().into_parts();
         let joined = batches.into_iter().map(RecordBatch::into_bytes).collect::<Vec<_>>().concat();

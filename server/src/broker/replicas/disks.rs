@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_refused_without_room_at_the_leader_or_a_majority() {
+    fn produce_is_rejected_when_the_leader_or_a_majority_has_a_full_disk() {
         let nodes = |ids: &[u64]| -> Vec<NodeId> { ids.iter().copied().map(NodeId).collect() };
         for (replicas, full, refused) in [
             (1, vec![], false),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_named_with_what_it_has_left() {
+    fn disk_full_message_names_the_broker_and_its_free_space() {
         let note = DiskUsageReport { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
         let said = describe(NodeId(3), note);
         assert_eq!(said, "the disk of broker 3 is full: 7 of 48 MiB are free");

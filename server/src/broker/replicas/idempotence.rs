@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_made_batches_are_stamped_one_after_the_other() {
+    fn prebuilt_batches_get_consecutive_sequence_numbers() {
         let id = ProducerId::named(b"p");
         let idempotence = Idempotence::Producer { id, epoch: 3, seq: i32::MAX - 1 };
         let stamped = idempotence.stamp_all(vec![batch(1), batch(2), batch(3)]).unwrap();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stamped_a_batch_is_not_overruled_nor_made_up() {
+    fn client_producer_id_is_not_overwritten_and_cannot_be_forged() {
         let own = || batch(1).with_producer(7, 0, 0);
         assert_eq!(Idempotence::None.stamp_all(vec![own()]), Ok(vec![own()]));
         let key = Idempotence::Key(b"k".to_vec());

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_is_taken_as_it_is_without_settings() {
+    async fn batch_is_unchanged_under_default_settings() {
         for codec in Compression::ALL {
             let batch = batch(&[None], codec);
             let taken = normalized_now(batch.clone(), &Settings::default()).await.unwrap();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_without_a_key_is_refused_where_keys_count() {
+    async fn keyless_record_is_rejected_on_a_compacted_topic() {
         for (policy, codec) in
             [("compact", Compression::None), ("compact,delete", Compression::Lz4)]
         {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_of_another_codec_is_encoded_anew() {
+    async fn batch_is_recompressed_with_the_topic_codec() {
         for (name, wanted) in [("uncompressed", Compression::None), ("zstd", Compression::Zstd)] {
             for codec in Compression::ALL {
                 let batch = batch(&[Some("a"), None], codec);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_of_another_time_is_refused() {
+    async fn record_with_an_out_of_range_timestamp_is_rejected() {
         let now = Timestamp::now().as_millisecond();
         let of = |times: &[i64], codec| {
             let record = |timestamp: &i64| Record { timestamp: *timestamp, ..Record::default() };

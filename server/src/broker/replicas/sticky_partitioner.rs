@@ -84,20 +84,20 @@ mod tests {
     }
 
     #[test]
-    fn requests_one_after_the_other_have_a_turn_each() {
+    fn sequential_requests_each_get_a_new_round_robin_slot() {
         let mut last = LatestRoundRobinSlot::default();
         assert_eq!([(); 3].map(|()| request(&mut last, 100).number), [0, 1, 2]);
     }
 
     #[test]
-    fn requests_at_the_same_time_share_a_turn_until_it_is_full() {
+    fn concurrent_requests_share_a_turn_number_up_to_the_byte_limit() {
         let mut last = LatestRoundRobinSlot::default();
         let turns = [(); 5].map(|()| request(&mut last, TURN_BYTES_MAX / 2));
         assert_eq!(turns.map(|turn| turn.number), [0, 0, 1, 1, 2]);
     }
 
     #[test]
-    fn a_turn_ends_with_the_request_that_began_it() {
+    fn a_new_turn_starts_when_the_first_request_of_a_turn_is_dropped() {
         let mut last = LatestRoundRobinSlot::default();
         let [first, second] = [(); 2].map(|()| request(&mut last, 100));
         drop(first);

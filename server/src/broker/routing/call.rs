@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_comes_with_its_budget_and_a_reply_with_its_type() {
+    fn requests_round_trip_with_their_timeout_and_replies_are_typed() {
         let terms = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
         let body = joined(&encode_request(Ping(7), terms));
         assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), terms));
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_for_no_reply_arrives_as_it_left() {
+    fn a_not_served_reason_round_trips() {
         let why = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
         let stages = Stages::since(Instant::now());
         let body = joined(&with_stages(&stages, encode_not_served(&why)));
@@ -306,7 +306,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_give_a_message_or_an_error(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_as_a_routed_call_never_panics(bytes: Vec<u8>) {
             drop(decode_request::<Ping>(Bytes::from(bytes.clone())));
             drop(decode_reply::<bool>(Bytes::from(bytes)));
         }

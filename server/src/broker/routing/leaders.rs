@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_missed_from_the_first_question_until_there_is_one() {
+    fn leaderless_time_counts_from_the_first_lookup_until_a_leader_is_found() {
         let (missed, group, first) =
             (FailedLeaderLookups::default(), GroupId::new(1), Instant::now());
         let later = first + ELECTION_PATIENCE;

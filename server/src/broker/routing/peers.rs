@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_with_its_own_disk_and_a_stranger_are_admitted() {
+    fn a_peer_with_a_matching_disk_id_and_an_unknown_node_are_admitted() {
         assert_eq!(known().admit(&hello(2, 2)), Ok(()));
         assert_eq!(known().admit(&hello(3, 3)), Ok(()));
         // A peer whose version cannot authenticate with the secret.

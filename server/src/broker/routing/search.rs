@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_named_leader_is_asked_first_and_every_broker_once_a_round() {
+    fn the_hinted_leader_is_tried_first_and_each_broker_once_per_round() {
         let mut search = LeaderSearch::default();
         let order: Vec<NodeId> =
             std::iter::from_fn(|| search.next(&[Some(B), None], &[A, B, C])).collect();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_not_asked_again_because_others_name_it() {
+    fn a_leader_hint_does_not_retry_a_broker_within_a_round() {
         let mut search = LeaderSearch::default();
         let names_a = |search: &mut LeaderSearch| {
             search.note(AttemptFailure::NotLeader, Some(A), RetrySafety::Harms);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_does_not_lead_says_more_than_one_that_is_gone() {
+    fn a_not_leader_error_takes_precedence_over_a_connection_failure() {
         let mut search = LeaderSearch::default();
         search.note(not_sent(), None, RetrySafety::Harms);
         assert_eq!(search.last, Some(not_sent()));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_asked_again_and_never_answered_has_an_unknown_outcome() {
+    fn a_retried_write_without_a_response_has_an_unknown_outcome() {
         for (repeat, kind) in [
             (RetrySafety::DoesOnce, ErrorKind::OutcomeUnknown),
             (RetrySafety::ChangesNothing, ErrorKind::NoLeader),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_one_copy_is_no_answer_for_the_others() {
+    fn an_error_from_one_attempt_does_not_settle_the_other_attempts() {
         let full = Error::new(ErrorKind::RecordTooLarge, "");
         let busy = Error::new(ErrorKind::Busy, "");
         let settled = |search: &LeaderSearch, error: &Error, is_settled| {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_their_bound() {
+    fn retry_backoff_doubles_up_to_its_maximum() {
         let mut search = LeaderSearch::default();
         let pauses: Vec<u128> = (0..7).map(|_| search.end_round().as_millis()).collect();
         assert_eq!(pauses, [10, 20, 40, 80, 160, 160, 160]);

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn many_elections_of_late_are_unrest_until_they_are_over() {
+    fn many_recent_elections_count_as_instability_until_they_leave_the_window() {
         let mut unrest = ElectionRateWindow::default();
         assert!(!unrest.note(500, 1000), "elections before the first sample do not count");
         assert!(!unrest.note(510, 1000));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_came_back_is_left_alone_for_a_while() {
+    fn a_group_whose_leadership_returned_is_not_transferred_during_a_cooldown() {
         let (group, now) = (GroupId::new(7), Instant::now());
         let mut handed_over = RecentLeaderTransfers::default();
         handed_over.note(group, Term::new(3), now);

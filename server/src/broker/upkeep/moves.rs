@@ -152,7 +152,7 @@ mod tests {
     use raft::{Member, NodeId};
 
     #[test]
-    fn a_successor_that_was_asked_to_lead_is_waited_for_and_not_asked_at_once_again() {
+    fn a_leadership_transfer_is_awaited_and_not_retried_immediately() {
         let member = Member { node: NodeId(2), incarnation: 0 };
         let members = || [member].into();
         for step in [Step::HandOver(member), Step::CatchUp(vec![member]), Step::Settle] {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn each_segment_is_due_once_in_an_interval_and_few_at_the_same_look() {
+    fn each_segment_is_scrubbed_once_per_interval_and_checks_are_spread_out() {
         let mut due_at = [0; 100];
         for segment in 0..2000 {
             let [look] = looks(segment, 7)[..] else { panic!("{:?}", looks(segment, 7)) };
@@ -117,12 +117,12 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_has_another_moment_in_each_interval() {
+    fn the_scrub_time_of_a_segment_varies_between_intervals() {
         assert!((1..10).any(|interval| looks(1, interval) != looks(1, 0)));
     }
 
     #[test]
-    fn everything_is_due_after_a_long_time_and_nothing_when_the_clock_went_back_or_it_is_off() {
+    fn all_segments_are_due_after_a_long_gap_and_none_if_off_or_time_goes_back() {
         let (early, late) = (3 * EVERY, 90 * EVERY + 1);
         for segment in 0..100 {
             assert!(is_due(segment, EVERY, &(early..late)));

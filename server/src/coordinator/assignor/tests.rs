@@ -55,19 +55,19 @@ fn shown(assignment: &Assignment) -> String {
 }
 
 #[test]
-fn range_cuts_topics_of_one_size_alike() {
+fn range_splits_equal_sized_topics_identically() {
     let wants = OwnedDemand::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
     assert_eq!(shown(&wants.assign(Assignor::Range)), "a: t-0 t-1 u-0 u-1, b: t-2 u-2");
 }
 
 #[test]
-fn round_robin_deals_over_the_topics() {
+fn round_robin_alternates_members_across_topics() {
     let wants = OwnedDemand::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
     assert_eq!(shown(&wants.assign(Assignor::RoundRobin)), "a: t-0 t-2 u-1, b: t-1 u-0 u-2");
 }
 
 #[test]
-fn round_robin_passes_over_who_does_not_want_a_topic() {
+fn round_robin_skips_members_not_subscribed_to_a_topic() {
     // The example of Kafka's RoundRobinAssignor.
     let wants = OwnedDemand::new(
         &[("c0", &["t0"]), ("c1", &["t0", "t1"]), ("c2", &["t0", "t1", "t2"])],
@@ -78,7 +78,7 @@ fn round_robin_passes_over_who_does_not_want_a_topic() {
 }
 
 #[test]
-fn sticky_is_evener_where_not_all_want_the_same() {
+fn sticky_is_more_balanced_when_subscriptions_differ() {
     let wants = OwnedDemand::new(
         &[("c0", &["t0"]), ("c1", &["t0", "t1"]), ("c2", &["t0", "t1", "t2"])],
         &[("t0", 1), ("t1", 2), ("t2", 3)],
@@ -88,7 +88,7 @@ fn sticky_is_evener_where_not_all_want_the_same() {
 }
 
 #[test]
-fn sticky_moves_only_the_share_of_a_member_that_comes() {
+fn sticky_moves_only_the_partitions_a_joining_member_receives() {
     let two = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 6)]);
     let before = two.assign(Assignor::Sticky);
     let three = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)])
@@ -99,7 +99,7 @@ fn sticky_moves_only_the_share_of_a_member_that_comes() {
 }
 
 #[test]
-fn sticky_moves_only_the_share_of_a_member_that_goes() {
+fn sticky_moves_only_the_partitions_of_a_leaving_member() {
     let three = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)]);
     let before = three.assign(Assignor::Sticky);
     let two = OwnedDemand::new(&[("a", &["t"]), ("c", &["t"])], &[("t", 6)]).after(&before);
@@ -109,21 +109,21 @@ fn sticky_moves_only_the_share_of_a_member_that_goes() {
 }
 
 #[test]
-fn sticky_gives_new_partitions_to_who_has_least() {
+fn sticky_assigns_new_partitions_to_the_least_loaded_member() {
     let mut wants = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 4)]);
     wants.prior = partitions("t", 0..2).into_iter().map(|it| (it, member("a"))).collect();
     assert_eq!(shown(&wants.assign(Assignor::Sticky)), "a: t-0 t-1, b: t-2 t-3");
 }
 
 #[test]
-fn what_a_member_no_longer_wants_is_not_kept() {
+fn a_member_loses_partitions_of_topics_it_unsubscribed_from() {
     let mut wants = OwnedDemand::new(&[("a", &["u"]), ("b", &["t"])], &[("t", 1), ("u", 1)]);
     wants.prior = BTreeMap::from([(tp("t", 0), member("a")), (tp("u", 0), member("gone"))]);
     assert_eq!(shown(&wants.assign(Assignor::Sticky)), "a: u-0, b: t-0");
 }
 
 #[test]
-fn more_members_than_partitions_leaves_some_without() {
+fn excess_members_get_no_partitions() {
     for assignor in Assignor::ALL {
         let wants = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 2)]);
         assert_eq!(shown(&wants.assign(*assignor)), "a: t-0, b: t-1, c: ", "{assignor}");
@@ -246,7 +246,7 @@ fn differ_by_one_at_most(counts: impl Iterator<Item = usize> + Clone) -> bool {
 
 proptest! {
     #[test]
-    fn every_wanted_partition_goes_to_one_member_that_wants_it(wants in wants()) {
+    fn every_subscribed_partition_is_assigned_to_exactly_one_subscriber(wants in wants()) {
         for assignor in Assignor::ALL {
             let assignment = wants.assign(*assignor);
             prop_assert!(assignment.keys().eq(wants.members.keys()));
@@ -261,7 +261,7 @@ proptest! {
     }
 
     #[test]
-    fn members_that_want_the_same_get_the_same(wants in wants()) {
+    fn members_with_equal_subscriptions_get_balanced_assignments(wants in wants()) {
         prop_assume!(wants.is_equal());
         for assignor in [Assignor::Sticky, Assignor::RoundRobin] {
             let assignment = wants.assign(assignor);
@@ -286,13 +286,13 @@ proptest! {
     }
 
     #[test]
-    fn no_move_would_make_sticky_more_even(wants in wants()) {
+    fn no_single_move_improves_the_balance_of_a_sticky_assignment(wants in wants()) {
         let assignment = wants.assign(Assignor::Sticky);
         prop_assert_eq!(wants.uneven(&assignment), None, "{}", shown(&assignment));
     }
 
     #[test]
-    fn sticky_keeps_all_that_the_balance_leaves(wants in wants()) {
+    fn sticky_retains_as_many_partitions_as_balance_allows(wants in wants()) {
         prop_assume!(wants.is_equal());
         let wanted = wants.wanted();
         let mut had: Vec<usize> = wants
@@ -312,7 +312,7 @@ proptest! {
     }
 
     #[test]
-    fn an_assignment_made_from_its_own_result_is_the_same(wants in wants()) {
+    fn reassigning_from_the_previous_result_changes_nothing(wants in wants()) {
         for assignor in Assignor::ALL {
             let assignment = wants.assign(*assignor);
             prop_assert_eq!(wants.after(&assignment).assign(*assignor), assignment);

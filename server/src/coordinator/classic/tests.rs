@@ -81,7 +81,7 @@ fn the_first_members_join_together_and_their_leader_assigns() {
 }
 
 #[test]
-fn a_third_member_makes_the_others_join_anew() {
+fn a_third_member_makes_the_others_rejoin() {
     let now = Instant::now();
     let mut group = stable(&["a", "b"], now);
     assert_eq!(group.join(join("c"), now), Ok(Joining::Waits("c".to_owned())));
@@ -97,7 +97,7 @@ fn a_third_member_makes_the_others_join_anew() {
 }
 
 #[test]
-fn who_is_silent_goes_and_who_does_not_join_anew_too() {
+fn members_that_miss_heartbeats_or_do_not_rejoin_are_removed() {
     let now = Instant::now();
     let mut group = stable(&["a", "b"], now);
     let later = now + SESSION;
@@ -117,7 +117,7 @@ fn who_is_silent_goes_and_who_does_not_join_anew_too() {
 }
 
 #[test]
-fn the_last_one_leaves_an_empty_group() {
+fn the_group_becomes_empty_when_the_last_member_leaves() {
     let now = Instant::now();
     let mut group = stable(&["a"], now);
     let leave = |id: &str| LeaveRequest { member_id: id.to_owned(), instance: None };
@@ -132,7 +132,7 @@ fn the_last_one_leaves_an_empty_group() {
 }
 
 #[test]
-fn the_next_coordinator_goes_on_with_the_same_generation() {
+fn a_new_coordinator_continues_with_the_same_generation() {
     let now = Instant::now();
     let group = stable(&["a", "b"], now);
     let later = now + 10 * SESSION;
@@ -248,7 +248,7 @@ fn syncing(now: Instant) -> Rebalancer {
 }
 
 #[test]
-fn a_session_does_not_run_while_its_member_waits_for_the_assignment() {
+fn a_session_does_not_expire_while_its_member_awaits_the_assignment() {
     let mut now = Instant::now();
     let mut group = syncing(now);
     for _ in 0..6 {
@@ -288,7 +288,7 @@ fn an_unused_member_id_ends_with_its_session() {
 }
 
 #[test]
-fn members_agree_on_a_protocol_that_all_know() {
+fn the_group_selects_a_protocol_that_all_members_support() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
     let with = |id: &str, protocols| JoinRequest { member: member(protocols), ..join(id) };
@@ -302,7 +302,7 @@ fn members_agree_on_a_protocol_that_all_know() {
 }
 
 #[test]
-fn a_member_may_be_told_its_id_first() {
+fn a_first_join_can_return_member_id_required() {
     let now = Instant::now();
     let mut group = stable(&["a"], now);
     let first = JoinRequest { needs_id: true, ..join("b") };
@@ -313,7 +313,7 @@ fn a_member_may_be_told_its_id_first() {
 }
 
 #[test]
-fn a_leader_that_does_not_assign_is_out() {
+fn a_group_leader_that_sends_no_assignment_is_removed() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
     group.join(join("a"), now).unwrap();
@@ -328,7 +328,7 @@ fn a_leader_that_does_not_assign_is_out() {
 }
 
 #[test]
-fn nothing_is_due_at_once_while_assignments_are_being_replicated() {
+fn no_deadline_is_in_the_past_while_assignments_are_being_replicated() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
     assert_eq!(group.join(join("a"), now), Ok(Joining::Waits("a".to_owned())));

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_inflated_to_at_most_its_limit() {
+    fn a_body_is_decompressed_only_up_to_its_size_limit() {
         for coding in [ContentEncoding::Gzip, ContentEncoding::Zlib, ContentEncoding::Zstd] {
             for size in [0, 1, 1000, STEP_BYTES, STEP_BYTES + 1, AT_ONCE_BYTES + 1, 3_000_000] {
                 let plain = vec![7; size];
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_body_inflates_to_fits_into_the_budget_or_is_not_made() {
+    fn decompressing_a_body_fails_if_it_exceeds_the_memory_budget() {
         let bomb = encoded(ContentEncoding::Zstd, &vec![0; 8_000_000]);
         assert!(bomb.len() < 10_000);
         let budget = budget(2_000_000);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_larger_than_http_allows_is_refused() {
+    fn a_zstd_window_above_the_http_limit_is_rejected() {
         let mut to = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
         to.window_log(26).unwrap();
         to.write_all(&vec![0; 100_000]).unwrap();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_inflated_within_the_budget() {
+    fn a_batch_is_decompressed_within_the_memory_budget() {
         let long = vec![b'x'; 3_000_000];
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let mut builder = BatchBuilder::new();
@@ -277,7 +277,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_encoded_body_panics(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..100)) {
+        fn decompressing_an_arbitrary_body_never_panics(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..100)) {
             for coding in [ContentEncoding::Gzip, ContentEncoding::Zlib, ContentEncoding::Zstd] {
                 let encoded = Bytes::from(bytes.clone());
                 let _either = body(coding, &encoded, 1000, &mut budget(9_000_000).share());

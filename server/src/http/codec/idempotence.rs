@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_say_who_it_is() {
+    fn producer_identity_is_parsed_from_headers() {
         let producer = |id, epoch, seq| Idempotence::Producer { id, epoch, seq };
         let named = ProducerId::named(b"billing-1");
         let given = ProducerId::new(7000).unwrap();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_say_too_little_or_too_much_are_refused() {
+    fn incomplete_or_conflicting_producer_headers_are_rejected() {
         let long = "x".repeat(257);
         let rows: &[(Headers<'_>, bool, &str)] = &[
             (&[("producer-seq", "0")], true, "need a Producer-Id"),

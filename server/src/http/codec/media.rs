@@ -262,7 +262,7 @@ mod tests {
     const OFFERED: &[Media] = &[Media::Json, Media::Ndjson, Media::Octets];
 
     #[test]
-    fn the_best_of_what_is_offered_is_taken() {
+    fn content_negotiation_selects_the_best_offered_media_type() {
         let rows: &[(&[&'static str], Option<Media>)] = &[
             (&[], Some(Media::Json)),
             (&["*/*"], Some(Media::Json)),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_a_syntax_or_an_old_name_is_understood() {
+    fn suffix_wildcards_and_legacy_media_types_are_accepted() {
         let offered = &[Media::V2, Media::Json, Media::V2Json];
         for (value, expected) in [
             ("application/*+json", Media::V2),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_has_the_names_that_clients_have_for_it() {
+    fn common_json_content_types_are_accepted() {
         let check = |name: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_TYPE, name.parse().unwrap());
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_known_by_its_type_without_parameters() {
+    fn content_type_matching_ignores_parameters() {
         let mut headers = HeaderMap::new();
         let error = Media::of_body(&headers, OFFERED).unwrap_err();
         assert_eq!(error.kind, ErrorKind::UnsupportedType);
@@ -377,7 +377,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_accept_header_panics(value in "[ -~]{0,80}") {
+        fn parsing_an_arbitrary_accept_header_never_panics(value in "[ -~]{0,80}") {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT, value.parse().unwrap());
             let _either = Media::accepted(&headers, OFFERED);

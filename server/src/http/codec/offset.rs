@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read() {
+    fn every_offset_format_is_parsed() {
         let rows = [
             ("0", FetchFrom::Offset(0)),
             ("9223372036854775807", FetchFrom::Offset(u64::MAX / 2)),
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_is_refused_by_name() {
+    fn an_invalid_offset_is_rejected_and_quoted_in_the_error() {
         for text in [
             "",
             "-",
@@ -99,7 +99,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_panics(text in ".{0,40}") {
+        fn arbitrary_text_does_not_panic_the_json_splitter(text in ".{0,40}") {
             let _either = read(&text);
         }
     }

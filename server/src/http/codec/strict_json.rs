@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_never_an_array_at_any_depth() {
+    fn an_array_is_rejected_where_an_object_is_expected_at_any_depth() {
         for text in [
             "[]",
             "[null]",
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn all_else_is_read_as_ever() {
+    fn well_typed_json_deserializes_normally() {
         let text = r#"{"one":{"a":1},"list":[{"a":2}],"map":{"x":{"a":3}},"newtype":{"a":4},
             "pair":[5,6],"kind":"one","scalar":7,"any":[[{"b":[]}]],"few":[1,2]}"#;
         let read: Outer = from_slice(text.as_bytes()).unwrap();
@@ -300,13 +300,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_as_it_is_stays_so() {
+    fn raw_json_values_are_preserved_verbatim() {
         let kept: Vec<&RawValue> = from_slice(b"[ [1, 2] , {\"a\" : 1}]").unwrap();
         assert_eq!(kept.iter().map(|raw| raw.get()).collect::<Vec<_>>(), ["[1, 2]", "{\"a\" : 1}"]);
     }
 
     #[test]
-    fn an_error_says_where() {
+    fn a_json_error_reports_its_line_and_column() {
         let error = from_slice::<Outer>(b"{\n\"list\":[[1]]}").unwrap_err();
         assert_eq!((error.line(), error.column()), (2, 8), "{error}");
         assert!(error.to_string().contains("sequence, expected an object"), "{error}");

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn lone_line_feeds_are_seen_in_heads_and_nowhere_else() {
+    fn bare_line_feeds_are_detected_only_in_request_headers() {
         let long = format!("GET /{} HTTP/1.1\r\nHost: a\r\n\r\n", "x".repeat(1000));
         let long_lf = format!("GET /{} HTTP/1.1\nHost: a\r\n\r\n", "x".repeat(1000));
         let rows: &[(&str, (u64, bool, u64))] = &[
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_before_a_bad_head_is_served() {
+    fn requests_pipelined_before_a_malformed_header_are_served() {
         let told = Arc::new(HeaderScanFindings::default());
         let mut lines = RequestHeaderScanner::new(Arc::clone(&told));
         lines.see(b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\nHost: a\n\n");
@@ -263,7 +263,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_panic(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..300), step in 1..50_usize) {
+        fn scanning_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..300), step in 1..50_usize) {
             let (bad, _, heads) = seen(&bytes, step);
             assert!(bad <= heads + 1);
         }

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_who_takes_nothing_is_given_up() {
+    async fn a_write_times_out_if_the_peer_does_not_read() {
         let (ours, _theirs) = duplex(4);
         let mut socket = socket(ours, patient(Duration::from_millis(20)));
         let error = socket.write_all(b"more than four").await.unwrap_err();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_clock_starts_again_once_the_peer_took_enough() {
+    async fn the_write_timeout_resets_once_the_peer_reads_enough() {
         let (ours, mut theirs) = duplex(4);
         let mut socket = socket(ours, patient(Duration::from_hours(1)));
         socket.write_all(b"four").await.unwrap();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_still_sent_of_a_request_is_passed_over_up_to_a_bound() {
+    async fn remaining_request_bytes_are_discarded_up_to_a_limit() {
         let half = b"POST / HTTP/1.1\r\nContent-Length: 9999\r\n\r\n";
         let bounded = SocketLimits { linger_bytes_max: 100, ..patient(Duration::from_hours(1)) };
         let sent = sent_after_the_end(half, bounded).await;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_who_pauses_at_the_end_is_not_waited_for() {
+    async fn shutdown_stops_lingering_when_the_peer_is_idle() {
         let short = Duration::from_millis(20);
         let patience = SocketLimits { linger_pause_max: short, ..patient(Duration::from_hours(1)) };
         let (ours, mut theirs) = duplex(100);

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_of_the_pages_is_served() {
+    fn every_console_asset_is_served() {
         let mut there = Vec::new();
         names(FilePath::new(""), &mut there);
         let is_served =
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_page_is_small() {
+    fn the_initial_console_page_load_is_small() {
         let first = FIRST.iter().chain(["style.css", "icon.svg"].iter());
         let file = |name: &&str| FILES.iter().find(|(each, _)| each == name).unwrap().1.gzip.len();
         let bytes = first.map(file).sum::<usize>() + Console::default().index.gzip.len();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_cluster_is_text() {
+    fn the_cluster_name_is_html_escaped() {
         let name = Some("<b>prod</b> & more".to_owned());
         let console = Console::of(&Config { console_name: name, ..Config::default() });
         let page = String::from_utf8(console.index.plain.to_vec()).unwrap();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_browser_gets_the_page_and_others_do_not() {
+    fn only_browsers_get_the_console_page() {
         let headers = |pairs: &[(HeaderName, &'static str)]| -> HeaderMap {
             pairs
                 .iter()

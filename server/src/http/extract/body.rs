@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_coding_is_refused() {
+    fn an_unknown_content_encoding_is_rejected() {
         let mut headers = HeaderMap::new();
         assert_eq!(coding(&headers), Ok(None));
         for (value, expected) in [

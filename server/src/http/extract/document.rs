@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_of_editors_are_passed_over_and_nothing_is_called_so() {
+    fn a_utf8_bom_is_ignored_and_empty_or_non_utf8_bodies_are_reported() {
         assert_eq!(text(b"\xef\xbb\xbf{}").unwrap(), b"{}");
         assert_eq!(text(b" {}").unwrap(), b" {}");
         for (body, part) in [

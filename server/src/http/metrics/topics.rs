@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_topics_than_series_are_told_as_one() {
+    fn topics_beyond_the_series_limit_are_aggregated_into_one_series() {
         let topic = |at: u64| TopicActivity {
             topic: format!("t-{at}"),
             produced_bytes: at,

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_says_whether_the_connection_goes_on() {
+    async fn a_response_indicates_whether_the_connection_stays_open() {
         let long = usize::from(SHORT_BYTES) + 1;
         let (whole, left) = BodyReadTracker::watch(request(long));
         assert!(!told(&left).await, "the body is still being read");

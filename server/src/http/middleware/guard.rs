@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_handler_that_panics_is_answered_with_a_500() {
+    async fn a_handler_panic_returns_500() {
         let dir = tempfile::tempdir().unwrap();
         let any = || "127.0.0.1:0".to_owned();
         let data = dir.path().to_owned();

@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read() {
+    fn per_partition_fetch_positions_are_parsed() {
         let topic = TopicName::new("t").unwrap();
         let read = |offsets, offset| places(offsets, offset, &topic, 3);
         let at = |partition, from| (PartitionId(partition), from);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_json_or_empty() {
+    fn ndjson_stream_lines_are_json_or_empty() {
         let lines = Framing::Lines;
         assert_eq!(record(lines), "{}\n");
         assert_eq!(text(&lines.begin("0:6")), "");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn events_have_ids_and_say_how_they_end() {
+    fn sse_events_have_ids_and_report_why_the_stream_ended() {
         let events = Framing::Events;
         assert_eq!(record(events), "id: 0:7\ndata: {}\n\n");
         assert_eq!(text(&events.begin("0:6")), "retry: 1000\nid: 0:6\n\n");

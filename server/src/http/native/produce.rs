@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn if_match_is_the_last_offset() {
+    fn if_match_specifies_the_expected_last_offset() {
         let rows: [(&'static str, Option<Option<u64>>); 9] = [
             ("\"41\"", Some(Some(42))),
             ("\"-1\"", Some(Some(0))),

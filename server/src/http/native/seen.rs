@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_read_as_it_was_written() {
+    fn an_event_id_round_trips() {
         for id in ["0:12", "0:-1", "0:12,1:9,17:-1", "3:9223372036854775806"] {
             assert_eq!(StreamPosition::<u32>::read(id).unwrap().to_string(), id);
         }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_id_is_refused() {
+    fn a_malformed_event_id_is_rejected() {
         for id in [
             "",
             ",",
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn one_partition_moves_and_the_others_stay() {
+    fn updating_one_partition_in_an_event_id_keeps_the_others() {
         let seen = StreamPosition::<u32>::read("0:1,3:-1,5:2").unwrap();
         for (partition, expected) in
             [(0, "0:9,3:-1,5:2"), (3, "0:1,3:9,5:2"), (5, "0:1,3:-1,5:9"), (4, "0:1,3:-1,4:9,5:2")]
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_wins_over_the_query() {
+    fn the_last_event_id_header_overrides_the_query_parameter() {
         let mut headers = HeaderMap::new();
         assert_eq!(said(&headers, Some("0:1")), Some("0:1"));
         headers.insert(LAST_EVENT_ID, "".parse().unwrap());
@@ -189,7 +189,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_id_panics(id in "[0-9:,-]{0,40}") {
+        fn parsing_an_arbitrary_event_id_never_panics(id in "[0-9:,-]{0,40}") {
             let _either = StreamPosition::<u32>::read(&id);
         }
     }

@@ -58,7 +58,7 @@ mod tests {
     use crate::error::ErrorKind;
 
     #[test]
-    fn a_failure_that_lasts_is_the_end() {
+    fn a_persistent_failure_ends_the_stream_after_the_retry_timeout() {
         let (error, began) = (Error::new(ErrorKind::NoLeader, "t-0 has no leader"), Instant::now());
         let mut retry = StreamRetry::default();
         for seconds in [0, 30, 59] {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_pass_is_the_end_at_once() {
+    fn a_non_retriable_error_ends_the_stream_immediately() {
         let error = Error::new(ErrorKind::UnknownTopic, "no topic t");
         assert!(StreamRetry::Well.after(&error, Instant::now()).is_ended());
     }

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_after_what_was_compacted_away() {
+    fn a_page_continues_past_compacted_offsets() {
         let tail =
             LogEnds { log_start: 0, high_watermark: 9, leader: raft::NodeId(1), leader_epoch: 1 };
         let holes = batch(2, &["a", "b", "c"]).retain(1000, |record| record.offset == 3);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_beyond_the_inflated_limit_is_named() {
+    fn a_batch_over_the_decompression_limit_fails_with_its_offset() {
         let tail =
             LogEnds { log_start: 0, high_watermark: 1, leader: raft::NodeId(1), leader_epoch: 1 };
         let long = "x".repeat(100);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_where_its_budget_does() {
+    fn a_page_ends_when_its_budget_is_exhausted() {
         let tail =
             LogEnds { log_start: 0, high_watermark: 9, leader: raft::NodeId(1), leader_epoch: 1 };
         let long = "x".repeat(1000);

@@ -150,7 +150,7 @@ mod tests {
     use axum::http::HeaderValue;
 
     #[test]
-    fn a_raw_record_has_its_key_time_and_headers_beside_it() {
+    fn a_raw_record_takes_key_timestamp_and_headers_from_outside_the_body() {
         let mut headers = HeaderMap::new();
         headers.insert(RECORD_KEY, HeaderValue::from_static("/w=="));
         headers.insert(RECORD_KEY_ENCODING, HeaderValue::from_static("base64"));

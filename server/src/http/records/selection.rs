@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_of_a_query_are_read() {
+    fn the_partition_list_in_a_query_is_parsed() {
         let read = query_places("orders:0,a.b-c:17").unwrap();
         assert_eq!(read, [place_at("orders", 0).unwrap(), place_at("a.b-c", 17).unwrap()]);
         assert_eq!(query_places("").unwrap(), []);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_wants_one_kind_of_thing() {
+    fn a_member_subscribes_by_only_one_of_topics_pattern_or_partitions() {
         let topics = ["t".to_owned()];
         assert_eq!(subscription(None, None, None).unwrap(), None);
         assert!(subscription(Some(&topics), None, None).unwrap().is_some());

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_cut_apart_however_they_arrive() {
+    fn json_objects_are_split_regardless_of_chunk_boundaries() {
         let rows: &[(&str, &[&str], bool)] = &[
             ("", &[], true),
             (" \r\n", &[], true),
@@ -139,7 +139,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_panics(text in ".{0,60}", step in 1..20_usize) {
+        fn arbitrary_text_does_not_panic_the_json_splitter(text in ".{0,60}", step in 1..20_usize) {
             let _either = cut(&text, step);
         }
     }

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_stands_for_its_bytes() {
+    fn each_data_type_decodes_to_the_expected_bytes() {
         let rows: &[(&str, Option<&[u8]>)] = &[
             (r#"{"type":"BINARY","data":"Zm9v"}"#, Some(b"foo")),
             (r#"{"type":"binary","data":"Zm9v"}"#, Some(b"foo")),

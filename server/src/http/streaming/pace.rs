@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_pause_only_beyond_the_rate_and_never_for_long() {
+    fn streams_are_throttled_only_above_the_rate_and_pauses_are_bounded() {
         let now = Instant::now();
         let pace = StreamPace { each: PAUSE_MAX / 10, began: now, paid_until: Mutex::new(now) };
         assert!((0..10).all(|_| pace.pause(now).is_none()));

@@ -75,7 +75,7 @@ mod tests {
     use futures::future::{pending, ready};
 
     #[tokio::test]
-    async fn a_chunk_is_made_once_also_if_the_first_stream_is_stuck() {
+    async fn a_chunk_is_built_once_even_if_the_first_stream_stalls() {
         let (chunks, key) = (SharedChunks::default(), ChunkKey::default());
         let _stuck = chunks.get(key, || ready(None).boxed());
         assert!(chunks.get(key, || panic!("the chunk is already pending")).await.is_none());
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_streams_that_end_while_they_wait() {
+    fn streams_dropped_while_waiting_leave_no_state() {
         let chunks = SharedChunks::default();
         let at = |from| chunks.get(ChunkKey { from, ..ChunkKey::default() }, || pending().boxed());
         let waiting = [1, 1, 2].map(at);

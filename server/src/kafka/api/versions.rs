@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_no_other_characters() {
+    fn client_software_names_with_invalid_characters_are_rejected() {
         assert!(is_name("apache-kafka-java") && is_name("4.1.1"));
         for wrong in ["", "-a", "a-", "a b", "!!"] {
             assert!(!is_name(wrong), "{wrong}");

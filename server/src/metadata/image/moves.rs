@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_moves_once_the_group_has_followed() {
+    fn a_reassignment_completes_after_the_raft_membership_changes() {
         let mut image = image();
         assert!(!image.has_moved(GROUP));
         move_to(&mut image, &[4, 1, 2]);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn every_replica_on_a_node_is_another_member() {
+    fn each_new_replica_on_a_node_gets_a_new_incarnation() {
         let mut image = image();
         for (target, incarnation) in [(&[1, 2, 4][..], 1), (&[1, 2, 3], 1), (&[1, 2, 4], 2)] {
             move_to(&mut image, target);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_move_replaces_one_under_way() {
+    fn a_new_reassignment_replaces_one_in_progress() {
         let mut image = image();
         let first = move_to(&mut image, &[1, 2, 4]);
         move_to(&mut image, &[1, 4, 5]);
@@ -387,7 +387,7 @@ mod tests {
         /// However often the target changes, no member of the group loses its files, and no replica returns without its
         /// files under its old member id.
         #[test]
-        fn a_node_keeps_its_replica_for_as_long_as_the_group_has_it(
+        fn a_node_keeps_its_replica_while_it_is_a_raft_group_member(
             events in prop::collection::vec(event(), 1..40),
         ) {
             let mut image = image();
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn another_preferred_leader_is_no_move() {
+    fn changing_the_preferred_leader_starts_no_reassignment() {
         let mut image = image();
         move_to(&mut image, &[3, 1, 2]);
         assert_eq!(places(&image), (nodes(&[3, 1, 2]), nodes(&[])));
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_names_known_brokers_and_groups() {
+    fn a_reassignment_requires_known_brokers_and_groups() {
         let mut image = image();
         for (group, replicas) in [(1, &[1, 9][..]), (1, &[1, 1]), (1, &[]), (7, &[1])] {
             let moves =
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_topic_leaves_no_move() {
+    fn deleting_a_topic_removes_its_reassignments() {
         let mut image = image();
         move_to(&mut image, &[1, 2, 4]);
         let name = TopicName::new("t").unwrap();

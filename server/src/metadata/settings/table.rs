@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_a_value_its_setting_takes() {
+    fn every_default_is_valid_for_its_setting() {
         for setting in TABLE {
             setting.check(setting.default).unwrap();
             assert!(setting.documentation.ends_with('.'), "{}", setting.name);
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_names_the_nearest() {
+    fn an_unknown_setting_error_suggests_the_closest_name() {
         let error = Setting::named("flush.polcy").unwrap_err();
         assert_eq!(error.kind, ErrorKind::UnknownSetting);
         assert!(error.message.contains("flush.policy"), "{error}");
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_within_its_bounds_is_taken() {
+    fn a_value_within_bounds_is_accepted() {
         for (name, value) in [
             (CLEANUP_POLICY, "compact"),
             (CLEANUP_POLICY, "delete,compact"),

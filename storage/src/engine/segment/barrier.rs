@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_dirty_needs_no_barrier() {
+    fn no_barrier_is_needed_without_dirty_files() {
         assert_eq!([plan_barrier(0, false), plan_barrier(0, true)], [Barrier::Nothing; 2]);
     }
 

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_a_row_about_every_32_kib() {
+    fn the_sparse_index_has_an_entry_about_every_32_kib() {
         let mut extent = Extent::empty(Index::new(100));
         for _ in 0..100 {
             extent.push(1000);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_forgets_the_rows_after_it() {
+    fn truncation_drops_later_sparse_index_entries() {
         let mut extent = Extent::empty(Index::ZERO);
         for _ in 0..100 {
             extent.push(1000);

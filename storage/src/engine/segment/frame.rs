@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_reads_back_and_its_payload_follows() {
+    fn a_frame_header_round_trips_and_precedes_its_payload() {
         let seed = ChecksumSeed::of(42);
         for payload in [vec![], vec![1; 5], vec![2; 5000]] {
             let frame = frame(7, &payload);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_follow_each_other_at_multiples_of_eight() {
+    fn frames_are_aligned_to_eight_bytes() {
         let seed = ChecksumSeed::of(42);
         let frames = [frame(0, &[1; 3]), frame(1, &[2; 4001]), frame(2, &[])];
         let bytes = stored(&frames, seed);
@@ -314,14 +314,14 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_life_is_not_valid() {
+    fn a_frame_from_a_previous_use_of_the_file_is_invalid() {
         let bytes = stored(&[frame(0, b"old")], ChecksumSeed::of(1));
         assert_eq!(FrameHeader::decode(&bytes, ChecksumSeed::of(2)), Err(FrameHeaderError::Crc));
         assert_eq!(FrameHeader::decode(&[0; 64], ChecksumSeed::of(2)), Err(FrameHeaderError::Zero));
     }
 
     #[test]
-    fn the_search_finds_whatever_is_a_head() {
+    fn the_header_search_accepts_a_zero_crc_but_not_nonzero_reserved_bytes() {
         let seed = ChecksumSeed::of(1);
         let mut bytes = stored(&[frame(5, b"")], seed);
         // A checksum of zero is legitimate: one header in four billion has it.
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn each_flipped_bit_of_a_head_is_seen() {
+    fn every_bit_flip_in_a_frame_header_is_detected() {
         let seed = ChecksumSeed::of(1);
         let bytes = stored(&[frame(5, b"")], seed);
         for bit in 0..HEAD_BYTES * 8 {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_of_another_length_than_its_header_says_is_refused() {
+    fn a_payload_length_that_differs_from_the_header_is_rejected() {
         let mut frame = frame(5, b"four");
         frame.header.payload_len = 5;
         assert!(FrameWriteBatch::lay_out(&[frame], ChecksumSeed::of(1)).is_err());

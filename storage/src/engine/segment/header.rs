@@ -129,18 +129,18 @@ mod tests {
     }
 
     #[test]
-    fn a_header_reads_back() {
+    fn a_segment_header_round_trips() {
         let header = header();
         assert_eq!(FileHeader::decode(&header.encode()), FileHeaderOutcome::Header(header));
     }
 
     #[test]
-    fn each_life_has_its_own_salt() {
+    fn each_reuse_of_a_segment_file_has_its_own_salt() {
         assert_ne!(header().salt, header().salt);
     }
 
     #[test]
-    fn each_flipped_bit_is_seen_and_zeros_are_nothing() {
+    fn segment_header_bit_flips_are_detected_and_zeros_read_as_blank() {
         for bit in 0..USED_BYTES * 8 {
             let mut bytes = header().encode();
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -162,7 +162,7 @@ mod tests {
         [ScanStopReason::Payload, ScanStopReason::Length, ScanStopReason::Gap];
 
     #[test]
-    fn nothing_after_the_last_frame_is_whole() {
+    fn a_segment_with_no_data_after_its_last_frame_is_intact() {
         for stop in NOTHING_HERE {
             assert_eq!(seen(stop, false, None), TailRecoveryDecision::Whole);
             assert_eq!(seen(stop, false, Some(14)), TailRecoveryDecision::Whole);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn later_frames_behind_a_hole_are_cut() {
+    fn frames_after_a_hole_are_truncated() {
         for stop in NOTHING_HERE {
             assert_eq!(
                 seen(stop, true, Some(14)),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_frame_is_cut() {
+    fn a_torn_frame_is_truncated() {
         for (stop, later) in BAD_FRAME.into_iter().flat_map(|stop| [(stop, false), (stop, true)]) {
             assert_eq!(
                 seen(stop, later, None),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_base_offset_is_refused_whatever_is_claimed() {
+    fn a_frame_with_the_wrong_base_offset_always_fails_recovery() {
         for (later, claim) in [(false, None), (true, None), (false, Some(14)), (true, Some(99))] {
             let TailRecoveryDecision::Refuse { why } = seen(ScanStopReason::Offset, later, claim)
             else {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_bad_at_or_below_a_claim_is_refused() {
+    fn corruption_at_or_below_the_durable_index_fails_recovery() {
         for stop in NOTHING_HERE.into_iter().chain(BAD_FRAME) {
             for (later, claim) in [(false, 15), (true, 15), (false, 99), (true, 99)] {
                 let TailRecoveryDecision::Refuse { why } = seen(stop, later, Some(claim)) else {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_file_without_a_claim_is_a_newborn() {
+    fn a_blank_file_without_durable_entries_is_a_new_segment() {
         assert_eq!(
             HeaderlessContents::Blank.decide(index(10), None),
             HeaderlessFileDecision::Newborn

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_is_longer_than_its_file_takes_no_room() {
+    fn a_frame_length_beyond_the_file_size_causes_no_large_allocation() {
         let (seed, first) = (ChecksumSeed::of(1), Index::ZERO);
         let header = Header {
             position: Position::new(Term::new(1), first),

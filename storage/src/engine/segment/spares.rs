@@ -340,7 +340,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn the_trash_is_emptied_and_what_a_hard_link_keeps_stays_whole() {
+    fn emptying_the_trash_leaves_hard_linked_files_intact() {
         let dir = tempfile::tempdir().unwrap();
         let (content, path) = (vec![7; 3 << 20], |name| dir.path().join(name));
         let spares =

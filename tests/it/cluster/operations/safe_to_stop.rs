@@ -39,7 +39,7 @@ async fn follower_and_others(cluster: &Cluster) -> (usize, [usize; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_just_died_or_hangs_does_not_count() {
+async fn safe_to_stop_does_not_count_a_broker_that_just_died_or_hangs() {
     let mut cluster = start(nodes(3)).await;
     let (victim, others) = follower_and_others(&cluster).await;
     until_safe(&cluster, others[1]).await;
@@ -54,7 +54,7 @@ async fn a_broker_that_just_died_or_hangs_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_shutting_down_does_not_count() {
+async fn safe_to_stop_does_not_count_a_broker_that_is_shutting_down() {
     let cluster = start(nodes(3).with_flag("--drain-ms", 600_000)).await;
     let (leaving, others) = follower_and_others(&cluster).await;
     until_safe(&cluster, others[1]).await;

@@ -10,7 +10,7 @@ use server::coordinator::limits::GROUPS_MAX;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_groups_make_way_for_new_ones() {
+async fn empty_groups_are_evicted_to_admit_new_ones() {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
     let broker = cluster.broker(0);
     create(broker, "t", 1).await;

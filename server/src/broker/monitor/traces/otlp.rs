@@ -171,7 +171,7 @@ mod tests {
     use crate::stages::Trace;
 
     #[test]
-    fn what_another_node_did_stands_below_the_question_to_it() {
+    fn remote_spans_are_children_of_the_forwarding_span() {
         let part = |stage, node, began, took| {
             let (began, took) = (Duration::from_nanos(began), Duration::from_nanos(took));
             let (group, span) = (Some(GroupId::new(7)), (stage == Stage::Serve).then_some(12));

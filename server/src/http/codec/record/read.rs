@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_reads_each_value() {
+    fn each_record_format_parses_each_value_type() {
         let rows: &[(JsonRecordFormat, &str, Option<&[u8]>)] = &[
             (JsonRecordFormat::Native, "null", None),
             (JsonRecordFormat::Native, r#""text""#, Some(b"text")),
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_by_record_and_place() {
+    fn a_parse_error_reports_the_record_and_position() {
         let rows = [
             (JsonRecordFormat::Native, "", ErrorKind::MalformedJson, "EOF"),
             (
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_and_no_header_is_refused() {
+    fn invalid_text_values_and_invalid_headers_are_rejected() {
         let rows = [
             (
                 JsonRecordFormat::V2Text,
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn schemas_are_passed_over_in_v2_only() {
+    fn schema_fields_are_ignored_only_in_v2() {
         let body = r#"{"key_schema_id":null,"value_schema":"x","records":[{"value":1}]}"#;
         assert_eq!(read(JsonRecordFormat::V2Json, body).unwrap().len(), 1);
         assert_eq!(
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_records_and_name_themselves() {
+    fn each_ndjson_line_is_a_record_and_errors_give_the_line_number() {
         let mut values = Vec::new();
         let mut take = |record: IncomingRecord<'_>| {
             values.push(record.value.map(<[u8]>::to_vec));
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_number_or_text_in_any_spelling() {
+    fn a_timestamp_is_accepted_as_a_number_or_a_string() {
         let body = r#"{"records":[{"timestamp":1790000000000},{"timestamp":1790000000000.5},
             {"timestamp":"1790000000000"},{"timestamp":"2026-09-21T16:13:20\u002B02:00"},
             {"timestamp":"9999-12-31T23:59:59Z"},{"timestamp":null},{}]}"#;
@@ -615,7 +615,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_body_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn parsing_an_arbitrary_body_never_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
             for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
                 let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(&body);
                 let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).lines(&body);
@@ -623,14 +623,14 @@ mod tests {
         }
 
         #[test]
-        fn no_near_miss_panics(body in r#"\{"records":\[\{("(key|value|headers|timestamp|partition)":["\\\[\]{}:,0-9a-z]{0,12},?){0,4}\}?\]?\}?"#) {
+        fn parsing_an_almost_valid_body_never_panics(body in r#"\{"records":\[\{("(key|value|headers|timestamp|partition)":["\\\[\]{}:,0-9a-z]{0,12},?){0,4}\}?\]?\}?"#) {
             for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
                 let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(body.as_bytes());
             }
         }
 
         #[test]
-        fn text_comes_out_as_it_went_in(text in ".{0,60}") {
+        fn text_values_round_trip(text in ".{0,60}") {
             let json = serde_json::to_string(&text).unwrap();
             prop_assert_eq!(one(JsonRecordFormat::Native, &json).unwrap(), Some(text.into_bytes()));
             prop_assert_eq!(one(JsonRecordFormat::V2Json, &json).unwrap(), Some(json.into_bytes()));

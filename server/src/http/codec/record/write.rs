@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_is_written() {
+    fn each_record_format_is_serialized() {
         let plain: Fields<'_> = (Some(b"k"), Some(b"\"v\"\n"), &[]);
         let binary: Fields<'_> = (None, Some(&[0xff]), &[("h", Some(b"x")), ("i", None)]);
         let rows = [

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_those_of_iso_8601() {
+    fn durations_are_parsed_as_iso_8601() {
         for (text, seconds) in [("PT1H", 3600), ("P1DT1S", 86_401), ("PT1.5S", 1), ("PT0S", 0)] {
             assert_eq!(duration(text).map(|each| each.as_secs()), Some(seconds), "{text}");
         }
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn every_target_is_read() {
+    fn every_offset_reset_target_is_parsed() {
         let read = |text: &str| serde_json::from_str::<Target>(text).unwrap().read();
         let rows = [
             ("\"earliest\"", ResetTo::Earliest),

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_taken_that_is_all_that_was_asked_for() {
+    fn a_record_matches_only_if_it_satisfies_all_filters() {
         let text = |text: &str| Some(text.to_owned());
         let value = r#"{"customer": {"id": 17, "name": "Ada"}, "paid": true}"#;
         let none = SearchParams::default;
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_search_filters_are_rejected() {
         let text = |text: &str| Some(text.to_owned());
         for asks in [
             SearchParams { json: text("customer=17"), ..SearchParams::default() },

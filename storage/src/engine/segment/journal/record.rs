@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_record_comes_after_must_be_there() {
+    fn a_torn_journal_record_is_an_error_if_a_later_one_marks_it_durable() {
         let mut torn = record(1, 1, &[2]);
         torn[4500] ^= 1;
         // The last record is torn, which means that its barrier never completed.
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_head_counts_and_a_torn_one_leaves_the_other() {
+    fn the_newer_journal_header_wins_unless_it_is_torn() {
         let (old, new) = (JournalHeader { lap: 4, salt: 1 }, JournalHeader { lap: 5, salt: 2 });
         let mut both = [old.encode(), new.encode()].concat();
         assert_eq!(JournalHeader::read(&both).unwrap(), Some(new));
@@ -330,7 +330,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_break_the_reader(bytes in prop::collection::vec(any::<u8>(), 0..20_000), flip in any::<prop::sample::Index>()) {
+        fn the_journal_reader_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..20_000), flip in any::<prop::sample::Index>()) {
             drop(read_records(&bytes, HEAD));
             drop(JournalHeader::read(&bytes));
             let mut whole = journal(&[record(0, 0, &[1])]);
