@@ -124,7 +124,7 @@ enum Command {
     Server(Box<commands::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
-    Topic(commands::topic::TopicCommand),
+    Topic(topic::TopicCommand),
     /// Append lines from standard input or a file to a topic
     Produce(commands::produce::ProduceArgs),
     /// Print the records of a topic and follow new ones
@@ -243,9 +243,7 @@ async fn run(
         Command::Server(_) | Command::Context(_) => {
             unreachable!("these commands need no client and were handled earlier")
         }
-        Command::Topic(command) => {
-            or_interrupt(commands::topic::run(command, client, output)).await
-        }
+        Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
         Command::Produce(args) => commands::produce::run(args, client, output).await,
         Command::Consume(args) => commands::consume::run(args, client, servers, output).await,
         Command::Group(command) => {
@@ -284,7 +282,7 @@ async fn run(
         Command::Doctor(args) => or_interrupt(commands::doctor::run(&args, client, output)).await,
         Command::Inspect(args) => commands::inspect::run(&args, output),
         Command::Log(command) => commands::log::run(command, output),
-        Command::Bench(args) => bench::scenarios::run(args, client, output).await,
+        Command::Bench(args) => bench::run(args, client, output).await,
         Command::Generate(command) => commands::generate::run(&command, output),
         Command::Completions(args) => commands::completions::run(&args, output),
         Command::Version => commands::version::run(output),
@@ -325,7 +323,7 @@ fn warn_on_stderr() {
         .with_writer(std::io::stderr)
         .with_ansi(coloured_stderr())
         .with_target(false)
-        .fmt_fields(cli::output::log::escaped_fields())
+        .fmt_fields(output::log::escaped_fields())
         .without_time();
     // Silence the certificate verifier: an untrusted certificate already fails the command with a message and a hint.
     let filter = Targets::new()

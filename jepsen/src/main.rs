@@ -29,7 +29,7 @@ enum Command {
     /// Check a history; exit code 0 is valid, 1 invalid, 2 unknown
     Check(check::Arguments),
     /// Generate a synthetic history from a correct model
-    Imagine(check::Imagine),
+    Imagine(check::ImagineArguments),
     /// Enable planted bugs in the server, and fail unless every one is detected
     Sabotage(sabotage::Arguments),
     /// Clean up the resources of a run when standard input closes

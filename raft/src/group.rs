@@ -37,7 +37,6 @@ const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
 const LEASE_PATIENCE: Duration = Duration::from_millis(200);
 
 /// The parameters for opening a group on a node.
-#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 #[derive(Debug, Clone)]
 pub struct GroupSpec {
     /// The id of the Raft group.
@@ -63,7 +62,6 @@ pub struct GroupSpec {
 }
 
 /// A follower's replication progress, as seen by its leader.
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaProgress {
     /// The replica whose progress this is.

@@ -538,7 +538,6 @@ impl Node {
     }
 
     /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` lane.
-    #[expect(clippy::too_many_arguments, reason = "each argument is one part of the request")]
     pub async fn call(
         &self,
         to: NodeId,

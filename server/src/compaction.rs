@@ -115,7 +115,6 @@ impl Cleaning {
 
     /// Returns the next decision for a log, if one is due. The goal reaches at least `overdue`, which comes from
     /// [`AppendTimes::overdue`].
-    #[expect(clippy::too_many_arguments, reason = "the inputs of the decision are independent")]
     pub(crate) fn due_with_lag(
         &self,
         log: Extent<'_>,

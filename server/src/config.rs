@@ -70,7 +70,7 @@ pub enum Bootstrap {
 /// The settings of one node. Each field defines a flag with its help and default, an `OTTLA_*` environment variable,
 /// and a key of the `--config` file.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a separate flag")]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct Config {
     /// Unique node id, starting at 1; never reuse it with another data directory
     #[arg(long, env = "OTTLA_NODE_ID", value_name = "N", default_value = "1")]

@@ -32,7 +32,6 @@ use tracing_subscriber::{Registry, fmt, reload};
 const QUIET: &str = "openraft=off,sled=warn,hyper=warn";
 
 /// Flags of `ottla server`.
-#[expect(clippy::struct_excessive_bools, reason = "each bool is a command-line flag")]
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
@@ -282,7 +281,7 @@ fn read_again(live: &LiveConfig, file: Option<&Path>) {
             tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");
         }
         Err(error) => {
-            tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}")
+            tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}");
         }
     }
 }

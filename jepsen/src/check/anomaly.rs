@@ -279,7 +279,6 @@ impl<'a> Proof<'a> {
 
 impl Found {
     /// Counts an anomaly, and keeps its details if it is among the first `SHOWN_MAX` of its kind.
-    #[expect(clippy::too_many_arguments, reason = "every check supplies all of them in one call")]
     pub(super) fn add(
         &mut self,
         index: &Index,

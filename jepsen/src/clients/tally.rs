@@ -31,7 +31,6 @@ pub(super) struct Tally {
 }
 
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "a setting and a state, which are independent")]
 struct Producer {
     is_idempotent: bool,
     /// The number of records sent, which is also the next sequence number.

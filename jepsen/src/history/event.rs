@@ -81,7 +81,6 @@ pub struct Attempt {
 
 /// The optional fields of an event, in addition to its operation and outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 pub struct Detail {
     /// The node that responded.
     pub node: Option<String>,

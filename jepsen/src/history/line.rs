@@ -18,7 +18,6 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 struct Line<'a> {
     i: u64,
     t: u64,

@@ -215,9 +215,7 @@ fn kind_byte(kind: EntryKind) -> u8 {
 
 fn of_kind_byte(byte: u8) -> Option<EntryKind> {
     use EntryKind::{Blank, Command, Data, Membership, Trim};
-    [Blank, Membership, ProposedData, Trim, Command]
-        .into_iter()
-        .find(|kind| kind_byte(*kind) == byte)
+    [Blank, Membership, Data, Trim, Command].into_iter().find(|kind| kind_byte(*kind) == byte)
 }
 
 /// Encodes a response or a rejection reason. `stored_within` is the time taken to store the entries.

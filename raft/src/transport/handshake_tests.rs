@@ -26,7 +26,7 @@ fn secret() -> ClusterSecret {
 
 #[test]
 fn handshake_validates_cluster_node_and_disk_ids() {
-    use Refusal::{Itself, OtherCluster, OtherNode, Unwanted};
+    use RejectionCode::{Itself, OtherCluster, OtherNode, Unwanted};
     // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected rejection with its logged
     // reason.
     let rows = [

@@ -234,7 +234,6 @@ impl Transport {
 
     /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the call. The peer may
     /// still process the request, except on the read lane, where it is cancelled.
-    #[expect(clippy::too_many_arguments, reason = "each is one part of the request")]
     pub async fn call(
         &self,
         to: NodeId,

@@ -275,7 +275,7 @@ impl Peer {
                 drop(local.events.send(PeerEvent::Up(node)));
             }
             ConnectionEffect::Contact => {
-                tracing::info!(peer = %node, "connected to {} again", self.name())
+                tracing::info!(peer = %node, "connected to {} again", self.name());
             }
             ConnectionEffect::Lane => tracing::debug!(peer = %node, ?lane, "lane connected"),
         }

@@ -30,7 +30,7 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
                     );
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof")
+                    tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof");
                 }
             }
         }

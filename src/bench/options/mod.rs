@@ -8,7 +8,7 @@ use crate::cli::acks::AcksArg;
 use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use batch::{self, RequestSize};
+use batch::RequestSize;
 use clap::{Args, ValueEnum};
 use client::Acks;
 use protocol::batch::Compression;

@@ -340,7 +340,7 @@ impl FailoverReport {
     }
 
     /// Returns the name and the gaps of each kind of fault, for a bar chart.
-    pub(in crate::bench) fn bars(&self) -> impl Iterator<ReadbackItem = (&'static str, &[f64])> {
+    pub(in crate::bench) fn bars(&self) -> impl Iterator<Item = (&'static str, &[f64])> {
         self.faults.iter().map(|gaps| (gaps.fault.name(), gaps.gaps_ms.as_slice()))
     }
 }

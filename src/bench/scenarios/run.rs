@@ -231,7 +231,7 @@ impl SharedRunState {
                     );
                 }
                 (WorkloadKind::EndToEnd, MeterDirection::Read) => {
-                    workers.tail(job.readers, &ended, recorder)
+                    workers.tail(job.readers, &ended, recorder);
                 }
                 (WorkloadKind::Subscribe, MeterDirection::Read) => {
                     workers.subscribe(job.readers, &ended, recorder);

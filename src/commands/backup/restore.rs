@@ -39,7 +39,7 @@ const LISTED_MAX: usize = 20;
 
 /// Flags of `ottla backup restore`.
 #[derive(Debug, Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     location: Location,

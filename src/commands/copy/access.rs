@@ -98,7 +98,7 @@ impl ClusterWideState {
                         remote.retry(|| client.access_rules()).await?.into_iter().collect();
                 }
                 ClusterStateKind::Quotas => {
-                    access.quotas = by_owner(remote.retry(|| client.quotas()).await?)
+                    access.quotas = by_owner(remote.retry(|| client.quotas()).await?);
                 }
                 ClusterStateKind::Settings => {
                     let all = remote.retry(|| client.cluster_config()).await?.into_iter();

@@ -28,7 +28,6 @@ const RETRIES_AT_ONCE: usize = 4;
 
 /// What the user has asked for.
 #[derive(Clone, Copy)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(super) struct Options<'a> {
     /// Tells whether a topic is mirrored.
     pub(super) selects: &'a (dyn Fn(&str) -> bool + Sync),

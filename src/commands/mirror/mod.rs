@@ -34,7 +34,7 @@ use protocol::api::CopyKind;
 /// Flags of `ottla mirror`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     command: Option<MirrorCommand>,

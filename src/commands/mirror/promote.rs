@@ -25,7 +25,6 @@ const FORCE_HINT: &str = "if the source is lost, --force promotes the copies as 
 
 /// Flags of `ottla mirror promote`.
 #[derive(Debug, Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(super) struct PromoteArgs {
     /// Promote only the topics whose whole name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]

@@ -124,7 +124,7 @@ fn time_of(header: &Header) -> Option<i64> {
 
 /// A segment's row in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredRow", into = "StoredRow")]
+#[serde(from = "StoredSegmentRow", into = "StoredSegmentRow")]
 pub(crate) enum SegmentRow {
     /// The segment was created but not sealed, so its entries are found by scanning it.
     Created {

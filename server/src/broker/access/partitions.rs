@@ -92,7 +92,6 @@ impl Access {
     }
 
     /// Grows a topic as [`Cluster::add_assigned_partitions`](crate::broker::Cluster::add_assigned_partitions) does.
-    #[expect(clippy::too_many_arguments, reason = "each is one part of the request")]
     pub async fn add_assigned_partitions(
         &self,
         by: Requester<'_>,

@@ -230,7 +230,6 @@ impl Cluster {
         })
     }
 
-    #[expect(clippy::too_many_lines, reason = "one match lists all changes")]
     fn plan(&self, image: &Image, change: MetadataChangeCall<'_>) -> Result<Plan, Error> {
         let propose = |command| Ok(Plan::Propose { command, created: None });
         let change = match change {
@@ -445,7 +444,7 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
             tracing::info!(cause, revision, "replica moves requested");
         }
         Change::FinishMove { group, .. } => {
-            tracing::debug!(%group, revision, "replica move finished")
+            tracing::debug!(%group, revision, "replica move finished");
         }
         Change::SetBrokerState { broker, state } => {
             tracing::info!(%broker, state = state.name(), revision, "a broker's state was set");

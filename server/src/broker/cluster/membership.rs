@@ -198,7 +198,7 @@ impl Cluster {
             Ok(Step::Done | Step::Settle | Step::CatchUp(_)) => {}
             Ok(step) => tracing::info!(?step, "changing the membership of the metadata group"),
             Err(why) => {
-                tracing::debug!(why, "cannot change the membership of the metadata group yet")
+                tracing::debug!(why, "cannot change the membership of the metadata group yet");
             }
         }
     }

@@ -27,7 +27,6 @@ pub enum Refused {
 
 /// A `JoinGroup` request.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "two features of the protocol, each by itself")]
 pub struct JoinRequest {
     /// The member id, which is empty on the first join.
     pub member_id: String,

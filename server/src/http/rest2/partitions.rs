@@ -26,7 +26,6 @@ pub(super) struct Partition {
 /// A replica as the REST Proxy describes it.
 #[derive(Serialize, ToSchema)]
 #[schema(as = V2Replica)]
-#[expect(clippy::struct_excessive_bools, reason = "the fields are v2's")]
 struct Replica {
     broker: u64,
     leader: bool,

@@ -32,7 +32,7 @@ pub(super) struct Entry {
     /// The target partition. By default it is derived from the key, or chosen round-robin without a key.
     partition_id: Option<u32>,
     /// The headers, in order; duplicate names are allowed.
-    #[serde(deserialize_with = "objects::at_most::<HEADERS_MAX, _, _>")]
+    #[serde(deserialize_with = "strict_json::at_most::<HEADERS_MAX, _, _>")]
     headers: Vec<EntryHeader>,
     /// The key of the record.
     key: Option<EntryData>,

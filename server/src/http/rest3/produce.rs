@@ -58,7 +58,7 @@ const PAUSE_MAX: Duration = Duration::from_mins(5);
 pub(super) struct ProduceBatchRequest {
     /// From 1 to 1000 records, each with a unique `id`.
     #[schema(min_items = 1, max_items = 1000)]
-    #[serde(deserialize_with = "objects::at_most::<ENTRIES_MAX, _, _>")]
+    #[serde(deserialize_with = "strict_json::at_most::<ENTRIES_MAX, _, _>")]
     entries: Vec<Entry>,
 }
 

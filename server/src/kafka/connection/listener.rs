@@ -160,11 +160,11 @@ async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), 
     match stream {
         Secured::Plain(Socket::Tcp(mut stream)) => {
             let (read, write) = stream.split();
-            connection::serve(read, write, client).await
+            super::serve(read, write, client).await
         }
         other @ (Secured::Plain(Socket::Simulated(_)) | Secured::Tls(_)) => {
             let (read, write) = tokio::io::split(other);
-            connection::serve(read, write, client).await
+            super::serve(read, write, client).await
         }
     }
 }

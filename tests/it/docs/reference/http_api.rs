@@ -44,11 +44,10 @@ fn type_of(schema: &Value) -> String {
     if schema["additionalProperties"].is_object() {
         return format!("map of {}", type_of(&schema["additionalProperties"]));
     }
-    match &schema["type"] {
-        Value::String(name) => name.clone(),
-        Value::Null => "any".to_owned(),
-        names => join(items(names).map(|it| text(it).to_owned()).collect(), " or "),
+    if schema["type"].is_array() {
+        return join(items(&schema["type"]).map(|it| text(it).to_owned()).collect(), " or ");
     }
+    schema["type"].as_str().unwrap_or("any").to_owned()
 }
 
 /// Describes the body of a request or a response.
@@ -65,7 +64,9 @@ fn operation(title: &str, operation: &Value) -> Vec<String> {
         [code(text(&it["name"])), text(&it["in"]).to_owned(), type_of(&it["schema"]), description]
     });
     let request = Some(body(&operation["requestBody"])).filter(|it| !it.is_empty());
-    let responses = entries(&operation["responses"]).filter(|(status, _)| *status != "default");
+    // Every operation lists the same errors, which have their own page.
+    let responses =
+        entries(&operation["responses"]).filter(|(status, _)| status.starts_with(['2', '3']));
     let responses =
         responses.map(|(status, it)| [status.clone(), body(it), text(&it["description"]).into()]);
     let mut sections = vec![format!("### `{title}`")];

@@ -27,7 +27,7 @@ fn metrics_table(scraped: &str) -> String {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", name, help] => metrics.entry(name).or_default().0 = help,
             ["#", "TYPE", name, kind] => {
-                (metrics.entry(name).or_default().1, current) = (kind, name)
+                (metrics.entry(name).or_default().1, current) = (kind, name);
             }
             ["#", ..] => {}
             _ => {
@@ -56,9 +56,10 @@ fn curl(arguments: &[&str]) -> String {
 /// Sends a successful and a failing Kafka request, so that all Kafka metrics have series while the connection is open.
 fn use_kafka(demo: &Demo) -> TcpStream {
     let api_versions_v3: &[u8] = b"\0\x12\0\x03\0\0\0\x01\xff\xff\0\x05test\x021\0";
-    let metadata_v1_of_an_invalid_topic: &[u8] = b"\0\x03\0\x01\0\0\0\x02\xff\xff\0\0\0\x01\0\x01?";
+    let create_topics_v2_with_an_invalid_name: &[u8] =
+        b"\0\x13\0\x02\0\0\0\x02\xff\xff\0\0\0\x01\0\x01?\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x75\x30\0";
     let mut connection = TcpStream::connect(demo.nodes[0]["kafka"].as_str().unwrap()).unwrap();
-    for request in [api_versions_v3, metadata_v1_of_an_invalid_topic] {
+    for request in [api_versions_v3, create_topics_v2_with_an_invalid_name] {
         connection.write_all(&u32::try_from(request.len()).unwrap().to_be_bytes()).unwrap();
         connection.write_all(request).unwrap();
         let mut length = [0; 4];
@@ -85,6 +86,7 @@ async fn the_metrics_reference_is_current() {
         periodic.iter().all(|it| text.contains(it)).then_some(text)
     })
     .await;
+    assert!(node.contains("ottla_kafka_errors_total{"), "{node}");
     let files = secure.data.path().join("security");
     let login = std::fs::read_to_string(files.join("admin.password")).unwrap();
     let (ca, url) = (files.join("ca.crt"), format!("https://{}/metrics", secure.servers));

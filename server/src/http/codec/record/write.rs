@@ -53,7 +53,7 @@ pub(in crate::http) fn v2(
                 base64_string(to, bytes);
             }
             (JsonRecordFormat::V2Text | JsonRecordFormat::Native, _) | (_, None) => {
-                text_field(to, name, bytes)
+                text_field(to, name, bytes);
             }
         }
     }
@@ -188,7 +188,7 @@ mod tests {
         match form {
             JsonRecordFormat::Native => native(&mut to, 3, &record),
             JsonRecordFormat::V2Json | JsonRecordFormat::V2Binary | JsonRecordFormat::V2Text => {
-                v2(&mut to, form, "t", 3, &record)
+                v2(&mut to, form, "t", 3, &record);
             }
         }
         String::from_utf8(to.to_vec()).unwrap()

@@ -97,7 +97,6 @@ impl PollParams {
         )
     ))
 )]
-#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
     who: RequestPrincipal,

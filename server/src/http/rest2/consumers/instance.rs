@@ -198,7 +198,6 @@ impl NewInstance {
         (Instance = "application/vnd.kafka.v2+json"), (Instance = "application/json"),
     )))
 )]
-#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn create(
     State(state): State<HttpState>,
     who: RequestPrincipal,

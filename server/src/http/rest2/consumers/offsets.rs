@@ -131,7 +131,6 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
         (status = 204, description = "The offsets were committed (for a request with `partitions`, or a Strimzi-style instance)"),
     )
 )]
-#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn commit(
     State(state): State<HttpState>,
     who: RequestPrincipal,
@@ -184,7 +183,6 @@ pub(super) async fn commit(
         (Committed = "application/vnd.kafka.v2+json"), (Committed = "application/json"),
     )))
 )]
-#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn committed(
     State(state): State<HttpState>,
     who: RequestPrincipal,

@@ -47,7 +47,6 @@ pub(super) struct PollParams {
         (Vec<V2Fetched> = "application/json"),
     )))
 )]
-#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
     who: RequestPrincipal,

@@ -334,7 +334,7 @@ fn left(content: &[u8], head: JournalHeader) -> io::Result<BTreeMap<SegmentId, J
     {
         match what {
             JournalEntryKind::Bytes { at, .. } => {
-                segments.entry(segment).or_default().push((seed, at, data))
+                segments.entry(segment).or_default().push((seed, at, data));
             }
             JournalEntryKind::Settled => {
                 segments.entry(segment).or_default().retain(|(of, ..)| *of != seed);
