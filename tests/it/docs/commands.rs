@@ -28,10 +28,9 @@ fn every_documented_command_parses() {
             // A pipeline has several commands, and `>` is followed by a file name.
             for command in line.split(" | ").filter_map(|part| part.trim().strip_prefix("ottla ")) {
                 let command = command.split(" > ").next().unwrap();
-                let words = command.split_whitespace();
-                let Output { status, stderr, .. } = Command::new(env!("CARGO_BIN_EXE_ottla"))
-                    .args(words)
-                    .arg("--help")
+                // The shell splits the quoted arguments.
+                let Output { status, stderr, .. } = Command::new("bash")
+                    .args(["-c", &format!("\"$0\" {command} --help"), env!("CARGO_BIN_EXE_ottla")])
                     .stdin(Stdio::null())
                     .output()
                     .unwrap();
