@@ -18,7 +18,7 @@ pub(crate) const STANDING_MAX: usize = 128;
 
 /// A group that has had no recent contact with a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leaderless {
+pub(crate) struct LeaderlessGroup {
     pub(crate) group: GroupId,
     /// Whether this node is its preferred leader.
     pub(crate) is_ours: bool,
@@ -41,7 +41,11 @@ impl ElectionQueue {
     }
 
     /// Returns the groups that may campaign now: at most [`STANDING_MAX`] of those in `leaderless`.
-    pub(crate) fn admit(&mut self, leaderless: &[Leaderless], now: Instant) -> BTreeSet<GroupId> {
+    pub(crate) fn admit(
+        &mut self,
+        leaderless: &[LeaderlessGroup],
+        now: Instant,
+    ) -> BTreeSet<GroupId> {
         let all: BTreeSet<GroupId> = leaderless.iter().map(|waiting| waiting.group).collect();
         self.passed.retain(|group| all.contains(group));
         let (turn, passed) = (self.turn, &mut self.passed);
@@ -52,7 +56,7 @@ impl ElectionQueue {
             }
             !is_over && all.contains(group)
         });
-        let mut waiting: Vec<&Leaderless> =
+        let mut waiting: Vec<&LeaderlessGroup> =
             leaderless.iter().filter(|next| !self.standing.contains_key(&next.group)).collect();
         waiting.sort_by_key(|next| (self.passed.contains(&next.group), !next.is_ours, next.group));
         for next in waiting.into_iter().take(STANDING_MAX.saturating_sub(self.standing.len())) {
@@ -69,8 +73,8 @@ mod tests {
 
     const TURN: Duration = Duration::from_secs(2);
 
-    fn groups(ids: std::ops::Range<u64>) -> Vec<Leaderless> {
-        ids.map(|id| Leaderless { group: GroupId::new(id), is_ours: id % 3 == 0 }).collect()
+    fn groups(ids: std::ops::Range<u64>) -> Vec<LeaderlessGroup> {
+        ids.map(|id| LeaderlessGroup { group: GroupId::new(id), is_ours: id % 3 == 0 }).collect()
     }
 
     fn count(admitted: &BTreeSet<GroupId>) -> u64 {
@@ -80,7 +84,7 @@ mod tests {
     const MOST: u64 = 128;
 
     #[test]
-    fn a_few_groups_stand_at_once_and_go_on_standing() {
+    fn groups_within_the_limit_all_campaign_in_every_round() {
         let mut queue = ElectionQueue::new(TURN);
         let (few, now) = (groups(0..MOST), Instant::now());
         assert_eq!(count(&queue.admit(&few, now)), MOST);
@@ -88,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn many_groups_stand_in_batches_with_those_that_prefer_this_node_first() {
+    fn elections_are_batched_with_preferred_leader_groups_first() {
         let mut queue = ElectionQueue::new(TURN);
         let now = Instant::now();
         let first = queue.admit(&groups(0..1000), now);
@@ -97,11 +101,11 @@ mod tests {
     }
 
     #[test]
-    fn who_found_a_leader_makes_place() {
+    fn group_that_elects_a_leader_frees_its_election_slot() {
         let mut queue = ElectionQueue::new(TURN);
         let (all, now) = (groups(0..1000), Instant::now());
         let first = queue.admit(&all, now);
-        let rest: Vec<Leaderless> =
+        let rest: Vec<LeaderlessGroup> =
             all.into_iter().filter(|waiting| !first.contains(&waiting.group)).collect();
         let second = queue.admit(&rest, now);
         assert_eq!(count(&second), MOST);
@@ -109,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_group_has_its_turn_though_none_finds_a_leader() {
+    fn no_group_is_starved_when_no_election_succeeds() {
         let mut queue = ElectionQueue::new(TURN);
         let (all, start) = (groups(0..1000), Instant::now());
         let mut had_turn = BTreeSet::new();

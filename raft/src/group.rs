@@ -3,17 +3,17 @@
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::blocking;
 use crate::adapter::replica::Replica;
-use crate::announcer::Announcer;
+use crate::announcer::LeadershipChangeLogger;
+use crate::counters::RaftCounters;
 use crate::heartbeat::{Heartbeat, beat, wake};
-use crate::loss::Loss;
+use crate::loss::LostEntries;
 use crate::merge::Merger;
-use crate::pace::CatchUpPaces;
 use crate::proposal::{
     Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
     propose_sequence,
 };
 use crate::quiescence::Quiescence;
-use crate::tally::Tally;
+use crate::throttle::CatchUpRateLimiters;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Timing, Watermark};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -37,7 +37,6 @@ const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
 const LEASE_PATIENCE: Duration = Duration::from_millis(200);
 
 /// The parameters for opening a group on a node.
-#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 #[derive(Debug, Clone)]
 pub struct GroupSpec {
     /// The id of the Raft group.
@@ -63,7 +62,6 @@ pub struct GroupSpec {
 }
 
 /// A follower's replication progress, as seen by its leader.
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaProgress {
     /// The replica whose progress this is.
@@ -116,10 +114,10 @@ pub(crate) struct Inner {
     pub(crate) merger: Merger,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) quiescence: Quiescence,
-    pub(crate) loss: Loss,
-    pub(crate) tally: Arc<Tally>,
-    pub(crate) announcer: Arc<Announcer>,
-    pub(crate) paces: Arc<CatchUpPaces>,
+    pub(crate) loss: LostEntries,
+    pub(crate) tally: Arc<RaftCounters>,
+    pub(crate) announcer: Arc<LeadershipChangeLogger>,
+    pub(crate) paces: Arc<CatchUpRateLimiters>,
     /// The node's task tracker; the node waits for these tasks when it shuts down.
     pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,

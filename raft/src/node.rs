@@ -7,18 +7,18 @@ use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
 use crate::adapter::replica::Replica;
 use crate::adapter::service::{refuse, serve};
-use crate::announcer::{self, Announcer};
+use crate::announcer::{self, LeadershipChangeLogger};
+use crate::counters::{GroupCounters, RaftCounters};
+use crate::failover;
 use crate::group::Inner as GroupInner;
 use crate::heartbeat::{self, Heartbeat};
-use crate::loss::Loss;
+use crate::loss::LostEntries;
 use crate::merge::Merger;
 use crate::offline::{found, take_over};
-use crate::pace::CatchUpPaces;
 use crate::proposal::ProposalBudget;
 use crate::quiescence::{self, Quiescence};
-use crate::succession;
 use crate::supervisor::{START_AFTER, supervise};
-use crate::tally::{GroupCounters, Tally};
+use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
     Transport, TransportOptions,
@@ -93,9 +93,9 @@ struct Inner {
     transport: Transport,
     registry: Arc<GroupRegistry>,
     room: ProposalBudget,
-    tally: Arc<Tally>,
-    announcer: Arc<Announcer>,
-    paces: Arc<CatchUpPaces>,
+    tally: Arc<RaftCounters>,
+    announcer: Arc<LeadershipChangeLogger>,
+    paces: Arc<CatchUpRateLimiters>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -109,12 +109,12 @@ struct GroupRegistry {
     /// Groups that could not be opened.
     unopened: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
-    turns: Mutex<BTreeMap<GroupId, Weak<Turn>>>,
+    turns: Mutex<BTreeMap<GroupId, Weak<GroupLifecycleLock>>>,
     upper: Arc<dyn Handler>,
 }
 
 /// The lock for opening or removing one group.
-type Turn = tokio::sync::Mutex<()>;
+type GroupLifecycleLock = tokio::sync::Mutex<()>;
 
 impl GroupRegistry {
     /// Acquires the lock for opening or removing a group, so that a log never has two cores.
@@ -124,7 +124,7 @@ impl GroupRegistry {
             turns.retain(|_, turn| turn.strong_count() > 0);
             let known = turns.get(&id).and_then(Weak::upgrade);
             known.unwrap_or_else(|| {
-                let turn = Arc::new(Turn::new(()));
+                let turn = Arc::new(GroupLifecycleLock::new(()));
                 turns.insert(id, Arc::downgrade(&turn));
                 turn
             })
@@ -218,7 +218,7 @@ impl Node {
         let node = Self {
             inner: Arc::new(Inner {
                 room: ProposalBudget::new(options.proposal_bytes_max),
-                paces: Arc::new(CatchUpPaces::new(options.catch_up_bytes_per_second)),
+                paces: Arc::new(CatchUpRateLimiters::new(options.catch_up_bytes_per_second)),
                 options,
                 transport,
                 registry,
@@ -237,7 +237,7 @@ impl Node {
             node.inner.closing.clone(),
         ));
         let registry = Arc::clone(&node.inner.registry);
-        node.inner.tasks.spawn(succession::watch(
+        node.inner.tasks.spawn(failover::watch(
             node.inner.transport.peer_events(),
             move || registry.groups(),
             node.inner.tasks.clone(),
@@ -312,7 +312,7 @@ impl Node {
             let is_new = founds && found(&log, &founders)?;
             let replica = Arc::new(Replica::new(log));
             // Check for lost entries before openraft overwrites the recorded commit position.
-            let loss = Loss::of(&replica.log)?;
+            let loss = LostEntries::of(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;
             Ok((replica, machine, loss, is_new))
         })
@@ -538,7 +538,6 @@ impl Node {
     }
 
     /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` lane.
-    #[expect(clippy::too_many_arguments, reason = "each argument is one part of the request")]
     pub async fn call(
         &self,
         to: NodeId,
@@ -659,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_that_is_never_due_is_refused() {
+    fn election_timeout_max_below_min_is_rejected() {
         let timing = Timing { election_max: Duration::from_millis(100), ..Timing::default() };
         let error = config("t-0", timing).unwrap_err();
         assert!(error.to_string().contains("600"), "{error}");

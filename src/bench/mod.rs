@@ -1,11 +1,11 @@
 //! `ottla bench`: measures the performance of a cluster and verifies the records that it wrote.
 //!
 //! ```text
-//!   options ── plan ──> run ── target (a temporary topic) ──> producers, consumers ──> ledger
-//!                        │                                            │ recorder         │
-//!                        ├── baseline: the machine without Ottla      v                  v
-//!                        ├── nodes: three temporary nodes   meter: a line per second   readback: verification
-//!                        └── report: text, JSON, or an HTML page with plots
+//!   options ──> scenarios ──> load (producers, consumers) ──> verify (read back and compare)
+//!                 │             └── wire: connections, requests, the temporary topic
+//!                 ├── nodes: three temporary nodes
+//!                 ├── measure: throughput, latency, resource usage, baselines without Ottla
+//!                 └── report, html: text, JSON, or a page with plots
 //! ```
 //!
 //! - Latency is measured from when a request was scheduled, not from when it could be sent.
@@ -16,63 +16,32 @@
 //! Memory is bounded. Each producer holds one request, and each consumer holds one page per partition with a fetch in
 //! flight. Latencies are stored in histograms, and acknowledged records in a running sum.
 
-mod auditor;
-mod baseline;
-mod batch;
-mod churn;
-mod compare;
-mod connection;
-mod connections;
-mod consumer;
-mod cost;
-mod counts;
-mod decommission;
-mod failover;
-mod fetcher;
-mod flow;
 mod html;
-mod idle;
-mod kafka;
-mod ledger;
-mod login;
-mod meter;
+mod load;
+mod measure;
 mod nodes;
 mod options;
-mod plan;
-mod plot;
-mod producer;
-mod rate;
-mod readback;
-mod record;
-mod recorder;
 mod report;
-mod request;
-mod run;
-mod schedule;
-mod series;
-mod steady;
-mod subscriber;
-mod suite;
-mod target;
-mod work;
-mod workers;
+mod scenarios;
+mod verify;
+mod wire;
 
-use super::exit::Exit;
-use super::failure::Failure;
-use super::output::Output;
-use super::stop::Stop;
+use super::cli::exit::Exit;
+use super::cli::failure::Failure;
+use super::cli::output::Output;
+use super::cli::stop::ShutdownSignals;
 use clap::{Args, Subcommand};
 use client::Client;
-use compare::{Comparable, Earlier, Results};
-use nodes::{Nodes, NodesArgs, NodesWanted};
+use nodes::{NodesArgs, TemporaryCluster, TemporaryClusterOptions};
 use options::{
     ChurnArgs, ConnectionsArgs, DecommissionArgs, EndToEndArgs, FailoverArgs, IdleArgs,
     ProduceArgs, ScanArgs, SuiteArgs, WorkArgs,
 };
-use plan::Plan;
 use report::Report;
-use run::{Job, Kind, Place};
-use series::{Run, SeriesReport};
+use report::compare::{Comparable, PreviousResult, ResultSink};
+use report::series::{Run, SeriesReport};
+use scenarios::plan::Plan;
+use scenarios::run::{Job, RunEnvironment, WorkloadKind};
 use std::path::PathBuf;
 
 /// The arguments of `ottla bench`.
@@ -150,42 +119,47 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let BenchArgs { command, compare } = args;
     // Validate the earlier result before starting a run that may take hours.
-    let earlier = compare.map(|path| Earlier::read(&path, command.name())).transpose()?;
-    let (results, stop) = (&mut Results { output, earlier }, &mut Stop::listen()?);
+    let earlier = compare.map(|path| PreviousResult::read(&path, command.name())).transpose()?;
+    let (results, stop) = (&mut ResultSink { output, earlier }, &mut ShutdownSignals::listen()?);
     match command {
-        BenchCommand::Suite(args) => measure(suite::plan(&args)?, client, results, stop).await,
+        BenchCommand::Suite(args) => {
+            measure(scenarios::suite::plan(&args)?, client, results, stop).await
+        }
         BenchCommand::Produce(args) => measure(Plan::produce(&args)?, client, results, stop).await,
         BenchCommand::E2e(args) => measure(Plan::end_to_end(&args)?, client, results, stop).await,
         BenchCommand::Consume(args) => {
-            measure(Plan::scan(&args, Kind::Consume)?, client, results, stop).await
+            measure(Plan::scan(&args, WorkloadKind::Consume)?, client, results, stop).await
         }
         BenchCommand::Mixed(args) => {
-            measure(Plan::scan(&args, Kind::Mixed)?, client, results, stop).await
+            measure(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
         BenchCommand::Work(args) => {
-            let wanted = NodesWanted::open(args.engine);
-            on_nodes(wanted, client, results, stop, work::run).await.map(drop)
+            let wanted = TemporaryClusterOptions::open(args.engine);
+            on_nodes(wanted, client, results, stop, scenarios::work::run).await.map(drop)
         }
         BenchCommand::Failover(args) => failover(&args, client, results, stop).await,
         BenchCommand::Decommission(args) => decommission(&args, client, results, stop).await,
         BenchCommand::Idle(args) => {
-            let wanted = NodesWanted::open(args.engine.clone());
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                idle::run(&args, nodes, client, output).await
+            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+                scenarios::idle::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Churn(args) => {
-            let wanted = NodesWanted::open(args.engine.clone());
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                churn::run(&args, nodes, client, output).await
+            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+                scenarios::churn::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Connections(args) => {
-            let wanted = NodesWanted { access: args.closed.access(), ..NodesWanted::open(None) };
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                connections::run(&args, nodes, client, output).await
+            let wanted = TemporaryClusterOptions {
+                access: args.closed.access(),
+                ..TemporaryClusterOptions::open(None)
+            };
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+                scenarios::connections::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
@@ -197,8 +171,8 @@ pub(super) async fn run(
 async fn measure(
     plan: Plan,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(plan.html.as_deref())?;
     if let Some(earlier) = &results.earlier {
@@ -245,10 +219,10 @@ async fn one(
     nodes: &NodesArgs,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
+    stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
     let (nodes, client) = begin(nodes, client, output, stop).await?;
-    let place = Place { client: &client, nodes: nodes.as_ref(), output };
+    let place = RunEnvironment { client: &client, nodes: nodes.as_ref(), output };
     let report = Box::pin(on_a_topic(job, &place, stop)).await;
     end(nodes, output).await;
     report
@@ -258,24 +232,24 @@ async fn one(
 /// result.
 async fn on_a_topic(
     job: &Job,
-    place: &Place<'_>,
-    stop: &mut Stop,
+    place: &RunEnvironment<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
     let client = place.client;
     // Check connectivity first: if the cluster is unreachable, there is no topic to clean up.
     stop.unless(async { Ok(client.discover().await?) }).await?;
-    let topic = target::name();
+    let topic = wire::target::name();
     if place.nodes.is_none() {
         place.output.note(format!("writing to topic {topic}, which will be deleted afterwards"));
     }
-    let report = match stop.after(target::make(client, &topic, &job.load)).await {
-        Ok(()) => stop.unless(run::run(job, topic.clone(), place)).await,
+    let report = match stop.after(wire::target::make(client, &topic, &job.load)).await {
+        Ok(()) => stop.unless(scenarios::run::run(job, topic.clone(), place)).await,
         Err(failure) => Err(failure),
     };
     // Temporary nodes are removed together with their data.
     let removed = match place.nodes {
         Some(_) => Ok(()),
-        None => target::remove(client, &topic, stop).await,
+        None => wire::target::remove(client, &topic, stop).await,
     };
     match (report, removed) {
         (Ok(report), removed) => Ok((report, removed)),
@@ -292,13 +266,14 @@ async fn on_a_topic(
 async fn failover(
     args: &FailoverArgs,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(args.html.as_deref())?;
-    let (wanted, output) = (NodesWanted::open(args.engine.clone()), &*results.output);
+    let (wanted, output) = (TemporaryClusterOptions::open(args.engine.clone()), &*results.output);
     let (mut nodes, client) = start(wanted, client, output, stop).await?;
-    let report = Box::pin(stop.unless(failover::run(args, &mut nodes, &client, output))).await;
+    let report =
+        Box::pin(stop.unless(scenarios::failover::run(args, &mut nodes, &client, output))).await;
     end(Some(nodes), output).await;
     let report = report?;
     if let Some(path) = &args.html {
@@ -311,24 +286,27 @@ async fn failover(
 async fn decommission(
     args: &DecommissionArgs,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let engine = args.engine.clone();
-    let wanted = NodesWanted { count: decommission::NODES, ..NodesWanted::open(engine) };
-    let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-        decommission::run(args, nodes, client, output).await
+    let wanted = TemporaryClusterOptions {
+        count: scenarios::decommission::NODES,
+        ..TemporaryClusterOptions::open(engine)
+    };
+    let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+        scenarios::decommission::run(args, nodes, client, output).await
     };
     on_nodes(wanted, client, results, stop, measure).await?.comparison.check()
 }
 
 /// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the result.
 async fn on_nodes<T: Comparable>(
-    wanted: NodesWanted,
+    wanted: TemporaryClusterOptions,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
-    measure: impl AsyncFnOnce(&Nodes, &Client, &Output) -> Result<T, Failure>,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
+    measure: impl AsyncFnOnce(&TemporaryCluster, &Client, &Output) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let output = &*results.output;
     let (nodes, client) = start(wanted, client, output, stop).await?;
@@ -344,29 +322,31 @@ async fn begin(
     args: &NodesArgs,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
-) -> Result<(Option<Nodes>, Client), Failure> {
+    stop: &mut ShutdownSignals,
+) -> Result<(Option<TemporaryCluster>, Client), Failure> {
     if !args.demo {
         return Ok((None, client.clone()));
     }
-    let wanted =
-        NodesWanted { access: args.closed.access(), ..NodesWanted::open(args.engine.clone()) };
+    let wanted = TemporaryClusterOptions {
+        access: args.closed.access(),
+        ..TemporaryClusterOptions::open(args.engine.clone())
+    };
     let (nodes, client) = start(wanted, client, output, stop).await?;
     Ok((Some(nodes), client))
 }
 
 /// Starts temporary nodes and returns them with a client that is connected to them.
 async fn start(
-    wanted: NodesWanted,
+    wanted: TemporaryClusterOptions,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
-) -> Result<(Nodes, Client), Failure> {
+    stop: &mut ShutdownSignals,
+) -> Result<(TemporaryCluster, Client), Failure> {
     output.note(format!("starting {} nodes", wanted.count));
-    stop.unless(Nodes::start(wanted, client.timeout())).await
+    stop.unless(TemporaryCluster::start(wanted, client.timeout())).await
 }
 
-async fn end(nodes: Option<Nodes>, output: &Output) {
+async fn end(nodes: Option<TemporaryCluster>, output: &Output) {
     if let Some(nodes) = nodes {
         output.note("stopping the nodes");
         nodes.stop().await;

@@ -38,7 +38,7 @@ pub(crate) struct Database {
     file: DataFile,
     /// The length of the data file at the last preallocation.
     ahead_of: AtomicU64,
-    flushes: Mutex<Flushes>,
+    flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
     after_flush: Mutex<Option<AfterFlush>>,
@@ -78,7 +78,7 @@ impl Drop for Database {
 
 /// The state that lets concurrent callers share flushes. Any flush that starts after a caller's writes covers them.
 #[derive(Default)]
-struct Flushes {
+struct SharedFlushState {
     begun: u64,
     ended: u64,
     running: bool,
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copied_error_of_the_system_keeps_its_number() {
+    fn a_cloned_os_error_keeps_its_errno() {
         let original = io::Error::from_raw_os_error(5);
         let copy = io::Error::new(original.kind(), format!("{original:?}"));
         assert_eq!(from_sled(sled::Error::Io(copy)).raw_os_error(), Some(5));

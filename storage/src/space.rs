@@ -122,21 +122,21 @@ impl Limits {
 }
 
 /// Monitors the disk of a data directory and manages the reserve.
-pub(crate) struct Space {
+pub(crate) struct DiskSpaceMonitor {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
-    now: Mutex<Now>,
+    now: Mutex<DiskSpaceEstimate>,
 }
 
 #[derive(Default)]
-struct Now {
+struct DiskSpaceEstimate {
     space: DiskSpace,
     /// The number of bytes written since the file system was last queried.
     written: u64,
 }
 
-impl Space {
+impl DiskSpaceMonitor {
     /// Starts monitoring the disk of a data directory. If almost no space is free, releases the reserve, because the
     /// rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
@@ -246,7 +246,7 @@ impl Space {
         self.dir.join(RESERVE_FILE)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Now> {
+    fn lock(&self) -> MutexGuard<'_, DiskSpaceEstimate> {
         self.now.lock()
     }
 }
@@ -259,7 +259,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_limits_are_parts_of_the_disk_within_bounds() {
+    fn space_limits_are_clamped_fractions_of_the_disk_size() {
         let limits = |total| {
             let Limits { low, least, reserve } = Limits::of(SpaceOptions::default(), total);
             [low / MIB, least / MIB, reserve / MIB]
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_left_with_a_margin() {
+    fn disk_state_transitions_have_hysteresis() {
         let limits = Limits { low: 100, least: 40, reserve: 10 };
         let mut state = DiskState::Ample;
         for (free, expected) in [
@@ -289,16 +289,16 @@ mod tests {
         }
     }
 
-    fn space(disk: &FaultyDisk) -> Space {
+    fn space(disk: &FaultyDisk) -> DiskSpaceMonitor {
         let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         let options =
             SpaceOptions { low: Some(40 * MIB), least: Some(20 * MIB), reserve: Some(8 * MIB) };
-        Space::open(Arc::new(disk.clone()), dir, options).unwrap()
+        DiskSpaceMonitor::open(Arc::new(disk.clone()), dir, options).unwrap()
     }
 
     #[test]
-    fn what_was_written_counts_before_the_file_system_is_asked_again() {
+    fn writes_reduce_estimated_free_space_between_file_system_queries() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(20 * MIB + 10));
         let space = space(&disk);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_taken_with_room_and_given_back_without() {
+    fn the_reserve_is_allocated_when_space_allows_and_released_when_low() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
         let space = space(&disk);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_on_a_full_disk_gets_the_reserve() {
+    fn starting_on_a_full_disk_releases_the_reserve() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
         space(&disk).survey().unwrap();

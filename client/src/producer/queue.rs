@@ -1,5 +1,5 @@
 //! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue, and the partition's
-//! [`Lane`](super::lane::Lane) drains it.
+//! [`Lane`](super::lane::PartitionSender) drains it.
 //!
 //! | the open batch | is closed |
 //! |---|---|
@@ -48,13 +48,13 @@ pub(super) struct Batch {
 pub(super) struct Queue {
     partition: PartitionId,
     limits: Limits,
-    gathered: Mutex<Gathered>,
+    gathered: Mutex<BatchQueueState>,
     /// Notified when a batch is opened, closed or flushed.
     pub(super) changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Gathered {
+struct BatchQueueState {
     open: Option<Batch>,
     full: VecDeque<Batch>,
     /// Whether the open batch was flushed and skips its linger period.
@@ -175,12 +175,12 @@ impl Queue {
         fates
     }
 
-    fn gathered(&self) -> MutexGuard<'_, Gathered> {
+    fn gathered(&self) -> MutexGuard<'_, BatchQueueState> {
         self.gathered.lock()
     }
 }
 
-impl Gathered {
+impl BatchQueueState {
     /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the batch.
     fn close_unless_fits(&mut self, bytes: usize, limits: Limits) -> bool {
         let is_full = |open: &Batch| open.records.len_bytes() + bytes > limits.batch_bytes;
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_closed_when_it_is_full_or_would_be() {
+    fn batch_closes_when_full_or_the_next_record_does_not_fit() {
         let pushing = Pushing::new();
         let now = Instant::now();
         pushing.push(600);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_ends_the_lingering_of_what_is_there_only() {
+    fn flush_ends_linger_only_for_already_queued_batches() {
         let pushing = Pushing::new();
         pushing.push(1);
         assert_eq!(pushing.queue.flush().len(), 1);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_buffer_has_room_again_when_a_batch_is_dropped() {
+    fn dropping_a_batch_frees_buffer_capacity() {
         let pushing = Pushing::new();
         pushing.push(300);
         pushing.push(300);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn old_batches_are_given_up_in_their_order() {
+    fn old_batches_expire_in_order() {
         let pushing = Pushing::new();
         pushing.push(2000);
         pushing.push(1);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_of_a_batch_share_its_fate_and_have_their_own_offsets() {
+    async fn records_share_the_batch_outcome_and_have_their_own_offsets() {
         let pushing = Pushing::new();
         let (first, second) = (pushing.push(1), pushing.push(1));
         let batch = pushing.queue.take(pushing.queue.due().unwrap()).unwrap();

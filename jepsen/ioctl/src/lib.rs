@@ -1,5 +1,5 @@
 //! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to simulate a power cut, and
-//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `raft/entropy`.
+//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `sim/entropy`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_has_the_size_the_kernel_copies() {
+    fn interface_request_size_matches_the_kernel_struct() {
         assert_eq!(size_of::<InterfaceRequest>(), 40);
     }
 

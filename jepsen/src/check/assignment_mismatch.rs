@@ -11,12 +11,12 @@ use crate::history::{Key, Outcome};
 use crate::index::{GroupAct, GroupBody, Index, OpId};
 
 /// A description of a group by its coordinator: the operation, and the target assignment of each member.
-type View<'a> = (OpId, &'a [(u32, Vec<Key>)]);
+type GroupObservation<'a> = (OpId, &'a [(u32, Vec<Key>)]);
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let acts = || index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok);
-    let mut meant: HashMap<(u32, u64), Vec<View<'_>>> = HashMap::new();
+    let mut meant: HashMap<(u32, u64), Vec<GroupObservation<'_>>> = HashMap::new();
     for (generation, view) in acts().filter_map(view) {
         meant.entry(generation).or_default().push(view);
     }
@@ -42,7 +42,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn view(act: &GroupAct) -> Option<((u32, u64), View<'_>)> {
+fn view(act: &GroupAct) -> Option<((u32, u64), GroupObservation<'_>)> {
     let GroupBody::View { generation: Some(generation), members, .. } = &act.body else {
         return None;
     };
@@ -55,7 +55,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X, Y};
 
     #[test]
-    fn a_member_may_not_hold_what_is_meant_for_another() {
+    fn member_may_not_own_a_partition_assigned_to_another() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X]), ("b", &[Y])], &[X, Y]).hold(
             0,
             "a",
@@ -71,13 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_left_before_the_next_generation_held_what_it_held() {
+    fn member_absent_from_the_coordinator_view_is_not_a_mismatch() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).view(3, &[("b", &[Y])], &[X, Y]);
         assert!(tale.found(check).is_empty());
     }
 
     #[test]
-    fn it_may_hold_less_and_in_an_older_generation_more() {
+    fn member_may_own_fewer_partitions_or_more_in_an_older_generation() {
         let tale = HistoryBuilder::new()
             .view(3, &[("a", &[X]), ("b", &[Y])], &[X, Y])
             .hold(0, "a", 3, &[])

@@ -2,13 +2,13 @@
 //! of the group before the fetch completed. The check applies only where the history contains the members' polls.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut polled = Floors::<(u32, Key)>::new();
+    let mut polled = RunningMaxima::<(u32, Key)>::new();
     for (id, group, _) in index.group_polls() {
         let op = index.op(*id);
         for reading in index.readings(op) {
@@ -52,7 +52,7 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X};
 
     #[test]
-    fn no_more_is_committed_than_was_given() {
+    fn committed_offset_may_not_exceed_delivered_records() {
         let tale = HistoryBuilder::new().group_poll(0, Ok, "a", &[(X, 0, 1), (X, 1, 2)]);
         assert!(tale.clone().committed(1, &[(X, Some(2))]).found(check).is_empty());
         assert_eq!(
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_and_lost_on_the_way_counts() {
+    fn poll_with_a_lost_response_counts_as_delivered() {
         let tale = HistoryBuilder::new().group_poll(0, Info, "a", &[(X, 0, 1)]);
         assert!(tale.committed(1, &[(X, Some(1))]).found(check).is_empty());
     }

@@ -2,13 +2,13 @@
 //! than it reported before the request began, and a member must not receive a lower one than it received earlier.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::Outcome;
 use crate::index::{GroupAct, GroupBody, Index};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<(u32, Option<u32>)>::new();
+    let mut floors = RunningMaxima::<(u32, Option<u32>)>::new();
     let acts = || index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok);
     for act in acts() {
         if let (Some((scope, generation)), Some(event)) = (told(act), index.op(act.op).completed) {
@@ -47,13 +47,13 @@ mod tests {
     use crate::model::builder::{HistoryBuilder, X};
 
     #[test]
-    fn the_coordinator_may_not_forget_a_generation() {
+    fn coordinator_generation_may_not_decrease() {
         let tale = HistoryBuilder::new().hold(0, "a", 5, &[X]).view(4, &[("a", &[X])], &[X]);
         assert_eq!(tale.found(check), ["generation-back: the generation of g was 5, then 4"]);
     }
 
     #[test]
-    fn a_member_may_lag_behind_others_but_not_behind_itself() {
+    fn member_generation_may_lag_other_members_but_not_decrease() {
         let tale = HistoryBuilder::new().hold(0, "a", 5, &[]).hold(1, "b", 4, &[]);
         assert!(tale.found(check).is_empty());
         assert_eq!(tale.hold(0, "a", 4, &[]).found(check).len(), 1);

@@ -2,13 +2,13 @@
 //! the read began. A local read is compared only with earlier local reads on the same node.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<(Key, Option<u32>)>::new();
+    let mut floors = RunningMaxima::<(Key, Option<u32>)>::new();
     let marks = || {
         index.marks.iter().filter(|mark| {
             mark.kind == MarkKind::HighWatermark && index.op(mark.op).outcome == Outcome::Ok
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn it_may_not_go_back_on_any_node() {
+    fn high_watermark_may_not_decrease_on_any_node() {
         let tale = read(HistoryBuilder::new(), "n1", 9, ReadMode::Linearizable);
         let tale = read(tale, "n2", 7, ReadMode::Linearizable);
         assert_eq!(tale.found(check), ["high-watermark-back 0: the high watermark was 9, then 7"]);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn it_may_stand_and_grow() {
+    fn high_watermark_may_stay_constant_or_increase() {
         let tale = read(HistoryBuilder::new(), "n1", 9, ReadMode::Linearizable);
         let tale = read(read(tale, "n2", 9, ReadMode::Linearizable), "n3", 10, ReadMode::Local);
         assert!(tale.found(check).is_empty());

@@ -8,7 +8,7 @@ use crate::history::{Key, Kind, Outcome, ProducerStamp};
 use crate::index::{Index, OpId, SendNote};
 
 /// A record's producer, epoch and sequence number in a partition, and an offset at which it was acknowledged or read.
-struct Told {
+struct SequenceObservation {
     key: Key,
     id: u64,
     epoch: u32,
@@ -25,7 +25,7 @@ pub(super) fn check(index: &Index) -> Found {
             offsets(index, *id, note, stamp, &mut told);
         }
     }
-    let number = |told: &Told| (told.key, told.id, told.epoch, told.seq);
+    let number = |told: &SequenceObservation| (told.key, told.id, told.epoch, told.seq);
     told.sort_unstable_by_key(|told| (number(told), told.offset, told.op));
     for same in told.chunk_by(|one, other| number(one) == number(other)) {
         let (Some(first), Some(last)) = (same.first(), same.last()) else { continue };
@@ -36,21 +36,27 @@ pub(super) fn check(index: &Index) -> Found {
         offsets.dedup();
         let ops = [first.op, last.op];
         found.add(index, Name::IdempotenceBroken, Some(first.key), &Proof::ops(&ops), || {
-            let Told { id, epoch, seq, .. } = first;
+            let SequenceObservation { id, epoch, seq, .. } = first;
             format!("sequence {seq} of producer {id} in epoch {epoch} has the offsets {offsets:?}")
         });
     }
     found
 }
 
-fn offsets(index: &Index, id: OpId, note: &SendNote, stamp: ProducerStamp, told: &mut Vec<Told>) {
+fn offsets(
+    index: &Index,
+    id: OpId,
+    note: &SendNote,
+    stamp: ProducerStamp,
+    told: &mut Vec<SequenceObservation>,
+) {
     let op = index.op(id);
     let mut nth: BTreeMap<Key, u64> = BTreeMap::new();
     for sent in index.sends(op) {
         let place = nth.entry(sent.key).or_default();
         let seq = stamp.seq + *place;
         let mut tell = |offset: u64| {
-            told.push(Told {
+            told.push(SequenceObservation {
                 key: sent.key,
                 id: stamp.id,
                 epoch: stamp.epoch,
@@ -96,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_is_appended_again_breaks_it() {
+    fn retry_appended_twice_violates_idempotence() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[]);
         let tale = stamped(tale, 1, 7, &[(X, 5, 1)], &[]);
         assert_eq!(
@@ -106,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn so_does_an_attempt_that_is_told_another_offset() {
+    fn retry_acked_at_a_different_offset_violates_idempotence() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[3, 4]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn so_does_an_unknown_send_that_is_seen_twice() {
+    fn indeterminate_send_read_twice_violates_idempotence() {
         let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
         let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch: 1, seq: 7 });
@@ -121,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_is_told_the_original_is_well() {
+    fn retry_acked_at_the_original_offset_is_valid() {
         let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1), (X, 4, 2)], &[3, 3]);
         let tale = stamped(tale, 0, 9, &[(X, 5, 3)], &[]);
         assert!(tale.poll(1, Ok, &[(X, 3, 1), (X, 4, 2), (X, 5, 3)]).found(check).is_empty());

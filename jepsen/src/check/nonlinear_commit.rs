@@ -4,16 +4,19 @@
 use std::collections::BTreeMap;
 
 use super::anomaly::{Found, Name, Proof};
-use super::register::{Access, Operated, Order, order};
+use super::register::{Access, LinearizationResult, RegisterOperation, order};
 use crate::history::Key;
 use crate::index::{GroupBody, Index};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut registers: BTreeMap<(u32, Key), Vec<Operated>> = BTreeMap::new();
+    let mut registers: BTreeMap<(u32, Key), Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.groups {
         let mut access = |key: Key, access| {
-            registers.entry((act.group, key)).or_default().push(Operated { op: act.op, access });
+            registers
+                .entry((act.group, key))
+                .or_default()
+                .push(RegisterOperation { op: act.op, access });
         };
         match &act.body {
             GroupBody::Commit { offsets, .. } => {
@@ -30,7 +33,7 @@ pub(super) fn check(index: &Index) -> Found {
         }
     }
     for ((group, key), operated) in registers {
-        if let Order::None { op, states } = order(index, &[None], operated) {
+        if let LinearizationResult::None { op, states } = order(index, &[None], operated) {
             found.add(index, Name::NonlinearCommit, Some(key), &Proof::ops(&[op]), || {
                 let group = index.names.name(group);
                 format!(
@@ -55,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_nobody_sees_afterwards_is_lost() {
+    fn commit_invisible_to_later_reads_is_lost() {
         let tale =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, None)]);
         assert_eq!(
@@ -67,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_nobody_committed_is_invented() {
+    fn offset_that_was_never_committed_is_reported_as_invented() {
         let tale =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, Some(6))]);
         assert_eq!(tale.found(check).len(), 1);
     }
 
     #[test]
-    fn an_unknown_commit_may_come_at_any_time_but_only_once() {
+    fn indeterminate_commit_may_take_effect_at_any_time_but_only_once() {
         let tale = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .commit(1, Info, ("a", 1), &[(X, 7)])
@@ -85,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_at_one_time_agree_on_an_order() {
+    fn offset_fetches_during_a_commit_must_agree_on_an_order() {
         let tale = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .begin(
@@ -102,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_during_a_commit_may_see_either() {
+    fn offset_fetch_during_a_commit_may_see_the_old_or_new_offset() {
         let tale = HistoryBuilder::new()
             .begin(1, question(None))
             .commit(0, Ok, ("a", 1), &[(X, 5)])

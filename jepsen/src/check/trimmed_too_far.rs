@@ -3,7 +3,7 @@
 //! trimmed, so without this check they would miss records that retention deleted wrongly.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Kept, Key};
 use crate::index::{Index, MarkKind, MetadataBody};
 
@@ -12,7 +12,7 @@ pub(super) fn check(index: &Index) -> Found {
     if index.header.kept == Kept::Limited {
         return found;
     }
-    let mut asked = Floors::<Key>::new();
+    let mut asked = RunningMaxima::<Key>::new();
     for act in &index.metadata {
         // Count every trim, because it may have taken effect even if the client saw a failure.
         if let MetadataBody::Trimmed { key, offset } = &act.body {
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_that_nobody_trimmed() {
+    fn log_start_may_not_advance_without_a_trim() {
         assert_eq!(
             keeping_all().starts_at(4).found(check),
             ["trimmed-too-far 0: the log starts at 4, but the highest requested trim offset is 0"]
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_more_than_somebody_asked_for_whatever_came_of_it() {
+    fn log_start_may_not_exceed_the_highest_requested_trim_offset() {
         for kind in [Ok, Fail] {
             let tale = keeping_all().op(0, kind, Operation::Trim([(X, 9)].into()));
             assert!(tale.clone().starts_at(9).found(check).is_empty());
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn where_retention_is_at_work_nobody_knows() {
+    fn trim_check_is_skipped_when_retention_applies() {
         assert!(HistoryBuilder::new().starts_at(4).found(check).is_empty());
     }
 }

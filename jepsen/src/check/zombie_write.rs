@@ -8,12 +8,12 @@
 use std::collections::HashMap;
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, OpId};
 
 /// The position of a record that a producer's operation wrote.
-struct Written {
+struct WrittenPosition {
     key: Key,
     offset: u64,
     producer: u64,
@@ -32,12 +32,12 @@ pub(super) fn check(index: &Index) -> Found {
             let seen = || index.log(sent.key)?.note(sent.value)?.at;
             if let Some(offset) = told.or_else(seen) {
                 let (producer, epoch) = (stamp.id, stamp.epoch);
-                written.push(Written { key: sent.key, offset, producer, epoch, op: *id });
+                written.push(WrittenPosition { key: sent.key, offset, producer, epoch, op: *id });
             }
         }
     }
     written.sort_unstable_by_key(|one| (one.key, one.offset, one.op));
-    let mut newest: HashMap<(Key, u64), &Written> = HashMap::new();
+    let mut newest: HashMap<(Key, u64), &WrittenPosition> = HashMap::new();
     let mut last = None;
     for one in &written {
         let newest = newest.entry((one.key, one.producer)).or_insert(one);
@@ -47,7 +47,7 @@ pub(super) fn check(index: &Index) -> Found {
             // Report a batch once, however many records it has.
             let ops = [newest.op, one.op];
             found.add(index, Name::ZombieWrite, Some(one.key), &Proof::ops(&ops), || {
-                let Written { offset, producer, epoch, .. } = one;
+                let WrittenPosition { offset, producer, epoch, .. } = one;
                 format!(
                     "epoch {epoch} of producer {producer} wrote at offset {offset}, after epoch {} at {}",
                     newest.epoch, newest.offset
@@ -60,7 +60,7 @@ pub(super) fn check(index: &Index) -> Found {
 
 /// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had been acknowledged.
 pub(super) fn fenced(index: &Index) -> u64 {
-    let mut acknowledged: Floors<(Key, u64)> = Floors::new();
+    let mut acknowledged: RunningMaxima<(Key, u64)> = RunningMaxima::new();
     let mut failed = Vec::new();
     for (id, note) in index.send_notes() {
         let (op, Some(stamp)) = (index.op(*id), note.stamp) else { continue };
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_epoch_that_is_acknowledged_behind_a_newer_one_is_a_zombie() {
+    fn old_epoch_write_acked_after_a_newer_epoch_is_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1), (X, 4, 2)]);
         let tale = stamped(tale, Ok, 0, &[(X, 5, 3), (X, 6, 4)]);
         assert_eq!(
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn so_is_one_that_nobody_knows_the_end_of_and_somebody_read() {
+    fn indeterminate_old_epoch_write_that_is_read_is_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         let tale = stamped(tale, Info, 0, &[(X, none(), 2)]);
         assert!(tale.clone().found(check).is_empty());
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_under_way_may_come_in_before_the_newer_one() {
+    fn in_flight_old_epoch_write_may_precede_the_newer_epoch() {
         let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
         let tale = stamped(tale, Ok, 1, &[(X, 4, 2)]);
         let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_refused_is_none() {
+    fn rejected_old_epoch_write_is_not_a_zombie() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         let tale = stamped(tale, Fail, 1, &[(X, none(), 3)]);
         assert_eq!(fenced(&tale.clone().index()), 0, "the failed write has the current epoch");
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_hears_of_a_newer_epoch_by_itself() {
+    fn producer_epochs_are_fenced_per_partition() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         assert!(stamped(tale, Ok, 0, &[(Y, 5, 2)]).found(check).is_empty());
     }

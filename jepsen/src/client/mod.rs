@@ -34,7 +34,7 @@ use crate::patience::stretched;
 
 use ::client::Security;
 pub use group::Share;
-use http::{Asking, Http, Unanswered};
+use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
 pub use topic::Done;
 
@@ -259,14 +259,14 @@ impl Client {
         self.addresses.iter().map(|(id, _)| *id).collect()
     }
 
-    fn at(&self, method: Method, node: u8, path: &str) -> Asking {
+    fn at(&self, method: Method, node: u8, path: &str) -> PendingRequest {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let address = address.map_or_else(String::new, |(_, address)| address.to_string());
         let scheme = scheme(&self.security);
         self.http.request(method, format!("{scheme}://{address}/v1/{path}"))
     }
 
-    fn request(&self, method: Method, node: u8, key: Key, rest: &str) -> Asking {
+    fn request(&self, method: Method, node: u8, key: Key, rest: &str) -> PendingRequest {
         let (topic, partition) = (&self.topic, key.0);
         self.at(method, node, &format!("topics/{topic}/partitions/{partition}{rest}"))
     }
@@ -393,7 +393,7 @@ impl Told {
 }
 
 /// Classifies a write that received no response.
-fn unsent(error: &Unanswered) -> Failure {
+fn unsent(error: &NoResponseError) -> Failure {
     if error.may_have_left { Failure::Info(words(error)) } else { Failure::Fail(words(error)) }
 }
 
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_is_definite_only_where_the_broker_says_so() {
+    async fn write_failure_is_definite_only_if_the_broker_reports_it() {
         let answer = append_answered(Some(("200 OK", r#"{"offsets":[{"offset":7}]}"#))).await;
         assert_eq!(answer.unwrap().offsets, [7]);
         let no = r#"{"message":"no leader","outcome":"not_appended"}"#;
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_connection_is_definite() {
+    async fn refused_connection_is_a_definite_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);

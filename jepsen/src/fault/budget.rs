@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use crate::patience::Patience;
 
 #[derive(Debug, Default)]
-struct Faulty {
+struct FaultyNodes {
     nodes: BTreeSet<u8>,
     /// Whether an exclusive claim is held or pending, which blocks new non-exclusive claims.
     alone: bool,
@@ -21,7 +21,7 @@ struct Faulty {
 #[derive(Debug)]
 pub struct Budget {
     most: usize,
-    faulty: Mutex<Faulty>,
+    faulty: Mutex<FaultyNodes>,
     freed: Notify,
 }
 
@@ -38,7 +38,7 @@ impl Budget {
         Arc::new(Self { most, faulty: Mutex::default(), freed: Notify::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Faulty> {
+    fn lock(&self) -> MutexGuard<'_, FaultyNodes> {
         self.faulty.lock()
     }
 
@@ -115,7 +115,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     #[tokio::test]
-    async fn never_more_than_a_minority_is_faulty_unless_a_strike_is_alone() {
+    async fn at_most_a_minority_is_faulty_unless_the_fault_is_exclusive() {
         let budget = Budget::of(1);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1], false).is_none() && budget.try_claim(&[2], false).is_none());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_to_be_alone_is_not_starved() {
+    async fn waiting_exclusive_fault_is_not_starved() {
         let budget = Budget::of(2);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1, 2, 3], true).is_none());

@@ -62,7 +62,7 @@ struct Exporter<W> {
 }
 
 /// The fields at the start of every exported line.
-struct Head<'a> {
+struct EdnLineHeader<'a> {
     time: u64,
     process: &'a str,
     kind: Kind,
@@ -120,7 +120,7 @@ impl<W: Write> Exporter<W> {
                 Process::Client(number) => number.to_string(),
                 Process::Nemesis | Process::Observer => ":nemesis".to_owned(),
             };
-            let head = Head { time: event.time, process: &process, kind: event.kind, f };
+            let head = EdnLineHeader { time: event.time, process: &process, kind: event.kind, f };
             self.line(&head, &value)?;
         }
         self.text = value;
@@ -137,7 +137,7 @@ impl<W: Write> Exporter<W> {
         let known = self.finals.contains_key(&copy);
         let process = *self.finals.entry(copy).or_insert(FINAL_PROCESS_FIRST.saturating_add(count));
         let process = process.to_string();
-        let line = |kind, f| Head { time: event.time, process: &process, kind, f };
+        let line = |kind, f| EdnLineHeader { time: event.time, process: &process, kind, f };
         if !known {
             let assigned = format!("[{}] :seek-to-beginning? true", replica.key);
             self.line(&line(Kind::Invoke, "assign"), &assigned)?;
@@ -150,8 +150,8 @@ impl<W: Write> Exporter<W> {
         self.line(&line(Kind::Ok, "poll"), &value)
     }
 
-    fn line(&mut self, head: &Head<'_>, value: &str) -> io::Result<()> {
-        let Head { time, process, kind, f } = head;
+    fn line(&mut self, head: &EdnLineHeader<'_>, value: &str) -> io::Result<()> {
+        let EdnLineHeader { time, process, kind, f } = head;
         let (index, kind) = (self.next, kind.name());
         self.next += 1;
         writeln!(
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_send_and_a_poll_are_what_the_original_reads() {
+    fn sends_and_polls_are_exported_in_the_jepsen_edn_format() {
         let history = concat!(
             r#"{"history":1,"seed":7}"#,
             "\n",
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_final_read_is_an_assignment_to_the_beginning_and_polls() {
+    fn final_read_is_exported_as_assign_seek_to_beginning_and_polls() {
         let history = concat!(
             r#"{"history":1,"subscribed_by":"subscribe","ww_deps":false}"#,
             "\n",

@@ -9,8 +9,8 @@ use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::{Entry, Types, Vote, position};
 use crate::adapter::replica::Replica;
-use crate::followers::{Acknowledged, Setback, StoredBy};
-use crate::pace::CatchUpPaces;
+use crate::followers::{AcknowledgedEntries, FollowerLogChange, StoredBy};
+use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{CallError, Lane, Transport};
 use crate::{Member, Timing};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ pub(crate) struct Network {
     transport: Transport,
     replica: Arc<Replica>,
     timing: Timing,
-    paces: Arc<CatchUpPaces>,
+    paces: Arc<CatchUpRateLimiters>,
 }
 
 impl Network {
@@ -65,7 +65,7 @@ impl Network {
         transport: Transport,
         replica: Arc<Replica>,
         timing: Timing,
-        paces: Arc<CatchUpPaces>,
+        paces: Arc<CatchUpRateLimiters>,
     ) -> Self {
         Self { transport, replica, timing, paces }
     }
@@ -130,18 +130,18 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
         let target = Member::of(target);
-        Peer { network: self.clone(), target, acknowledged: Acknowledged::default() }
+        Peer { network: self.clone(), target, acknowledged: AcknowledgedEntries::default() }
     }
 }
 
 /// The responses to a stream of AppendEntries requests.
-type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type AppendResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 /// The client for one peer of one group.
 pub(crate) struct Peer {
     network: Network,
     target: Member,
-    acknowledged: Acknowledged,
+    acknowledged: AcknowledgedEntries,
 }
 
 impl Peer {
@@ -218,14 +218,14 @@ impl Peer {
         };
         let (log, follower) = (self.network.replica.log.name(), self.target.node);
         match setback {
-            Some(Setback::Lost(last)) => {
+            Some(FollowerLogChange::Lost(last)) => {
                 self.network.replica.followers.note_setback(follower, last);
                 tracing::error!(
                     "{log}: node {follower} lost acknowledged entries up to {last}; resending them. \
                         Its disk was restored from an older copy, or does not persist flushed data"
                 );
             }
-            Some(Setback::Over) => {
+            Some(FollowerLogChange::Over) => {
                 tracing::info!("{log}: node {follower} has recovered its lost entries");
             }
             None => {}
@@ -301,7 +301,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<Appended<'_>, RPCError<Types>>>
+    ) -> BoxFuture<'_, Result<AppendResponseStream<'_>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -331,7 +331,7 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let marker = codec::Marker { vote, checkpoint: *snapshot.snapshot };
+        let marker = codec::SnapshotMarker { vote, checkpoint: *snapshot.snapshot };
         let body = vec![storage::codec::encode(&marker).into()];
         tokio::select! {
             answer = self.ask(Lane::Data, Kind::Marker, body, MARKER_WITHIN) => Ok(answer?),
@@ -351,7 +351,7 @@ impl RaftNetworkV2<Types> for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::adapter::config::{Data, LogId, log_id};
+    use crate::adapter::config::{LogId, ProposedData, log_id};
     use futures::channel::mpsc;
     use storage::{Index, Position, Term};
 
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn how_far_the_log_is_committed_rides_with_entries_or_goes_alone_soon() {
+    async fn commit_index_is_piggybacked_on_entries_or_sent_after_a_delay() {
         let (sender, receiver) = mpsc::unbounded();
         let mut sent = Box::pin(without_lone_commits(receiver));
         let mut next = async || sent.next().await.map(|it| (it.leader_commit, it.entries.len()));
@@ -396,7 +396,7 @@ mod tests {
     fn batches(sizes: &[usize]) -> AppendEntriesRequest<Types> {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();
-            let data = Data { kind: EntryKind::Data, payload, placed: None, ticket: None };
+            let data = ProposedData { kind: EntryKind::Data, payload, placed: None, ticket: None };
             Entry { log_id: at(index), payload: EntryPayload::Normal(data) }
         };
         let entries = sizes.iter().zip(1..).map(entry).collect();
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_commit_of_records_waits_longer_than_that_of_commands() {
+    async fn commit_update_is_delayed_longer_for_records_than_for_commands() {
         let requests = stream::iter([batches(&[100]), request(1, false)]).chain(stream::pending());
         let before = Instant::now();
         assert_eq!(without_lone_commits(requests).take(2).count().await, 2);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn each_piece_follows_the_one_before_it() {
+    fn split_append_requests_are_contiguous() {
         let half = PIECE_BYTES / 2;
         let mut request = batches(&[half, half, 1, 2 * PIECE_BYTES, 1, 1]);
         for (previous, count) in [(0, 2), (2, 1), (3, 1), (4, 2)] {

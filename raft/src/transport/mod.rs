@@ -13,11 +13,11 @@
 //! | `frame`     | encoding and decoding of frames and messages                        |
 //! | `network`   | listening and connecting, over TCP or a simulated network           |
 //! | `tls`       | optionally encrypted sockets and peer certificate checks            |
-//! | `greeting`  | the handshake; `secret` computes its proofs                         |
+//! | `handshake` | the handshake; `secret` computes its proofs                         |
 //! | `wire`      | reading and writing frames on a socket                              |
 //! | `calls`     | calls waiting to be written or for a reply, and their results       |
 //! | `dialler`   | keeps a lane connected and sends its calls                          |
-//! | `listener`  | accepts and admits connections; `crowd` enforces their limits       |
+//! | `listener`  | accepts and admits connections, within `connection_limits`          |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
 //! | `probe`     | a manually driven connection                                        |
 //! | `peer`      | a peer's addresses, lanes and `presence`                            |
@@ -30,14 +30,14 @@
 mod backoff;
 mod call_error;
 mod calls;
+mod connection_limits;
 mod counters;
-mod crowd;
 mod dialler;
 mod frame;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-mod greeting;
 mod handler;
+mod handshake;
 mod lane;
 mod limits;
 mod listener;
@@ -58,8 +58,8 @@ mod wire;
 pub use call_error::CallError;
 pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
-pub use greeting::Hello;
 pub use handler::{Answer, Breach, Handler, Request};
+pub use handshake::Hello;
 pub use lane::{Lane, PerLane};
 pub use limits::*;
 pub use local::PeerEvent;
@@ -72,7 +72,7 @@ pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
 use bytes::Bytes;
 use calls::OutboundRequest;
 use listener::Listener;
-use local::Local;
+use local::LocalNodeContext;
 use peer::Peers;
 use std::io;
 use std::net::SocketAddr;
@@ -105,7 +105,7 @@ pub struct TransportOptions {
 /// All peer connections of a node. Clones refer to the same transport.
 #[derive(Clone)]
 pub struct Transport {
-    local: Arc<Local>,
+    local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,
     address: SocketAddr,
 }
@@ -120,7 +120,7 @@ impl Transport {
     ) -> io::Result<Self> {
         let endpoint = listener.into();
         let address = endpoint.local_addr()?;
-        let local = Arc::new(Local::new(options, limits, endpoint.dialling()));
+        let local = Arc::new(LocalNodeContext::new(options, limits, endpoint.dialling()));
         let peers = Arc::new(Peers::default());
         let accepting = Listener::new(Arc::clone(&local), Arc::clone(&peers), handler);
         local.tasks.spawn("listener", Arc::new(accepting).run(endpoint));
@@ -234,7 +234,6 @@ impl Transport {
 
     /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the call. The peer may
     /// still process the request, except on the read lane, where it is cancelled.
-    #[expect(clippy::too_many_arguments, reason = "each is one part of the request")]
     pub async fn call(
         &self,
         to: NodeId,

@@ -150,7 +150,7 @@ impl Pass {
     ) -> io::Result<u64> {
         let mut bytes = 0;
         if let Some(end) = segments.pop_front() {
-            let mut sweep = Sweep {
+            let mut sweep = CompactionFilter {
                 below,
                 tombstones_below: self.goal.tombstones_below,
                 keys: &keys,
@@ -176,14 +176,14 @@ impl Pass {
 }
 
 /// The filter that decides which records of a segment are kept.
-struct Sweep<'a> {
+struct CompactionFilter<'a> {
     below: Offset,
     tombstones_below: Offset,
     keys: &'a LatestKeys,
     first_kept: Offset,
 }
 
-impl Sweep<'_> {
+impl CompactionFilter<'_> {
     /// Returns the batch without its superseded records and expired tombstones, or `None` if it is unchanged.
     fn edit(&mut self, entry: &StoredEntry) -> io::Result<Option<bytes::Bytes>> {
         let base = entry.header.base_offset;
@@ -381,7 +381,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_passes_leave_what_the_last_goal_says(
+        fn any_sequence_of_passes_matches_the_model_for_the_last_goal(
             batches in batches(),
             goals in prop::collection::vec((0_usize..70, 0_usize..70), 1..4),
             keys_max in 1_usize..16,
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn sled_comes_to_the_same() {
+    fn compaction_on_sled_matches_the_model() {
         let batches: Batches =
             (0..60_u8).map(|at| vec![(at % 7, at % 5 > 0), (at % 4, true)]).collect();
         comes_to_its_model(EngineKind::Sled, &batches, (&[(20, 5), (50, 30)], 3));

@@ -1,7 +1,7 @@
 //! The options of the HTTP server.
 
-use super::access::Access;
 use super::console::Console;
+use super::host::Access;
 use super::limits::Limits;
 use crate::security::Tls;
 use prometheus_client::registry::Registry;
@@ -12,14 +12,14 @@ use storage::MemoryPart;
 pub(super) type RegisterMetrics = Box<dyn FnOnce(&mut Registry) + Send>;
 
 /// A callback that reports the memory usage of another component of the node.
-pub(super) type TellMemory = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
+pub(super) type MemoryReporter = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
 
 /// The metrics that another component of the node contributes to `/metrics`.
 pub struct OtherMetrics {
     /// Registers the component's metrics.
     pub metrics: RegisterMetrics,
     /// Reports the component's memory usage.
-    pub memory: TellMemory,
+    pub memory: MemoryReporter,
 }
 
 /// The options of the HTTP server.

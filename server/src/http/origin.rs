@@ -10,8 +10,8 @@
 //! Any client can send these headers, so they affect only the handling of that client's own request. A value that is
 //! not a valid host, scheme, port or plain path is ignored.
 
-use super::access;
-use super::connected::Connected;
+use super::connection::attributes::ConnectionInfo;
+use super::host;
 use crate::error::Error;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -83,7 +83,7 @@ fn forwarded(headers: &HeaderMap) -> (Option<String>, Option<&'static str>) {
 }
 
 fn host(text: &str) -> Option<String> {
-    let authority: Authority = access::read(text.as_bytes()).ok()?;
+    let authority: Authority = host::read(text.as_bytes()).ok()?;
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
     authority.as_str().bytes().all(plain).then(|| authority.to_string())
 }
@@ -120,7 +120,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Origin {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        let is_tls = parts.extensions.get::<Connected>().is_some_and(|it| it.is_tls);
+        let is_tls = parts.extensions.get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
         Ok(Self::of(&parts.uri, &parts.headers, is_tls))
     }
 }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_says_how_it_was_reached() {
+    fn the_base_url_is_derived_from_forwarding_headers() {
         let rows: &[(&[(&str, &str)], &str)] = &[
             (&[], "http://localhost"),
             (&[("host", "a:8080")], "http://a:8080"),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_is_passed_over() {
+    fn invalid_forwarding_headers_are_ignored() {
         for (name, value) in [
             ("x-forwarded-proto", "gopher"),
             ("x-forwarded-proto", "javascript"),

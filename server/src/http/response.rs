@@ -2,7 +2,7 @@
 //! body is the REST Proxy v2 error format with additional fields, or `application/problem+json` if the client asks for
 //! that.
 
-use super::media;
+use super::codec::media;
 use crate::error::{Due, Error, ErrorKind, Row, WriteOutcome};
 use axum::body::Body;
 use axum::http::{
@@ -107,7 +107,7 @@ impl IntoResponse for Error {
 }
 
 /// The properties of a request that determine how its error response is rendered.
-pub(super) struct Asked {
+pub(super) struct ErrorRenderContext {
     method: Method,
     version: Version,
     error_type: &'static str,
@@ -115,7 +115,7 @@ pub(super) struct Asked {
     pub(super) id: HeaderValue,
 }
 
-impl Asked {
+impl ErrorRenderContext {
     /// Extracts the properties from a request.
     pub(super) fn of(method: &Method, version: Version, headers: &HeaderMap) -> Self {
         Self {
@@ -246,14 +246,14 @@ mod tests {
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         headers.insert(REQUEST_ID, HeaderValue::from_static("r1"));
         let mut response = error.into_response();
-        Asked::of(&method, Version::HTTP_11, &headers).render(&mut response);
+        ErrorRenderContext::of(&method, Version::HTTP_11, &headers).render(&mut response);
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, 10_000).await.unwrap();
         (parts.headers, String::from_utf8(body.to_vec()).unwrap())
     }
 
     #[tokio::test]
-    async fn a_write_learns_its_outcome_and_a_read_its_range() {
+    async fn errors_include_the_outcome_for_writes_and_the_offset_range_for_reads() {
         let error = Error::new(ErrorKind::OutcomeUnknown, "leader lost");
         let (headers, body) = rendered(Method::POST, "*/*", error).await;
         assert_eq!(
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_problem_is_told_to_those_who_ask_for_one() {
+    async fn errors_use_problem_json_when_the_client_accepts_it() {
         let error = Error::new(ErrorKind::BodyTooLarge, "70 bytes");
         let (headers, body) = rendered(Method::POST, "application/problem+json", error).await;
         assert_eq!(headers[header::CONTENT_TYPE], PROBLEM);

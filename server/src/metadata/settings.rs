@@ -32,12 +32,12 @@ use table::{
 #[derive(Debug, Clone)]
 pub struct Settings {
     set: BTreeMap<String, String>,
-    values: Values,
+    values: EffectiveSettings,
 }
 
 /// The effective values, with defaults applied.
 #[derive(Debug, Clone, Copy)]
-struct Values {
+struct EffectiveSettings {
     flush: FlushPolicy,
     roll: Roll,
     batch_bytes_max: usize,
@@ -125,7 +125,7 @@ pub fn check<'a>(
 impl Settings {
     /// Creates settings from values that were validated before they were proposed.
     pub fn of(checked: BTreeMap<String, String>) -> Self {
-        Self { values: Values::of(&Texts(&checked)), set: checked }
+        Self { values: EffectiveSettings::of(&SettingsTextView(&checked)), set: checked }
     }
 
     /// Returns a copy with already validated `changes` applied. `None` resets a setting to its default.
@@ -148,7 +148,7 @@ impl Settings {
 
     /// Returns the effective value of a setting as text.
     pub fn value<'a>(&'a self, setting: &'a Setting) -> &'a str {
-        Texts(&self.set).value(setting)
+        SettingsTextView(&self.set).value(setting)
     }
 
     /// Returns whether the setting has its default because it was not set explicitly.
@@ -269,9 +269,9 @@ impl<'de> Deserialize<'de> for Settings {
 }
 
 /// A view of the settings as text that falls back to the defaults.
-struct Texts<'a>(&'a BTreeMap<String, String>);
+struct SettingsTextView<'a>(&'a BTreeMap<String, String>);
 
-impl<'a> Texts<'a> {
+impl<'a> SettingsTextView<'a> {
     fn value(&self, setting: &'a Setting) -> &'a str {
         self.0.get(setting.name).map_or(setting.default, String::as_str)
     }
@@ -291,8 +291,8 @@ impl<'a> Texts<'a> {
     }
 }
 
-impl Values {
-    fn of(texts: &Texts<'_>) -> Self {
+impl EffectiveSettings {
+    fn of(texts: &SettingsTextView<'_>) -> Self {
         let size = |name| usize::try_from(texts.number(name)).unwrap_or(usize::MAX);
         let policy = texts.text(CLEANUP_POLICY);
         let is_compacted_only = policy == "compact";
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn without_settings_a_topic_is_durable_and_takes_a_mebibyte() {
+    fn a_topic_defaults_to_durable_writes_and_a_1_mib_batch_limit() {
         let settings = Settings::default();
         assert_eq!(settings.flush(), FlushPolicy::Always);
         assert_eq!(settings.batch_bytes_max(), 1_048_588);
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_may_be_an_hour_ahead_and_as_old_as_it_likes() {
+    fn default_timestamp_limits_are_one_hour_ahead_and_unlimited_age() {
         let now = 1_700_000_000_000;
         let bounds = Settings::default().timestamp_bounds();
         assert_eq!(bounds.before, TimestampBounds::ANY_BEFORE);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_has_both_its_bounds() {
+    fn interval_flush_has_both_a_time_and_a_message_limit() {
         let settings = settings(&[(FLUSH_POLICY, "interval"), (FLUSH_MS, "250")]);
         let expected =
             FlushPolicy::Interval { every: Duration::from_millis(250), messages: 10_000 };
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_kept_for_a_week_whatever_their_size() {
+    fn default_retention_is_one_week_with_no_size_limit() {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         assert_eq!(Settings::default().retention(), week);
         let settings = settings(&[(RETENTION_MS, "-1"), (RETENTION_BYTES, "0")]);
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_says_what_goes() {
+    fn cleanup_policy_selects_retention_and_compaction() {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         let rows = [
             ("delete", week, false, false),
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_as_the_broker_says_unless_the_topic_does() {
+    fn segment_settings_default_to_the_brokers_unless_the_topic_overrides_them() {
         let week = Some(604_800_000);
         assert_eq!(Settings::default().roll(), Roll { bytes: None, ms: week });
         let settings = settings(&[(SEGMENT_BYTES, "65536"), (SEGMENT_MS, "10")]);
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_of_commands_is_small_however_large_those_of_records_are() {
+    fn command_log_segments_are_capped_regardless_of_the_segment_size() {
         let bytes = |segment_bytes| Tuning::of_commands(segment_bytes).roll.bytes.unwrap();
         assert_eq!(bytes(64 << 10), 64 << 10);
         assert_eq!(bytes(1 << 30), 16 << 20);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_agrees_with_a_default_in_force() {
+    fn an_explicit_setting_matches_an_equal_default() {
         let none = Settings::default();
         assert!(none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "always".into())])));
         assert!(!none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "os".into())])));

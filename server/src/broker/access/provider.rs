@@ -2,7 +2,7 @@
 //! refreshed every hour, and immediately when a token names an unknown key. While the provider is unreachable, the last
 //! fetched keys stay valid.
 
-use crate::security::signed::{self, Expected, Invalid, KeySet, Signed};
+use crate::security::jwt::{self, Expected, Invalid, KeySet, Signed};
 use crate::security::tls::client_for;
 use crate::tasks::blocking;
 use jiff::Timestamp;
@@ -35,12 +35,12 @@ pub(super) struct Provider {
     expected: Expected,
     keys: Arc<RwLock<KeySet>>,
     /// Locked during a fetch, so that concurrent logins share one.
-    fetches: Arc<Mutex<Fetches>>,
+    fetches: Arc<Mutex<KeyFetchAttempts>>,
 }
 
 /// The recent attempts to fetch the keys.
 #[derive(Default)]
-struct Fetches {
+struct KeyFetchAttempts {
     /// When the last fetch ended.
     ended: Option<Instant>,
     /// Why the last fetch failed, if it did.
@@ -59,7 +59,7 @@ pub(super) enum TokenError {
 
 /// The required fields of the provider's discovery document.
 #[derive(Deserialize)]
-struct Description {
+struct DiscoveryDocument {
     issuer: String,
     jwks_uri: String,
 }
@@ -80,7 +80,7 @@ impl Provider {
     pub(super) async fn check(&self, token: &str) -> Result<Signed, TokenError> {
         let check = || {
             let now = Timestamp::now().as_second();
-            signed::check(token, &self.keys.read(), &self.expected, now)
+            jwt::check(token, &self.keys.read(), &self.expected, now)
         };
         let mut checked = check();
         if checked == Err(Invalid::UnknownKey) {
@@ -113,7 +113,7 @@ impl Provider {
         if fetches.failure.is_some() { Err(TokenError::ProviderUnavailable) } else { Ok(()) }
     }
 
-    async fn refresh(&self, fetches: &mut Fetches) {
+    async fn refresh(&self, fetches: &mut KeyFetchAttempts) {
         let failure = self.fetch().await.map(|keys| *self.keys.write() = keys).err();
         let issuer = &self.expected.issuer;
         match &failure {
@@ -129,7 +129,7 @@ impl Provider {
     async fn fetch(&self) -> Result<KeySet, String> {
         let issuer = &self.expected.issuer;
         let place = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let description: Description = self.get(&place).await?;
+        let description: DiscoveryDocument = self.get(&place).await?;
         if description.issuer != *issuer {
             return Err(format!(
                 "its discovery document names the issuer {:?}",
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provider_is_reached_where_nobody_else_answers() {
+    fn provider_url_must_be_https_or_loopback() {
         for address in ["https://id.example/a", "http://127.0.0.1:8/", "http://localhost/x"] {
             assert!(is_private(address), "{address}");
         }

@@ -12,12 +12,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The limits on concurrent fetches and on in-flight produce bytes.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct Admission {
-    fetches: Bound,
-    produce_bytes: Bound,
+    fetches: AdmissionLimit,
+    produce_bytes: AdmissionLimit,
 }
 
 #[derive(Debug, Clone)]
-struct Bound {
+struct AdmissionLimit {
     free: Arc<Semaphore>,
     max: usize,
     what: &'static str,
@@ -26,8 +26,8 @@ struct Bound {
 impl Admission {
     pub(in crate::broker) fn new(fetches_max: usize, produce_bytes_max: usize) -> Self {
         Self {
-            fetches: Bound::new(fetches_max, "fetches"),
-            produce_bytes: Bound::new(produce_bytes_max, "bytes of produce requests"),
+            fetches: AdmissionLimit::new(fetches_max, "fetches"),
+            produce_bytes: AdmissionLimit::new(produce_bytes_max, "bytes of produce requests"),
         }
     }
 
@@ -48,12 +48,12 @@ impl Admission {
 
     /// Returns the memory used by in-flight produce batches.
     pub(in crate::broker) fn memory(&self) -> MemoryPart {
-        let Bound { free, max, .. } = &self.produce_bytes;
+        let AdmissionLimit { free, max, .. } = &self.produce_bytes;
         MemoryPart::new("produce_requests", max - free.available_permits(), *max)
     }
 }
 
-impl Bound {
+impl AdmissionLimit {
     fn new(max: usize, what: &'static str) -> Self {
         Self { free: Arc::new(Semaphore::new(max)), max, what }
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beyond_the_bound_a_caller_is_told_to_come_again() {
+    fn fetch_over_the_admission_limit_gets_busy_with_retry_after() {
         let admission = Admission::new(1, 100);
         let first = admission.fetch().unwrap();
         let error = admission.fetch().unwrap_err();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_larger_than_the_bound_passes_alone() {
+    fn batch_larger_than_the_admission_limit_is_admitted_alone() {
         let admission = Admission::new(1, 100);
         let all = admission.produce(1000).unwrap();
         assert!(admission.produce(1).is_err());

@@ -19,24 +19,24 @@ mod append;
 mod calls;
 mod copy;
 mod disks;
-mod here;
 mod history;
 mod hosted;
 mod idempotence;
+mod leader_local;
 mod normalize;
 mod request;
 mod serve;
+mod sticky_partitioner;
 mod traffic;
-mod turns;
 
 pub(super) use admission::Admission;
 pub use append::{Append, AppendResult, AppendTerms, NewRecord, RecordResult};
-pub(super) use calls::{AppendBatch, FetchBatches, GetTail, NoteDisk, TrimLog};
+pub(super) use calls::{AppendBatch, FetchBatches, GetTail, ReportDiskUsage, TrimLog};
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe;
-pub use here::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
 pub(super) use history::GetHistory;
 pub use idempotence::Idempotence;
+pub use leader_local::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use traffic::TopicTraffic;
 
@@ -46,7 +46,7 @@ use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
 use crate::partition::{Freshness, LogEnds, Replicated};
 use disks::Disks;
-use hosted::Hosted;
+use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
@@ -55,10 +55,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use sticky_partitioner::RoundRobinSlots;
 use storage::{MemoryPart, Store};
 use tokio::time::Instant;
 use traffic::Traffic;
-use turns::Turns;
 use uuid::Uuid;
 
 /// How long a read may take to find a leader, in addition to its requested wait.
@@ -75,11 +75,11 @@ pub struct Replicas {
     copies: Copies,
     /// The disk usage of other brokers.
     disks: Disks,
-    hosted: Hosted,
+    hosted: HostedReplicas,
     /// The replicated state of each partition that is open on this node.
     replicated: Mutex<BTreeMap<GroupId, Replicated>>,
     /// The sticky partitioner for records without a key.
-    turns: Turns,
+    turns: RoundRobinSlots,
     traffic: Traffic,
 }
 
@@ -92,14 +92,14 @@ impl Replicas {
         copies: Copies,
     ) -> io::Result<Self> {
         Ok(Self {
-            hosted: Hosted::on_disk(&store)?,
+            hosted: HostedReplicas::on_disk(&store)?,
             router,
             store,
             admission,
             copies,
             disks: Disks::default(),
             replicated: Mutex::default(),
-            turns: Turns::default(),
+            turns: RoundRobinSlots::default(),
             traffic: Traffic::default(),
         })
     }

@@ -16,9 +16,9 @@ const TOPIC_SERIES_MAX: usize = 1000;
 const OTHERS: &str = "all others";
 
 /// A topic metric: name, help text, type and accessor.
-type Figure = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
+type TopicMetricSpec = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
 
-const FIGURES: [Figure; 7] = [
+const FIGURES: [TopicMetricSpec; 7] = [
     (
         "topic_produced_records",
         "Records appended to partitions that this node leads",
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_topics_than_series_are_told_as_one() {
+    fn topics_beyond_the_series_limit_are_aggregated_into_one_series() {
         let topic = |at: u64| TopicActivity {
             topic: format!("t-{at}"),
             produced_bytes: at,

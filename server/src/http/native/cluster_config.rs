@@ -3,9 +3,9 @@
 use super::config::Settings;
 use super::topic::{TimeParams, plain};
 use crate::error::Error;
-use crate::http::document::Document;
+use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::QueryParams;
-use crate::http::objects::Scalar;
+use crate::http::extract::document::Document;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use axum::Json;
@@ -32,7 +32,7 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 pub(super) async fn alter(
     State(state): State<HttpState>,
     QueryParams(asks): QueryParams<TimeParams>,
-    Document(changes): Document<BTreeMap<String, Option<Scalar>>>,
+    Document(changes): Document<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     let cluster = state.broker.cluster();

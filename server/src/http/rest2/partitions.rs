@@ -3,7 +3,7 @@
 use super::answer;
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, AtTopic};
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::state::HttpState;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -26,7 +26,6 @@ pub(super) struct Partition {
 /// A replica as the REST Proxy describes it.
 #[derive(Serialize, ToSchema)]
 #[schema(as = V2Replica)]
-#[expect(clippy::struct_excessive_bools, reason = "the fields are v2's")]
 struct Replica {
     broker: u64,
     leader: bool,
@@ -65,7 +64,7 @@ impl From<PartitionView> for Partition {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
@@ -86,7 +85,7 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
@@ -111,7 +110,7 @@ pub(super) async fn describe(
 )]
 pub(super) async fn offsets(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let tail = state.broker.replicas().tail(&topic, partition, Freshness::Linearizable).await?;

@@ -3,12 +3,12 @@
 use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::document::Document;
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{few, places};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;
@@ -116,8 +116,8 @@ fn duration(text: &str) -> Option<Duration> {
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Reset { to, topics, partitions, dry_run }): Document<Reset>,
 ) -> Result<Json<ResetDone>, Error> {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_those_of_iso_8601() {
+    fn durations_are_parsed_as_iso_8601() {
         for (text, seconds) in [("PT1H", 3600), ("P1DT1S", 86_401), ("PT1.5S", 1), ("PT0S", 0)] {
             assert_eq!(duration(text).map(|each| each.as_secs()), Some(seconds), "{text}");
         }
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn every_target_is_read() {
+    fn every_offset_reset_target_is_parsed() {
         let read = |text: &str| serde_json::from_str::<Target>(text).unwrap().read();
         let rows = [
             ("\"earliest\"", ResetTo::Earliest),

@@ -1,0 +1,50 @@
+//! Heartbeat and election counters for all groups of a node.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The live counters, updated by the node's groups.
+#[derive(Debug, Default)]
+pub(crate) struct RaftCounters {
+    pub(crate) heartbeats: Count,
+    pub(crate) heartbeats_dropped: Count,
+    pub(crate) elections: Count,
+    pub(crate) transfers: Count,
+}
+
+/// A monotonic counter.
+#[derive(Debug, Default)]
+pub(crate) struct Count(AtomicU64);
+
+impl Count {
+    pub(crate) fn add_one(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The heartbeat and election counts of a node's groups since startup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GroupCounters {
+    /// Heartbeat rounds that leaders on this node sent to their followers.
+    pub heartbeats: u64,
+    /// Heartbeat rounds that were dropped because the queue of the group's core was full.
+    pub heartbeats_dropped: u64,
+    /// Elections that replicas on this node started because their leader did not respond.
+    pub elections: u64,
+    /// Elections that replicas on this node started because of a leadership transfer.
+    pub transfers: u64,
+}
+
+impl RaftCounters {
+    pub(crate) fn read(&self) -> GroupCounters {
+        GroupCounters {
+            heartbeats: self.heartbeats.get(),
+            heartbeats_dropped: self.heartbeats_dropped.get(),
+            elections: self.elections.get(),
+            transfers: self.transfers.get(),
+        }
+    }
+}

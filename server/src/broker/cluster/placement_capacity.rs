@@ -1,0 +1,246 @@
+//! Decides which brokers can accept new replicas: those that respond and are below their replica limit. Brokers with a
+//! full disk are avoided where possible.
+
+use super::Cluster;
+use crate::error::{Error, ErrorKind};
+use crate::metadata::placement::{self, Candidate};
+use crate::metadata::{BrokerState, Image, Topic};
+use raft::NodeId;
+use std::collections::BTreeMap;
+
+/// A snapshot of the brokers on which new replicas can be placed.
+#[derive(Debug, Clone)]
+pub(super) struct PlacementCapacity {
+    /// The brokers that respond and are active.
+    live: Vec<NodeId>,
+    /// The nodes that belong to the cluster and have not registered yet.
+    absent: Vec<NodeId>,
+    /// The brokers whose disk is too full to accept records.
+    full: Vec<NodeId>,
+    /// The maximum number of replicas per broker.
+    replicas_max: usize,
+}
+
+impl Cluster {
+    /// Returns a snapshot of the current placement capacity.
+    pub(super) fn room(&self, image: &Image) -> PlacementCapacity {
+        let brokers = || image.brokers().map(|broker| broker.id);
+        PlacementCapacity {
+            live: brokers()
+                .filter(|broker| {
+                    self.is_alive(*broker) && image.state_of(*broker) == BrokerState::Active
+                })
+                .collect(),
+            absent: self.absent(image),
+            full: brokers().filter(|broker| self.replicas.is_disk_full(*broker)).collect(),
+            replicas_max: self.plans.replicas_max,
+        }
+    }
+}
+
+impl PlacementCapacity {
+    /// Returns the number of brokers in the cluster, including those that have yet to register.
+    pub(super) fn brokers(&self, image: &Image) -> usize {
+        image.brokers().count() + self.absent.len()
+    }
+
+    /// Returns whether a broker responds and is active.
+    pub(super) fn is_live(&self, node: NodeId) -> bool {
+        self.live.contains(&node)
+    }
+
+    /// Returns whether a broker can accept one more replica.
+    pub(super) fn takes(&self, site: &Candidate) -> bool {
+        self.is_live(site.node) && site.load.all_replicas < self.replicas_max
+    }
+
+    /// Fails if a broker does not respond or is not active.
+    pub(super) fn check_takes(&self, what: &str, node: NodeId) -> Result<(), Error> {
+        if self.is_live(node) {
+            return Ok(());
+        }
+        let message = format!("{what}: broker {node} does not respond or accepts no new replicas");
+        Err(Error::new(ErrorKind::BrokerUnavailable, message))
+    }
+
+    /// Returns all brokers as placement candidates, with their current load.
+    pub(super) fn sites(&self, image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
+        let mut sites = placement::sites(image, growing);
+        for site in &mut sites {
+            site.is_full = self.full.contains(&site.node);
+        }
+        sites
+    }
+
+    /// Places the partitions of a new or growing topic. `what` names the topic in errors.
+    pub(super) fn place(
+        &self,
+        image: &Image,
+        (what, growing): (&str, Option<&Topic>),
+        partitions: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<NodeId>>, Error> {
+        let live = self.live_sites(image, what, growing, factor)?;
+        self.fit(what, &live, placement::place(live.clone(), partitions, factor))
+    }
+
+    /// Checks a placement that a client chose: each partition needs a live majority to elect its first leader.
+    pub(super) fn place_assigned(
+        &self,
+        image: &Image,
+        what: &str,
+        placement: Vec<Vec<NodeId>>,
+    ) -> Result<Vec<Vec<NodeId>>, Error> {
+        for replicas in &placement {
+            if replicas.iter().filter(|node| self.is_live(**node)).count() <= replicas.len() / 2 {
+                replicas.iter().try_for_each(|node| self.check_takes(what, *node))?;
+            }
+        }
+        self.fit(what, &self.sites(image, None), placement)
+    }
+
+    /// Returns the live brokers, or an error if there are fewer than `factor`.
+    fn live_sites(
+        &self,
+        image: &Image,
+        what: &str,
+        growing: Option<&Topic>,
+        factor: usize,
+    ) -> Result<Vec<Candidate>, Error> {
+        let all = self.sites(image, growing);
+        let (live, silent): (Vec<Candidate>, Vec<Candidate>) =
+            all.into_iter().partition(|site| self.live.contains(&site.node));
+        if live.len() < factor {
+            let silent = silent.iter().map(|site| site.node).chain(self.absent.iter().copied());
+            let silent: Vec<String> = silent.map(|node| node.to_string()).collect();
+            let message = format!(
+                "{what}: {factor} replicas need as many available brokers, but the cluster has {}; \
+                broker {} does not respond or accepts no new replicas",
+                live.len(),
+                silent.join(", ")
+            );
+            return Err(Error::new(ErrorKind::BrokerUnavailable, message));
+        }
+        Ok(live)
+    }
+
+    /// Places the consumer group coordinators. No consumer group can exist without them, so if every broker gets a
+    /// replica anyway, a temporarily unavailable broker does not block the placement as long as a majority responds.
+    ///
+    /// `replicas-max` does not apply, because topics may have reached it before the first consumer group.
+    pub(super) fn place_coordinators(
+        &self,
+        image: &Image,
+        count: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<NodeId>>, Error> {
+        let all = self.sites(image, None);
+        let is_live = |site: &Candidate| self.live.contains(&site.node);
+        let live = all.iter().filter(|site| is_live(site)).count();
+        let most_answer = live > all.len() / 2 && factor == all.len();
+        if live >= factor || !most_answer {
+            let live =
+                self.live_sites(image, "the coordinators of consumer groups", None, factor)?;
+            return Ok(placement::place(live, count, factor));
+        }
+        let mut placement = placement::place(all, count, factor);
+        for replicas in &mut placement {
+            // The first replica is the preferred leader, so it must be a broker that responds.
+            replicas.sort_by_key(|node| !self.live.contains(node));
+        }
+        Ok(placement)
+    }
+
+    /// Rejects a placement that would take a broker over its replica limit.
+    fn fit(
+        &self,
+        what: &str,
+        sites: &[Candidate],
+        placement: Vec<Vec<NodeId>>,
+    ) -> Result<Vec<Vec<NodeId>>, Error> {
+        let mut added: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for node in placement.iter().flatten() {
+            *added.entry(*node).or_default() += 1;
+        }
+        for site in sites {
+            let (has, more) = (site.load.all_replicas, added.get(&site.node).copied().unwrap_or(0));
+            if more > 0 && has + more > self.replicas_max {
+                let (node, most) = (site.node, self.replicas_max);
+                let message = format!(
+                    "{what}: broker {node} has {has} replicas and would get {more} more; \
+                     replicas-max is {most}"
+                );
+                return Err(Error::new(ErrorKind::InvalidSettings, message));
+            }
+        }
+        Ok(placement)
+    }
+}
+
+#[cfg(test)]
+impl PlacementCapacity {
+    /// Returns a capacity in which the `live` brokers are available.
+    pub(super) fn of(live: &[u64]) -> Self {
+        let live = live.iter().copied().map(NodeId).collect();
+        Self { live, absent: Vec::new(), full: Vec::new(), replicas_max: 1000 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room(live: &[u64], replicas_max: usize) -> PlacementCapacity {
+        PlacementCapacity { replicas_max, ..PlacementCapacity::of(live) }
+    }
+
+    #[test]
+    fn unresponsive_broker_gets_no_replica() {
+        let placed =
+            room(&[1, 2, 4], 100).place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
+        assert!(placed.iter().flatten().all(|node| *node != NodeId(3)));
+    }
+
+    #[test]
+    fn broker_with_a_full_disk_gets_replicas_only_as_a_last_resort() {
+        let room = PlacementCapacity { full: vec![NodeId(2)], ..room(&[1, 2, 3, 4], 100) };
+        let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
+        assert!(placed.iter().flatten().all(|node| *node != NodeId(2)));
+        let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 4).unwrap();
+        assert!(placed.iter().all(|replicas| replicas.contains(&NodeId(2))));
+    }
+
+    #[test]
+    fn too_few_responsive_brokers_is_a_retriable_error() {
+        let error =
+            room(&[1, 2], 100).place(&Image::with_brokers(3), ("topic t", None), 1, 3).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
+        assert!(error.message.contains("broker 3 does not respond"), "{error}");
+    }
+
+    #[test]
+    fn a_broker_that_has_not_registered_yet_is_waited_for() {
+        let room = PlacementCapacity { absent: vec![NodeId(3)], ..room(&[1, 2], 100) };
+        assert_eq!(room.brokers(&Image::with_brokers(2)), 3);
+        let error = room.place(&Image::with_brokers(2), ("topic t", None), 1, 3).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
+        assert!(error.message.contains("broker 3 does not respond"), "{error}");
+    }
+
+    #[test]
+    fn no_broker_gets_more_replicas_than_it_can_carry() {
+        let room = room(&[1, 2, 3], 10);
+        room.place(&Image::with_brokers(3), ("topic t", None), 10, 3).unwrap();
+        let error = room.place(&Image::with_brokers(3), ("topic t", None), 11, 3).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::InvalidSettings);
+        assert!(error.message.contains("would get 11 more; replicas-max is 10"), "{error}");
+    }
+
+    #[test]
+    fn coordinators_are_placed_while_one_of_three_brokers_is_down() {
+        let placed = room(&[1, 3], 100).place_coordinators(&Image::with_brokers(3), 4, 3).unwrap();
+        assert!(placed.iter().all(|replicas| replicas.len() == 3));
+        assert!(placed.iter().all(|replicas| replicas.last() == Some(&NodeId(2))));
+        assert!(room(&[1], 100).place_coordinators(&Image::with_brokers(3), 4, 3).is_err());
+    }
+}

@@ -1,0 +1,214 @@
+//! A simulated machine: a disk that outlives its processes, and the store of the current process.
+//!
+//! Segments are stored on the in-memory faulty disk. The state store is a sled database on a real file system. It is
+//! copied after every durable flush, and the next process starts from that copy. The `sled` engine also uses the real
+//! file system: the next process finds everything that sled has written, and sled writes when it is flushed.
+//!
+//! A killed process cannot be removed from the single simulation thread. Instead, it is disconnected from its disk and
+//! the network and shut down in the background, and its responses are discarded.
+
+use raft::{GroupId, NodeId};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use storage::disk::FaultyDisk;
+use storage::{CommitCycles, EngineKind, SpaceOptions, Store, StoreOptions};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The maximum duration of a commit cycle on a healthy disk, in milliseconds.
+pub const CYCLE_MS_MAX: u64 = 6;
+
+/// How a process ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// The process is killed but its machine stays up: all written data survives, synced or not.
+    Killed,
+    /// The machine loses power: unsynced data is randomly kept, lost or torn.
+    PowerCut,
+}
+
+/// The size settings of a store. Small values give logs many segments and force frequent disk reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoreSizes {
+    /// The segment size in bytes.
+    pub segment_bytes: u64,
+    /// The size of the in-memory cache of recent entries, in bytes.
+    pub tail_cache_bytes: usize,
+}
+
+/// The machine resources that a process holds during its lifetime.
+pub struct Life {
+    /// The store that holds the node's logs.
+    pub store: Store,
+    /// Cancelled when the process dies.
+    pub death: CancellationToken,
+    /// Cancelled by the owner once the store is no longer needed.
+    pub ended: CancellationToken,
+    /// The start time of the process.
+    pub since: Instant,
+}
+
+/// A simulated machine that runs one node.
+pub struct Machine {
+    /// The node that runs on it.
+    pub id: NodeId,
+    /// The storage engine for the node's logs.
+    pub engine: EngineKind,
+    /// The current process's view of the disk that holds the segments.
+    pub disk: FaultyDisk,
+    /// The longest commit cycle, in milliseconds.
+    pub cycle_ms_max: Arc<AtomicU64>,
+    seed: u64,
+    lives: u64,
+}
+
+impl Machine {
+    /// Creates a machine with an empty disk.
+    pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
+        let cycle_ms_max = Arc::new(AtomicU64::new(CYCLE_MS_MAX));
+        Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, lives: 0 }
+    }
+
+    /// Returns the data directory. The path is relative so that it is identical in every run.
+    pub fn dir(&self) -> PathBuf {
+        PathBuf::from(format!("node-{}", self.id))
+    }
+
+    /// Returns the directory that holds the segments of a group's log.
+    pub fn segments_of(&self, group: GroupId) -> PathBuf {
+        self.dir().join("segments").join(group.to_string())
+    }
+
+    fn picture(&self) -> PathBuf {
+        PathBuf::from(format!("picture-{}", self.id))
+    }
+
+    /// Opens the store for a new process and spawns its commit loop on `tasks`.
+    pub fn begin(&mut self, sizes: StoreSizes, tasks: &TaskTracker) -> io::Result<Life> {
+        self.lives += 1;
+        let work = Arc::new(Notify::new());
+        let told = Arc::clone(&work);
+        let options = StoreOptions {
+            dir: self.dir(),
+            engine: self.engine,
+            disk: Arc::new(self.disk.clone()),
+            segment_bytes: sizes.segment_bytes,
+            tail_cache_bytes: sizes.tail_cache_bytes,
+        };
+        let clock = || Instant::now().into_std();
+        let opened =
+            Store::open_stepped(options, SpaceOptions::default(), clock, move || told.notify_one());
+        let (store, cycles) = opened?;
+        let (death, ended) = (CancellationToken::new(), CancellationToken::new());
+        let (state, picture, dead) =
+            (self.dir().join("state"), self.picture().join("state"), death.clone());
+        copy(&state, &picture);
+        store.state().after_flush(move || {
+            if !dead.is_cancelled() {
+                copy(&state, &picture);
+            }
+        });
+        let committing = CommitCycleTask {
+            cycles,
+            work,
+            cycle_ms_max: Arc::clone(&self.cycle_ms_max),
+            chance: StdRng::seed_from_u64(self.seed ^ (self.lives << 32)),
+            death: death.clone(),
+        };
+        let until = ended.clone();
+        tasks.spawn(async move {
+            until.run_until_cancelled(committing.run()).await;
+        });
+        Ok(Life { store, death, ended, since: Instant::now() })
+    }
+
+    /// Terminates the process. It loses access to the disk immediately, and to its peers once the network is notified.
+    /// If `is_flushed` is set, its writes to the state store since the last flush survive.
+    pub fn end(&mut self, life: &Life, end: End, is_flushed: bool) {
+        if is_flushed {
+            life.store.state().durable_flush().unwrap();
+        }
+        life.death.cancel();
+        self.disk = match end {
+            End::Killed => self.disk.process_killed(),
+            End::PowerCut => self.disk.power_cut(),
+        };
+        let dir = self.dir();
+        if self.engine == EngineKind::Sled {
+            copy(&dir.join("entries"), &self.picture().join("entries"));
+        }
+        // The dead process keeps its files open until it is dropped, so the next process starts from the copy.
+        fs::remove_dir_all(&dir).unwrap();
+        fs::rename(self.picture(), dir).unwrap();
+    }
+
+    /// In two of three calls, makes the disk stop partway through its next operations and waits for that, so that the
+    /// process can be killed mid-I/O.
+    pub async fn stop_midway(&self, chance: &mut StdRng) {
+        if chance.random_range(0..3) == 0 {
+            return;
+        }
+        self.disk.stop_after(chance.random_range(0..40));
+        for _ in 0..100 {
+            if !self.disk.is_on() {
+                break;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+/// The task that runs a store's commit cycles. Each cycle takes simulated time, during which further writes arrive.
+struct CommitCycleTask {
+    cycles: CommitCycles,
+    work: Arc<Notify>,
+    cycle_ms_max: Arc<AtomicU64>,
+    chance: StdRng,
+    death: CancellationToken,
+}
+
+impl CommitCycleTask {
+    async fn run(mut self) {
+        let mut due = None;
+        loop {
+            let later = async {
+                match due {
+                    Some(due) => sleep_until(Instant::from_std(due)).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.work.notified() => {}
+                () = later => {}
+            }
+            let took = self.chance.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
+            self.death.run_until_cancelled(sleep(Duration::from_millis(took))).await;
+            due = self.cycles.run();
+        }
+    }
+}
+
+/// Copies a directory recursively, replacing the destination.
+fn copy(from: &Path, to: &Path) {
+    if to.exists() {
+        fs::remove_dir_all(to).unwrap();
+    }
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}

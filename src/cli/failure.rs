@@ -1,0 +1,189 @@
+//! The error type of commands: a message for text output, an object for JSON output, and an exit code.
+
+use super::exit::Exit;
+use client::producer::SendError;
+use client::{Error, Obstacle};
+use serde::Serialize;
+use server::error::WriteOutcome;
+use server::security::terminal::escape_line;
+use std::io;
+
+/// The error that a failed command returns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Failure {
+    /// The exit status of the process.
+    #[serde(skip)]
+    pub exit: Exit,
+    /// The error message, which names the affected object.
+    pub message: String,
+    /// A suggestion for what to try next.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The server's error code, if the error came from a server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error_code: Option<u32>,
+    /// The outcome of the write, if a write failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<WriteOutcome>,
+}
+
+impl Failure {
+    /// Creates a failure with an exit status and a message.
+    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
+        Self { exit, message: message.into(), hint: None, error_code: None, outcome: None }
+    }
+
+    /// Adds a suggestion for what to try next.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Combines two failures, with one line for each message. If only `other` has an unknown write outcome, its exit
+    /// status, outcome and hint take precedence.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        self.message = format!("{}\n{}", self.message, other.message);
+        if other.outcome == Some(WriteOutcome::Unknown) && self.outcome != other.outcome {
+            (self.exit, self.outcome, self.hint) = (other.exit, other.outcome, other.hint);
+        }
+        self
+    }
+
+    /// Returns the failure for Ctrl-C, which prints no message.
+    pub fn interrupted() -> Self {
+        Self::new(Exit::Interrupted, "")
+    }
+
+    /// Returns the failure for an I/O error on `path`.
+    pub fn file(path: &std::path::Path, error: &io::Error) -> Self {
+        let is_missing = error.kind() == io::ErrorKind::NotFound;
+        let exit = if is_missing { Exit::NotFound } else { Exit::Failed };
+        Self::new(exit, format!("{}: {error}", path.display()))
+    }
+}
+
+/// Converts an error from writing the command's output. A broken pipe is not an error: the command exits successfully
+/// and silently, as in `ottla consume t | head`.
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            return Self::new(Exit::Done, "");
+        }
+        Self::new(Exit::Failed, format!("standard output: {error}"))
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        // A server's message may quote what a client sent, line breaks included.
+        let message = escape_line(&error.to_string()).into_owned();
+        let mut failure = match &error {
+            Error::NotSent(_) | Error::Lost(_) => Self::new(Exit::Unavailable, message),
+            Error::Unreachable { why, .. } => {
+                let is_refused_here = why.obstacle == Some(Obstacle::ReadablePassword);
+                let exit = if is_refused_here { Exit::Usage } else { Exit::Unavailable };
+                Self::new(exit, message).hint(way_around(why.obstacle))
+            }
+            Error::Refused { status, .. } => Self::new(Exit::of_status(*status), message),
+            Error::Unreadable(_) => Self::new(Exit::Failed, message)
+                .hint("check that this address is the HTTP port of a broker of the same version"),
+            Error::Invalid(_) | Error::Closed => Self::new(Exit::Failed, message),
+        };
+        failure.error_code = error.code();
+        // Report only an unknown outcome: an error otherwise implies that nothing was written.
+        let outcome = error.outcome();
+        failure.outcome = (outcome == WriteOutcome::Unknown).then_some(outcome);
+        failure
+    }
+}
+
+/// Returns the hint for a failure to reach any broker.
+fn way_around(obstacle: Option<Obstacle>) -> &'static str {
+    match obstacle {
+        None => "start a cluster with `ottla demo`, or specify a broker with --server",
+        Some(Obstacle::Certificate) => {
+            "pass the cluster's CA certificate with --ca (`ottla security init` writes it to ca.crt), and \
+             address the broker by a name that its certificate lists"
+        }
+        Some(Obstacle::NotEncrypted) => {
+            "this broker does not use TLS: use http:// instead of https://, and omit --ca and OTTLA_CA"
+        }
+        Some(Obstacle::NotHttp) => {
+            "check that this is the broker's HTTP port (8080 by default); 9092 is for Kafka clients, and 7001 for peers"
+        }
+        Some(Obstacle::Silence) => {
+            "run `ottla cluster health` to diagnose the cluster, or increase --timeout"
+        }
+        Some(Obstacle::ReadablePassword) => {
+            "prefix the broker address with https://, or with http:// to send the password unencrypted"
+        }
+    }
+}
+
+/// Converts the error of an unacknowledged record, keeping its outcome across all attempts.
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Self {
+        let message = escape_line(&error.to_string()).into_owned();
+        let mut failure = Self::from(error.error);
+        (failure.message, failure.outcome) = (message, Some(error.outcome));
+        failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use client::NoAnswer;
+
+    #[test]
+    fn an_unreachable_cluster_is_reported_with_a_hint() {
+        let error = Error::Unreachable { tried: "a:1".into(), why: "refused".to_owned().into() };
+        let failure = Failure::from(error);
+        assert_eq!((failure.exit, failure.outcome), (Exit::Unavailable, None));
+        assert_eq!(failure.message, "no broker is reachable at a:1 (refused)");
+        assert!(failure.hint.unwrap().contains("ottla demo"));
+    }
+
+    #[test]
+    fn each_kind_of_wrong_broker_address_has_its_own_hint() {
+        let told = |obstacle| {
+            let why = NoAnswer { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
+            let failure = Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why });
+            (failure.exit, failure.hint.unwrap())
+        };
+        for (obstacle, exit, word) in [
+            (Obstacle::Certificate, Exit::Unavailable, "--ca"),
+            (Obstacle::NotEncrypted, Exit::Unavailable, "http://"),
+            (Obstacle::NotHttp, Exit::Unavailable, "9092"),
+            (Obstacle::Silence, Exit::Unavailable, "--timeout"),
+            (Obstacle::ReadablePassword, Exit::Usage, "https://"),
+        ] {
+            let (left_with, hint) = told(obstacle);
+            assert_eq!(left_with, exit, "{obstacle:?}");
+            assert!(hint.contains(word) && !hint.contains("ottla demo"), "{hint}");
+        }
+    }
+
+    #[test]
+    fn combined_failures_keep_both_messages_and_the_worst_exit_code() {
+        let definite = Failure::new(Exit::Failed, "one");
+        let mut unknown = Failure::new(Exit::Unavailable, "two").hint("look");
+        unknown.outcome = Some(WriteOutcome::Unknown);
+        let both = definite.and(unknown);
+        assert_eq!((both.exit, both.message.as_str()), (Exit::Unavailable, "one\ntwo"));
+        assert_eq!(
+            (both.outcome, both.hint.as_deref()),
+            (Some(WriteOutcome::Unknown), Some("look"))
+        );
+    }
+
+    #[test]
+    fn a_closed_pipe_ends_quietly() {
+        let failure = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
+        assert_eq!((failure.exit, failure.message.as_str()), (Exit::Done, ""));
+        let failure = Failure::from(io::Error::from(io::ErrorKind::StorageFull));
+        assert_eq!(failure.exit, Exit::Failed);
+    }
+}

@@ -1,0 +1,109 @@
+//! Handles the signals that end a command early: Ctrl-C, SIGTERM and SIGHUP (a closed terminal). None of them
+//! terminates the process directly, because the command must clean up first.
+//!
+//! The handlers stay installed for the whole command, so a signal that arrives between two steps is seen by the next
+//! step.
+
+use super::exit::Exit;
+use super::failure::Failure;
+use std::future::Future;
+use std::pin::pin;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// A listener for SIGINT, SIGTERM and SIGHUP.
+#[derive(Debug)]
+pub(crate) struct ShutdownSignals {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Signal,
+}
+
+impl ShutdownSignals {
+    /// Installs the signal handlers.
+    pub(crate) fn listen() -> Result<Self, Failure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| Failure::new(Exit::Failed, format!("signals: {error}")))
+        };
+        Ok(Self {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hangup: listen(SignalKind::hangup())?,
+        })
+    }
+
+    /// Runs `work` until it completes or a signal arrives. A signal cancels `work` immediately.
+    pub(crate) async fn unless<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            done = work => done,
+            () = self.told() => Err(Failure::interrupted()),
+        }
+    }
+
+    /// Runs `work` to completion, then fails if a signal arrived meanwhile. Use this for work that could not be cleaned
+    /// up if its outcome were unknown.
+    pub(crate) async fn after<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let mut work = pin!(work);
+        tokio::select! {
+            done = &mut work => done,
+            () = self.told() => work.await.and(Err(Failure::interrupted())),
+        }
+    }
+
+    async fn told(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+            _ = self.hangup.recv() => {}
+        }
+    }
+}
+
+/// Runs a command that may be dropped at any await, until it ends or the user presses Ctrl-C.
+pub(crate) async fn or_interrupt(
+    command: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    tokio::select! {
+        result = command => result,
+        () = interrupt() => Err(Failure::interrupted()),
+    }
+}
+
+/// Resolves on Ctrl-C, or never if the signal handler cannot be installed.
+pub(crate) async fn interrupt() {
+    if tokio::signal::ctrl_c().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::process::{Signal as Number, getpid, kill_process};
+
+    #[tokio::test]
+    async fn a_signal_between_two_steps_is_seen_by_the_next() {
+        let mut stop = ShutdownSignals::listen().unwrap();
+        stop.unless(async { Ok(()) }).await.unwrap();
+        kill_process(getpid(), Number::HUP).unwrap();
+        let next = stop.unless(std::future::pending::<Result<(), Failure>>()).await;
+        assert_eq!(next, Err(Failure::interrupted()));
+        kill_process(getpid(), Number::HUP).unwrap();
+        let mut done = false;
+        let made = stop.after(async {
+            // This work must run to completion despite the pending signal.
+            for _ in 0..100 {
+                tokio::task::yield_now().await;
+            }
+            done = true;
+            Ok(())
+        });
+        drop(made.await);
+        assert!(done);
+    }
+}

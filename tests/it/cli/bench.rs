@@ -1,0 +1,281 @@
+//! `ottla bench` on temporary nodes: the reports are plausible, and all acknowledged records are consumed. These tests
+//! do not check performance.
+
+use crate::harness::{Cluster, Options};
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Output, Stdio};
+use tokio::task::block_in_place;
+
+/// Serializes the runs, because a two-second run that competes with four other clusters may complete no requests.
+static ONE: Mutex<()> = Mutex::new(());
+
+fn command(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(line.split_whitespace()).env_remove("OTTLA_FORMAT").env_remove("OTTLA_SERVER");
+    command.stdin(Stdio::null());
+    command
+}
+
+fn ottla(line: &str) -> Output {
+    let _one = ONE.lock();
+    command(line).output().unwrap()
+}
+
+/// Starts a run, sends it `signal` once its standard error contains `said`, and returns its exit code.
+fn ottla_until(said: &str, line: &str, signal: Signal) -> Option<i32> {
+    let _one = ONE.lock();
+    let mut child = command(line).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut told = lines.map(Result::unwrap).inspect(|line| eprintln!("{line}"));
+    assert!(told.any(|line| line.contains(said)), "the command never printed {said:?}");
+    kill_process(Pid::from_child(&child), signal).unwrap();
+    assert_eq!(told.find(|line| line.contains("left behind")), None);
+    child.wait().unwrap().code()
+}
+
+fn report(line: &str) -> Value {
+    let output = ottla(&format!("{line} --format json"));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{line}: {stderr}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// Asserts that the report's consumed records match its acknowledged records.
+fn assert_compared(report: &Value) {
+    let comparison = &report["comparison"];
+    assert_eq!(comparison["equal"], true, "{comparison}");
+    assert_eq!(comparison["acknowledged"], comparison["consumed"], "{comparison}");
+    assert!(comparison["acknowledged"]["records"].as_u64().unwrap() > 0, "{comparison}");
+}
+
+/// Asserts that the figures of a flow are consistent. On a slow machine, the measurement window may contain no
+/// requests.
+fn assert_flow(flow: &Value) {
+    let number = |name: &str| flow[name].as_f64().unwrap();
+    assert!(!flow["timeline"].as_array().unwrap().is_empty(), "{flow}");
+    assert!(number("records") >= number("requests"), "{flow}");
+    if number("requests") > 0.0 {
+        let latency = |name: &str| flow["latency_ms"][name].as_f64().unwrap();
+        assert!(latency("p50") > 0.0 && latency("p50") <= latency("p99"), "{flow}");
+        assert!(latency("p99") <= latency("max"), "{flow}");
+        assert!(!flow["percentiles"].as_array().unwrap().is_empty(), "{flow}");
+    }
+}
+
+/// Writes the result of an earlier run to a temporary file.
+fn earlier(result: &Value) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), result.to_string()).unwrap();
+    file
+}
+
+#[test]
+fn bench_produce_reports_throughput_and_resource_usage() {
+    let before = earlier(&json!({
+        "bench": "produce", "version": "0.0.9", "engine": "segment",
+        "load": {"partitions": 1}, "written": {"records_per_second": 100},
+    }));
+    let line = "bench produce --demo --duration 2s --warm-up 500ms --partitions 4 --producers 4 \
+                --batch 10 --compare";
+    let report = report(&format!("{line} {}", before.path().display()));
+    let compared = &report["compared"];
+    let settings = compared["different_settings"].as_array().unwrap();
+    let partitions = json!({"name": "load.partitions", "before": 1, "after": 4});
+    assert!(settings.contains(&partitions), "{compared}");
+    assert!(settings.iter().all(|setting| setting["name"] != "engine"), "{compared}");
+    let rate = &compared["figures"][0];
+    assert_eq!(
+        (&rate["name"], &rate["before"]),
+        (&"written.records_per_second".into(), &100.0.into())
+    );
+    assert_eq!(rate["after"], report["written"]["records_per_second"], "{rate}");
+    assert_compared(&report);
+    assert_flow(&report["written"]);
+    let (acknowledged, written) = (&report["comparison"]["acknowledged"], &report["written"]);
+    assert!(written["records"].as_u64() <= acknowledged["records"].as_u64(), "{report}");
+    let bytes = acknowledged["bytes"].as_u64().unwrap();
+    assert_eq!(bytes, 100 * acknowledged["records"].as_u64().unwrap(), "a record has 100 bytes");
+    let cost = &report["cost"];
+    assert!(cost["flushes_per_second"].as_f64().unwrap() > 0.0, "{cost}");
+    if written["records"].as_u64() > Some(0) {
+        assert!(cost["broker_cpu_seconds_per_million"].as_f64().unwrap() > 0.0, "{cost}");
+        for part in ["file", "file_each_copy", "http"] {
+            assert!(
+                report["baseline"]["written_as_fraction_of"][part].as_f64().unwrap() > 0.0,
+                "{report}"
+            );
+        }
+    }
+    assert_eq!(cost["broker_resident_bytes_max"].as_array().unwrap().len(), 3, "{cost}");
+    let samples = cost["timeline"].as_array().unwrap();
+    assert_eq!(samples.len(), report["written"]["timeline"].as_array().unwrap().len(), "{cost}");
+    for sample in samples {
+        let resident = sample["broker_resident_bytes"].as_array().unwrap();
+        assert!(resident.len() == 3 && resident.iter().all(|bytes| bytes.as_u64() > Some(0)));
+        assert!(sample["client_resident_bytes"].as_u64() > Some(0), "{sample}");
+        assert!(sample["disk_megabytes_per_second"].is_number(), "{sample}");
+    }
+    assert_eq!((&report["engine"], &report["keep_bytes"]), (&"segment".into(), &Value::Null));
+    assert!(report["baseline"]["file_megabytes_per_second"].as_f64().unwrap() > 0.0, "{report}");
+}
+
+#[test]
+fn an_out_of_range_bench_option_is_reported_with_its_bounds_before_the_run() {
+    for (line, told) in [
+        ("bench produce --demo --record-size 8", "--record-size 8: must be 32 to 1048576"),
+        ("bench produce --demo --batch 5MiB", "at most 4194304"),
+        ("bench produce --demo --duration 0s", "--duration"),
+        ("bench produce --demo --path single --batch 9", "--batch 9"),
+        ("bench produce --engine sled", "--demo"),
+        ("bench produce --demo --keep 4", "not a size"),
+        ("bench produce --demo --rate 0%", "1% to 100%"),
+        ("bench produce --demo -p 4,4", "--partitions: each number may appear only once"),
+        ("bench produce --demo -p 1,4 --html page.html", "--html requires a single run"),
+        ("bench consume --demo --rate 50%", "specify records per second"),
+        ("bench e2e --demo --subscribers 5", "--rate"),
+        ("bench idle --demo --compare Cargo.toml", "not a single JSON value"),
+    ] {
+        let output = ottla(line);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{line}: {stderr}");
+        assert!(stderr.contains(told), "{line}: {stderr}");
+    }
+}
+
+#[test]
+fn every_kind_of_run_compares_what_was_read_with_what_was_acknowledged() {
+    let common = "--demo --duration 1s --warm-up 0s --partitions 3 --producers 3 --no-baseline";
+    for (kind, flows) in [
+        ("consume --records 5000 --consumers 2", &["read"][..]),
+        ("e2e --path json --rate 2000 --batch 10 --consumers 2", &["written", "read"]),
+        ("e2e --path single --rate 200 --subscribers 5", &["written", "read"]),
+        ("mixed --path single --records 50 --consumers 5", &["written", "read"]),
+        ("produce --path ndjson --batch 100 -z zstd --acks leader --flush os", &["written"]),
+        ("produce --keep 1MiB --batch 256KiB -z lz4", &["written"]),
+        ("produce --secure", &["written"]),
+        ("e2e --secure --path kafka --consumers 2", &["written", "read"]),
+    ] {
+        let report = report(&format!("bench {kind} {common}"));
+        assert_compared(&report);
+        for flow in flows {
+            assert_flow(&report[flow]);
+        }
+        if flows.contains(&"read") {
+            let delivered = &report["delivered"];
+            assert_eq!(delivered["equal"], true, "{kind}: {delivered}");
+            assert!(delivered["records"].as_u64().unwrap() > 0, "{kind}: {delivered}");
+        }
+        assert!(report["baseline"].is_null(), "{kind}: {report}");
+    }
+}
+
+#[test]
+fn bench_prints_one_line_per_run_and_compares_with_earlier_runs() {
+    let before = earlier(&json!({
+        "bench": "produce", "version": "0.0.9",
+        "runs": [{"name": "2 partitions", "engine": "sled", "written": {"records_per_second": 1}}],
+    }));
+    let line = "bench produce --demo --path single --producers 4 -p 1,2 --rate 50% --duration 2s \
+                --warm-up 0s --no-baseline --compare";
+    let output = ottla(&format!("{line} {}", before.path().display()));
+    let (said, notes) =
+        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{said}{notes}");
+    for told in [
+        "\n1 partition  ",
+        "\n1 partition, at 50 %  ",
+        "\n2 partitions  ",
+        "\n2 partitions, at 50 %  ",
+        "All acknowledged records were read back and verified",
+        r#"runs[2 partitions].engine was "sled", and is now "segment""#,
+        "\nruns[2 partitions].written.records_per_second  ",
+    ] {
+        assert!(said.contains(told), "{told:?} is not in {said}");
+    }
+}
+
+#[test]
+fn bench_failover_loses_no_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let page = directory.path().join("page.html");
+    let report = report(&format!("bench failover --demo --times 1 --html {}", page.display()));
+    assert_eq!((&report["lost"], &report["duplicated"]), (&0.into(), &0.into()), "{report}");
+    assert!(report["acknowledged"].as_u64().unwrap() > 0, "{report}");
+    let faults = report["faults"].as_array().unwrap();
+    let name = |at: usize| faults[at]["fault"].as_str().unwrap();
+    assert_eq!([name(0), name(1), name(2)], ["kill", "terminate", "pause"], "{report}");
+    for fault in faults {
+        let gaps = fault["gaps_ms"].as_array().unwrap();
+        assert!(gaps.iter().all(|gap| gap.as_f64().unwrap() > 0.0), "{fault}");
+    }
+    let page = std::fs::read_to_string(page).unwrap();
+    assert!(page.starts_with("<!doctype html>") && page.contains("<svg"), "{page}");
+    assert!(!page.contains("src=") && !page.contains("href="), "the page is self-contained");
+}
+
+#[test]
+fn bench_idle_reports_memory_and_leader_recovery_time() {
+    let report = report("bench idle --demo --partitions 12 --duration 1s");
+    let nodes = report["nodes"].as_array().unwrap();
+    assert_eq!(nodes.len(), 3, "{report}");
+    assert!(nodes.iter().all(|node| node["resident_bytes"].as_u64().unwrap() > 0), "{report}");
+    assert!(report["all_led_again_seconds"].as_f64().unwrap() > 0.0, "{report}");
+}
+
+#[test]
+fn bench_churn_reports_topic_counts_and_memory() {
+    let report = report("bench churn --demo --duration 1s");
+    let last = report["looks"].as_array().unwrap().last().unwrap();
+    assert!(last["topics"].as_u64().unwrap() > 0, "{report}");
+    assert_eq!(last["resident_bytes"].as_array().unwrap().len(), 3, "{report}");
+}
+
+#[test]
+fn bench_decommission_preserves_the_removed_nodes_data() {
+    let report = report("bench decommission --demo --size 8MiB --rate 50 --duration 1s");
+    assert_compared(&report);
+    assert!(report["megabytes_per_second"].as_f64().unwrap() > 0.0, "{report}");
+    assert!(report["bytes"].as_u64().unwrap() >= 8 << 20, "{report}");
+}
+
+#[test]
+fn bench_connections_measures_writes_with_new_and_idle_connections() {
+    let report = report("bench connections --demo --secure --idle 50 --rate 20 --duration 1s");
+    assert_eq!((&report["encrypted"], &report["idle_connections"]), (&true.into(), &50.into()));
+    assert!(report["resident_bytes"][0].as_u64() > Some(0), "{report}");
+    let rounds = report["rounds"].as_array().unwrap();
+    let alone = |round: &Value| round["connections_per_second"] == 0.0;
+    assert_eq!(rounds.iter().map(alone).collect::<Vec<_>>(), [true, false].repeat(3), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_leaves_an_existing_cluster_unchanged() {
+    let cluster = Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("orders", 2, json!({})).await;
+    let topics = async || cluster.get(0, "/v1/topics").await.unwrap();
+    let before = topics().await;
+    let run = format!(
+        "bench produce --server {} -p 2 --producers 2 --batch 10 --warm-up 0s --no-baseline",
+        cluster.nodes[0].http
+    );
+    let done = block_in_place(|| report(&format!("{run} --duration 1s")));
+    assert_compared(&done);
+    assert!(done["engine"].is_null(), "the engine of an existing cluster is unknown: {done}");
+    assert_eq!(topics().await, before, "after a run");
+    for (said, signal) in [
+        ("records/s", Signal::INT),
+        ("records/s", Signal::HUP),
+        // This signal arrives just before or just after the topic is created.
+        ("deleted afterwards", Signal::TERM),
+    ] {
+        let code = block_in_place(|| ottla_until(said, &format!("{run} --duration 1m"), signal));
+        assert_eq!(code, Some(130), "{signal:?}");
+        assert_eq!(topics().await, before, "after {signal:?}");
+    }
+    let refused = block_in_place(|| ottla(&format!("{run} --replication-factor 5")));
+    assert!(!refused.status.success());
+    assert_eq!(topics().await, before, "after a rejected run");
+}

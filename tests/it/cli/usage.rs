@@ -1,0 +1,167 @@
+//! The CLI without a cluster: help, usage errors, and errors for unreachable brokers.
+
+use serde_json::Value;
+use std::process::{Command, Output};
+
+/// An address on which nothing listens.
+const NOBODY: &str = "127.0.0.1:1";
+
+fn ottla(args: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(args).env_remove("OTTLA_SERVER").env_remove("OTTLA_FORMAT").output().unwrap()
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+#[test]
+fn help_lists_every_subcommand_and_exit_code() {
+    let output = ottla(&["--help"]);
+    assert_eq!(output.status.code(), Some(0));
+    let help = text(&output.stdout);
+    for verb in ["tour", "demo", "server", "topic", "produce", "consume", "cluster", "completions"]
+    {
+        assert!(help.contains(verb), "{verb}: {help}");
+    }
+    for line in ["0  done", "3  no such topic", "6  no broker", "7  the cluster", "130  Ctrl-C"] {
+        assert!(help.contains(line), "{line}: {help}");
+    }
+}
+
+#[test]
+fn a_usage_error_exits_with_code_2() {
+    for args in [
+        &["nonsense"][..],
+        &["topic", "create", "a/b"],
+        &["topic", "alter", "t"],
+        &["consume", "t", "-o", "newest"],
+        &["consume", "t", "-f", "%q"],
+        &["produce", "t", "-z", "brotli"],
+        &["produce", "t", "-k", "a", "--key-separator", ":"],
+        &["produce", "t", "-H", "no-colon"],
+        &["topic", "list", "--server", "nowhere"],
+        &["topic", "list", "--server", "kafka://localhost:8080"],
+        &["topic", "trim", "t", "-p", "-1", "--before", "1"],
+        &["produce", "t", "--key-separator", ""],
+        &["produce", "t", "--key-separator", r"\q"],
+        &["produce", "t", "--input", "json", "-k", "a"],
+        &["consume", "t", "--format", "json", "-f", "%v"],
+        &["consume", "t", "-o", "@01/02/2024"],
+        &["cluster", "health", "--watch", "--exit-when-healthy"],
+    ] {
+        let output = ottla(args);
+        assert_eq!(output.status.code(), Some(2), "{args:?}");
+        assert!(output.stdout.is_empty(), "{args:?}");
+        assert!(text(&output.stderr).contains("error"), "{args:?}");
+    }
+}
+
+#[test]
+fn an_unreachable_server_causes_exit_code_6_with_a_hint() {
+    for args in [
+        &["topic", "list"][..],
+        &["topic", "create", "t"],
+        &["topic", "delete", "t", "--yes"],
+        &["cluster", "health"],
+        &["cluster", "info"],
+        &["consume", "t"],
+        &["consume", "t", "-g", "g"],
+        &["produce", "t", "/dev/null"],
+    ] {
+        let output = ottla(&[args, &["--server", NOBODY]].concat());
+        assert_eq!(output.status.code(), Some(6), "{args:?}");
+        let said = text(&output.stderr);
+        assert!(
+            said.starts_with("error: no broker is reachable at 127.0.0.1:1 "),
+            "{args:?}: {said}"
+        );
+        assert!(
+            said.contains("hint: start a cluster with `") && said.contains("ottla demo`"),
+            "{args:?}: {said}"
+        );
+    }
+}
+
+#[test]
+fn a_password_is_not_sent_over_plain_http_by_mistake() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "alice:secret\n").unwrap();
+    let credentials = file.path().to_str().unwrap();
+    let output =
+        ottla(&["topic", "list", "--server", "a.invalid:8080", "--credentials", credentials]);
+    let said = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{said}");
+    assert!(said.contains("the password would go to a.invalid:8080"), "{said}");
+    assert!(said.contains("hint: prefix the broker address with https://"), "{said}");
+}
+
+#[test]
+fn errors_are_json_if_asked_for() {
+    let output = ottla(&["topic", "list", "--server", NOBODY, "--format", "json"]);
+    assert_eq!(output.status.code(), Some(6));
+    let error: Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert_eq!(error["exit_code"], 6);
+    assert!(error["error"]["message"].as_str().unwrap().contains(NOBODY));
+}
+
+#[test]
+fn usage_errors_are_json_when_requested() {
+    for (args, message, hint) in [
+        (&["topic", "crate", "t"][..], "unrecognized subcommand 'crate'", "'create'"),
+        (&["topic", "create"], "the following required arguments", "ottla topic create"),
+        (&["topic", "list", "--server", "kafka://a:1"], "brokers use http", "Usage: "),
+        (&["consume", "t", "-f", "%v"], "-f formats text output", "OTTLA_FORMAT"),
+        (&["server", "--election-min-ms", "9", "--election-max-ms", "1"], "election", ""),
+        (&[], "a command is missing", "Usage: ottla"),
+    ] {
+        let output = ottla(&[args, &["--format", "json"]].concat());
+        assert_eq!(output.status.code(), Some(2), "{args:?}");
+        assert!(output.stdout.is_empty(), "{args:?}");
+        let said = text(&output.stderr);
+        let error: Value =
+            serde_json::from_str(&said).unwrap_or_else(|why| panic!("{said}: {why}"));
+        assert_eq!(error["exit_code"], 2, "{args:?}");
+        assert!(error["error"]["message"].as_str().unwrap().contains(message), "{args:?}: {said}");
+        let told = error["error"]["hint"].as_str().unwrap_or_default();
+        assert!(told.contains(hint), "{args:?}: {said}");
+    }
+}
+
+#[test]
+fn the_usage_line_names_only_required_arguments() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let command = command.args(["topic", "create"]).env("OTTLA_SERVER", NOBODY);
+    let said = text(&command.output().unwrap().stderr);
+    assert!(said.contains("Usage: ottla topic create [OPTIONS] <NAME>\n"), "{said}");
+    assert!(!said.contains("--server"), "{said}");
+}
+
+#[test]
+fn a_missing_file_causes_exit_code_3() {
+    let output = ottla(&["produce", "t", "/nonexistent/lines", "--server", NOBODY]);
+    assert_eq!(output.status.code(), Some(3));
+    assert!(text(&output.stderr).contains("/nonexistent/lines"));
+}
+
+#[test]
+fn every_shell_gets_completions() {
+    for (shell, mark) in [("bash", "_ottla()"), ("zsh", "#compdef ottla"), ("fish", "complete -c")]
+    {
+        let output = ottla(&["completions", shell]);
+        assert_eq!(output.status.code(), Some(0), "{shell}");
+        assert!(text(&output.stdout).contains(mark), "{shell}");
+        let output = ottla(&["completions", shell, "--format", "json"]);
+        let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(json["script"].as_str().unwrap().contains(mark), "{shell}");
+    }
+}
+
+#[test]
+fn the_version_is_printed_as_text_and_as_json() {
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(text(&ottla(&["version"]).stdout), format!("ottla {version}\n"));
+    let json: Value =
+        serde_json::from_slice(&ottla(&["version", "--format", "json"]).stdout).unwrap();
+    assert_eq!(json["version"], version);
+}

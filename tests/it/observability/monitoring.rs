@@ -1,0 +1,130 @@
+//! Monitoring: metrics, the alerts and dashboard based on them, events and lag. Also covers exporting and applying a
+//! cluster's configuration file.
+
+use crate::harness::{Cluster, Options, eventually};
+use regex_lite::Regex;
+use reqwest::StatusCode;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+async fn start() -> Cluster {
+    Cluster::start(Options { nodes: 1, engine: "segment", flags: Vec::new() }).await
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+async fn ottla(cluster: &Cluster, words: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["--server", &cluster.nodes[0].http]).args(words);
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{words:?}: {error}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
+    let cluster = start().await;
+    // The health metrics appear only once the node has become the controller.
+    let metrics = eventually("the cluster health metric appears", async || {
+        let answer = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
+        let text = answer.text().await.unwrap();
+        text.contains("ottla_cluster_healthy").then_some(text)
+    });
+    let metrics = metrics.await;
+    let known: BTreeSet<&str> = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
+        .collect();
+    // Prometheus cannot compute quantiles of a histogram that lacks the `+Inf` bucket.
+    assert!(metrics.contains("le=\"+Inf\"") && !metrics.contains("e308"), "{metrics}");
+    // These metrics exist only on nodes that have a certificate or have served a Kafka request, respectively.
+    let elsewhere =
+        ["ottla_certificate_expires_seconds", "ottla_kafka_request_duration_seconds_bucket"];
+    let names = Regex::new("(ottla|process)_[a-z_]+").unwrap();
+    let alerts = ottla(&cluster, &["generate", "alerts"]).await;
+    let dashboard = ottla(&cluster, &["generate", "dashboard"]).await;
+    for found in names.find_iter(&alerts).chain(names.find_iter(&dashboard)) {
+        let name = found.as_str();
+        let ends = ["", "_total", "_bucket"];
+        let mut bases = ends.iter().filter_map(|end| name.strip_suffix(end));
+        assert!(bases.any(|name| known.contains(name)) || elsewhere.contains(&name), "no {name}");
+    }
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/monitoring.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    let told: Vec<&str> =
+        alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    assert!(told.len() > 10, "{alerts}");
+    for alert in told {
+        assert!(
+            page.contains(&format!("\n### {alert}\n")),
+            "docs/operate/monitoring.md has no {alert}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_lag_and_events_are_reported() {
+    let cluster = start().await;
+    ottla(&cluster, &["topic", "create", "orders"]).await;
+    let records: Vec<Value> = (0..5).map(|at| json!({ "value": at })).collect();
+    let produced = cluster.client.post(cluster.url(0, "/v1/topics/orders/partitions/0/records"));
+    let produced = produced.json(&json!({ "records": records })).send().await.unwrap();
+    assert_eq!(produced.status(), StatusCode::OK);
+    let committed = json!({ "offsets": [{ "topic": "orders", "partition": 0, "offset": 2 }] });
+    let commit = cluster.client.put(cluster.url(0, "/v1/groups/billing/offsets")).json(&committed);
+    assert!(commit.send().await.unwrap().status().is_success());
+    eventually("the group's lag is reported", async || {
+        let told =
+            ottla(&cluster, &["top", "--once", "--interval", "10ms", "--format", "json"]).await;
+        let told: Value = serde_json::from_str(&told).unwrap();
+        assert_eq!(told["topics"][0]["topic"], "orders");
+        let lag = &told["groups"][0];
+        (lag["group"] == "billing").then(|| assert_eq!(lag["lag_records"], 3))
+    })
+    .await;
+    let metrics = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
+    let metrics = metrics.text().await.unwrap();
+    for line in [
+        "ottla_topic_produced_records_total{topic=\"orders\"} 5",
+        "ottla_group_lag_records{group=\"billing\",topic=\"orders\"} 3",
+    ] {
+        assert!(metrics.contains(line), "{line}");
+    }
+    eventually("the events are reported", async || {
+        let events = ottla(&cluster, &["events"]).await;
+        let has = |words: &str| events.contains(words);
+        (has("created: orders\n") && has(" node 1 leads ")).then_some(())
+    })
+    .await;
+    let stream = cluster.client.get(cluster.url(0, "/v1/events?since_ms=0"));
+    let mut stream = stream.header("accept", "text/event-stream").send().await.unwrap();
+    let first = stream.chunk().await.unwrap().unwrap();
+    assert!(first.starts_with(b"id: 1:0\ndata: {"), "{first:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applying_a_cluster_file_converges_and_is_idempotent() {
+    let cluster = start().await;
+    ottla(&cluster, &["topic", "create", "orders", "-p", "2"]).await;
+    ottla(&cluster, &["config", "set", "log-level", "warn"]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("cluster.toml");
+    let path = file.to_str().unwrap();
+    let exported = ottla(&cluster, &["cluster", "export"]).await;
+    std::fs::write(&file, &exported).unwrap();
+    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
+    let more = exported
+        .replace("partitions = 2", "partitions = 3")
+        .replace("warn", "info,raft=debug")
+        + "\n[topics.new]\npartitions = 1\nreplication_factor = 1\nconfig = { \"retention.ms\" = \"60000\" }\n";
+    std::fs::write(&file, more).unwrap();
+    let shown = ottla(&cluster, &["cluster", "apply", path, "--dry-run"]).await;
+    assert!(shown.contains("+ topic new") && shown.contains("from 2 to 3 partitions"), "{shown}");
+    assert!(shown.contains("log-level was warn, becomes info,raft=debug"), "{shown}");
+    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, shown, "same as the dry run");
+    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
+    let topic = ottla(&cluster, &["cluster", "export"]).await;
+    assert!(topic.contains("partitions = 3") && topic.contains("60000"), "{topic}");
+}
