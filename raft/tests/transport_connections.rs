@@ -86,6 +86,7 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_lives() {
     assert_eq!(one.call(TWO, Lane::Call, "still here").await.unwrap(), "still here");
     Bench::stop([one]).await;
     twin.knows(&two).await;
+    twin.has_lane(&two, Lane::Call).await;
     assert_eq!(twin.call(TWO, Lane::Call, "now me").await.unwrap(), "now me");
     Bench::stop([two, twin]).await;
 }
@@ -122,6 +123,7 @@ async fn a_peer_is_found_at_any_of_its_addresses() {
     one.transport.also_at(TWO, &three.transport.local_address().to_string());
     one.transport.also_at(TWO, &two.transport.local_address().to_string());
     await_that("it is found", || one.transport.reachable(TWO).is_ok()).await;
+    one.has_lane(&two, Lane::Call).await;
     assert_eq!(one.call(TWO, Lane::Call, "found").await.unwrap(), "found");
     Bench::stop([one, two, three]).await;
 }
@@ -135,6 +137,7 @@ async fn moved_peer_advertises_its_new_address_in_the_handshake() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     two.knows(&one).await;
     await_that("it is found", || one.transport.reachable(TWO).is_ok()).await;
+    one.has_lane(&two, Lane::Call).await;
     Bench::stop([one, two]).await;
 }
 

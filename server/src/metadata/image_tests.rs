@@ -232,7 +232,7 @@ fn checkpoints_in_older_formats_are_still_readable() {
     assert_eq!(Image::decode(&storage::codec::encode_versioned(5, &fifth)).unwrap(), image);
     let sixth = (fifth, &image.settings);
     assert_eq!(Image::decode(&storage::codec::encode_versioned(6, &sixth)).unwrap(), image);
-    let later = storage::codec::encode_versioned(FORM_WITH_DELETED_USERS + 1, &image);
+    let later = storage::codec::encode_versioned(FORM_WITH_ORIGINS + 1, &image);
     assert_eq!(Image::decode(&later).unwrap_err().kind(), io::ErrorKind::Unsupported);
 }
 
