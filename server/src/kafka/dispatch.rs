@@ -5,9 +5,9 @@ use super::api::{
     reassignments, sasl, topics, versions,
 };
 use super::close_reason::CloseReason;
-use super::connection::output::ResponseBuffers;
 use super::frames::Frame;
 use super::measure::RequestTiming;
+use super::output::ResponseBuffers;
 use super::state::Client;
 use crate::callers::{MemoryReservation, timed};
 use bytes::Bytes;

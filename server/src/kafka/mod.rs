@@ -30,6 +30,7 @@ mod measure;
 mod memory;
 mod metrics;
 mod operations;
+mod output;
 mod pending_retries;
 mod state;
 

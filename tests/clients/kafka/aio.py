@@ -222,7 +222,12 @@ async def administration():
     await admin.create_partitions({name: NewPartitions(3)})
     described = (await admin.describe_topics([name]))[0]
     assert (described["error_code"], len(described["partitions"])) == (0, 3), described
-    assert all(len(partition["replicas"]) == len(partition["isr"]) == 3 for partition in described["partitions"])
+    # A new partition has a leader before its last follower is in sync.
+    end = time.monotonic() + DEADLINE
+    while not all(len(partition["replicas"]) == len(partition["isr"]) == 3 for partition in described["partitions"]):
+        assert time.monotonic() < end, described
+        await asyncio.sleep(0.1)
+        described = (await admin.describe_topics([name]))[0]
     assert name in await admin.list_topics()
     cluster = await admin.describe_cluster()
     assert len(cluster["brokers"]) == 3 and cluster["controller_id"] in [it["node_id"] for it in cluster["brokers"]]

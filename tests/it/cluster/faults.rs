@@ -247,7 +247,11 @@ async fn a_deleted_topic_returns_its_disk_space_on_every_node(engine: &'static s
     cluster.until_in_sync("heavy").await;
     const WRITTEN: u64 = 40_000_000;
     for at in 0..3 {
-        assert!(cluster.disk_bytes(at) > before[at] + WRITTEN, "node {} has the data", at + 1);
+        // An in-sync follower can still be writing the last batches.
+        eventually("every node has the data", async || {
+            (cluster.disk_bytes(at) > before[at] + WRITTEN).then_some(())
+        })
+        .await;
     }
     let deleted = cluster.client.delete(cluster.url(1, "/v1/topics/heavy")).send().await.unwrap();
     assert_eq!(deleted.status(), 204);

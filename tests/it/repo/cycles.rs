@@ -196,7 +196,7 @@ fn modules_have_no_circular_dependencies() {
 
 #[test]
 fn grouped_imports_are_expanded() {
-    let code = "use crate::a::{b, c::{D, e}};\nfn f() { let x = crate::g::h(); }";
+    let code = "use crate::a::{b, c::{D, e}};\nfn f() { let x = super::g::h(); }";
     let found: Vec<String> = paths(code).iter().map(|path| path.join("::")).collect();
     for path in ["crate::a::b", "crate::a::c::D", "crate::a::c::e", "super::g::h"] {
         assert!(found.contains(&path.to_owned()), "{path}: {found:?}");

@@ -10,18 +10,17 @@
 //! flight get their responses first, because they may have taken effect.
 
 pub(super) mod listener;
-pub(super) mod output;
 
 use super::api::sasl;
 use super::close_reason::CloseReason;
 use super::dispatch::{self, EncodedResponse};
 use super::frames::{Frame, RequestFrameReader};
+use super::output::ResponseBuffers;
 use super::state::Client;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use output::ResponseBuffers;
 use protocol::kafka::{Request, RequestHeader, fetch, join_group, produce, sync_group};
 use std::pin::pin;
 use std::time::Duration;

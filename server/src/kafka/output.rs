@@ -1,8 +1,8 @@
 //! Writing responses to the client, with a timeout if it stops reading.
 
+use super::close_reason::CloseReason;
+use super::measure::RequestTiming;
 use crate::callers::MemoryReservation;
-use crate::kafka::close_reason::CloseReason;
-use crate::kafka::measure::RequestTiming;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -17,7 +17,7 @@ const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A queue of response buffers for vectored writes.
 #[derive(Debug, Default)]
-pub(in crate::kafka) struct ResponseBuffers {
+pub(super) struct ResponseBuffers {
     bytes: VecDeque<Bytes>,
     /// The memory reservations, held until all buffers are written.
     shares: Vec<MemoryReservation>,
@@ -27,27 +27,23 @@ pub(in crate::kafka) struct ResponseBuffers {
 
 impl ResponseBuffers {
     /// Queues a response with its memory reservation.
-    pub(in crate::kafka) fn extend(
-        &mut self,
-        pieces: Vec<Bytes>,
-        share: Option<MemoryReservation>,
-    ) {
+    pub(super) fn extend(&mut self, pieces: Vec<Bytes>, share: Option<MemoryReservation>) {
         self.bytes.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         self.shares.extend(share);
     }
 
     /// Records the request that the queued response belongs to.
-    pub(in crate::kafka) fn answers(&mut self, request: Option<RequestTiming>) {
+    pub(super) fn answers(&mut self, request: Option<RequestTiming>) {
         self.requests.extend(request);
     }
 
     /// Drains the requests whose responses were written since the last call.
-    pub(in crate::kafka) fn answered(&mut self) -> impl Iterator<Item = RequestTiming> {
+    pub(super) fn answered(&mut self) -> impl Iterator<Item = RequestTiming> {
         self.requests.drain(..)
     }
 
     /// Writes and flushes all queued responses.
-    pub(in crate::kafka) async fn write_to(
+    pub(super) async fn write_to(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), CloseReason> {
