@@ -54,6 +54,7 @@ impl PeerService {
     }
 
     /// Serves one call and returns the encoded reply.
+    #[expect(clippy::too_many_lines, reason = "one match lists all calls")]
     async fn answer(&self, request: Request) -> Result<Vec<Bytes>, NotServed> {
         let parts = self.parts().ok_or_else(NotServed::no_leader)?;
         let (replicas, cluster, groups) = (&*parts.replicas, &*parts.cluster, &*parts.groups);

@@ -125,16 +125,14 @@ impl Broker {
         let replicas = Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies)?);
         let me = Registration { id, http, peer, rack, disk };
         let (listeners, founding) = (options.listeners, options.founding);
+        let live = options.live.clone();
+        let planning = ControllerPlanning::new(limits.replicas_max, options.coordinators, live);
         let cluster = Arc::new(Cluster::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
             metadata,
             NodeStartupOptions { me, software, listeners, founders: voters, join, founding },
-            ControllerPlanning::new(
-                limits.replicas_max,
-                options.coordinators,
-                options.live.clone(),
-            ),
+            planning,
         ));
         let tasks = Tasks::new();
         let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));

@@ -355,6 +355,7 @@ impl Image {
     }
 
     /// Applies one command and returns the resulting revision.
+    #[expect(clippy::too_many_lines, reason = "one match lists all commands")]
     pub fn apply(&mut self, command: Command) -> Answer {
         self.check_size(&command)?;
         let changed = match command {

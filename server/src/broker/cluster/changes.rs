@@ -230,6 +230,7 @@ impl Cluster {
         })
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match lists all changes")]
     fn plan(&self, image: &Image, change: MetadataChangeCall<'_>) -> Result<Plan, Error> {
         let propose = |command| Ok(Plan::Propose { command, created: None });
         let change = match change {

@@ -405,93 +405,40 @@ mod tests {
 
     #[test]
     fn a_parse_error_reports_the_record_and_position() {
+        use ErrorKind::{InvalidRequest, MalformedJson, NotConvertible};
+        use JsonRecordFormat::{Native, V2Binary, V2Json};
         let rows = [
-            (JsonRecordFormat::Native, "", ErrorKind::MalformedJson, "EOF"),
+            (Native, "", MalformedJson, "EOF"),
+            (Native, "[]", MalformedJson, "an object with a field `records`"),
+            (Native, "{}", MalformedJson, "missing field `records`"),
+            (Native, r#"{"records":[]} x"#, MalformedJson, "trailing characters"),
+            (Native, r#"{"records":[["k","v"]]}"#, MalformedJson, "sequence"),
+            (V2Json, r#"{"records":[[null,1]]}"#, MalformedJson, "sequence"),
+            (Native, r#"{"records":{"value":1}}"#, MalformedJson, "an array of"),
+            (Native, r#"{"records":[{"headers":[["a","b"]]}]}"#, MalformedJson, "sequence"),
+            (Native, r#"{"record":[]}"#, MalformedJson, "unknown field `record`"),
+            (Native, r#"{"records":[{"vlaue":1}]}"#, MalformedJson, "`vlaue`"),
+            (Native, "{\"records\":[\n{\"value\":}]}", MalformedJson, "line 2 column 10"),
             (
-                JsonRecordFormat::Native,
-                "[]",
-                ErrorKind::MalformedJson,
-                "an object with a field `records`",
-            ),
-            (JsonRecordFormat::Native, "{}", ErrorKind::MalformedJson, "missing field `records`"),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":[]} x"#,
-                ErrorKind::MalformedJson,
-                "trailing characters",
-            ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":[["k","v"]]}"#,
-                ErrorKind::MalformedJson,
-                "sequence",
-            ),
-            (
-                JsonRecordFormat::V2Json,
-                r#"{"records":[[null,1]]}"#,
-                ErrorKind::MalformedJson,
-                "sequence",
-            ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":{"value":1}}"#,
-                ErrorKind::MalformedJson,
-                "an array of",
-            ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":[{"headers":[["a","b"]]}]}"#,
-                ErrorKind::MalformedJson,
-                "sequence",
-            ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"record":[]}"#,
-                ErrorKind::MalformedJson,
-                "unknown field `record`",
-            ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":[{"vlaue":1}]}"#,
-                ErrorKind::MalformedJson,
-                "`vlaue`",
-            ),
-            (
-                JsonRecordFormat::Native,
-                "{\"records\":[\n{\"value\":}]}",
-                ErrorKind::MalformedJson,
-                "line 2 column 10",
-            ),
-            (
-                JsonRecordFormat::Native,
+                Native,
                 r#"{"records":[{"value":1},{"value":"\ud800"}]}"#,
-                ErrorKind::NotConvertible,
+                NotConvertible,
                 "record 1: value",
             ),
             (
-                JsonRecordFormat::Native,
+                Native,
                 r#"{"records":[{"value":[[[[[[[[[0]]]]]]]]]}]}"#,
-                ErrorKind::MalformedJson,
+                MalformedJson,
                 "deeper than 8",
             ),
             (
-                JsonRecordFormat::Native,
+                Native,
                 r#"{"records":[{"value":"?","value_encoding":"base64"}]}"#,
-                ErrorKind::NotConvertible,
+                NotConvertible,
                 "record 0: value is not base64",
             ),
-            (
-                JsonRecordFormat::Native,
-                r#"{"records":[{"timestamp":"noon"}]}"#,
-                ErrorKind::InvalidRequest,
-                "timestamp \"noon\"",
-            ),
-            (
-                JsonRecordFormat::V2Binary,
-                r#"{"records":[{"key":1}]}"#,
-                ErrorKind::NotConvertible,
-                "record 0: key is not base64",
-            ),
+            (Native, r#"{"records":[{"timestamp":"noon"}]}"#, InvalidRequest, "timestamp \"noon\""),
+            (V2Binary, r#"{"records":[{"key":1}]}"#, NotConvertible, "record 0: key is not base64"),
         ];
         for (form, body, kind, part) in rows {
             refused(form, body, kind, part);
