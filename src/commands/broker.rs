@@ -176,7 +176,7 @@ async fn decommission(
 }
 
 fn table(brokers: &[BrokerView]) -> String {
-    let titles = ["BROKER", "HTTP", "RACK", "VERSION", "ANSWERS", "STATE", "REPLICAS"];
+    let titles = ["BROKER", "HTTP", "RACK", "VERSION", "REACHABLE", "STATE", "REPLICAS"];
     let mut table = Table::new(titles).numbers([0, 6]);
     for broker in brokers {
         table.row([

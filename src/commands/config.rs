@@ -151,9 +151,9 @@ fn one(settings: Vec<SettingView>, name: &str) -> Result<SettingView, Failure> {
 }
 
 fn table(settings: &[SettingView]) -> String {
-    let mut table = Table::new(["SETTING", "VALUE", "FROM", "WHAT IT DOES"]);
+    let mut table = Table::new(["SETTING", "VALUE", "SOURCE", "DESCRIPTION"]);
     for setting in settings {
-        let source = if setting.is_default { "the broker" } else { "the cluster" };
+        let source = if setting.is_default { "broker" } else { "cluster" };
         table.row([
             setting.name.clone(),
             setting.value.clone(),

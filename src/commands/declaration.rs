@@ -158,7 +158,7 @@ impl Declaration {
         Ok(found)
     }
 
-    /// Adds a topic. Fails if its settings are hidden.
+    /// Adds a topic. Fails if the user may not read its settings.
     pub(crate) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Failure> {
         let declared = TopicDeclaration {
             partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
@@ -169,7 +169,7 @@ impl Declaration {
         Ok(())
     }
 
-    /// Removes a topic and the offsets in it.
+    /// Removes a topic and its committed offsets.
     pub(crate) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
         self.offsets.retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
@@ -191,7 +191,7 @@ impl Declaration {
         }
     }
 
-    /// Reads the settings of all brokers, the users, the ACLs and the quotas.
+    /// Reads the cluster-wide broker settings, users, ACLs and quotas.
     pub(crate) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Failure> {
         let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
         self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
@@ -353,7 +353,7 @@ fn compare(
             Some(known) if known == user => {}
             Some(_) => add(format!("~ user {name}"), ApplyStep::User(name.clone(), user.clone())),
             None => add(
-                format!("! user {name} has no password: ottla user create {name}"),
+                format!("! user {name} does not exist, and the file has no credentials: ottla user create {name}"),
                 ApplyStep::Nothing,
             ),
         }
@@ -411,7 +411,7 @@ fn compare_settings(
     let set = wanted.iter().filter(|(key, value)| found.get(*key) != Some(value));
     for (name, value) in set {
         let before = found.get(name).map_or("default", String::as_str);
-        let change = format!("~ setting {name} was {before}, becomes {value}");
+        let change = format!("~ setting {name}: from {before} to {value}");
         add(change, ApplyStep::Setting(name.clone(), Some(value.clone())));
     }
     for name in found.keys().filter(|name| prune && !wanted.contains_key(*name)) {
@@ -455,7 +455,7 @@ fn compare_topic(
     }
     let changes = setting_changes(&found.config, config);
     for change in setting_lines(name, &found.config, &changes) {
-        // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
+        // Every step carries all changes, because changing the minimum or maximum compaction lag alone may be invalid.
         add(change, ApplyStep::Configure(name.clone(), changes.clone()));
     }
 }
@@ -510,7 +510,7 @@ mod tests {
             changes(ORDERS, &wanted, false),
             [
                 "+ topic new: 1 partition, 1 replica",
-                "~ topic orders: retention.ms was default, becomes 5",
+                "~ topic orders: retention.ms from default to 5",
                 "~ group g: 1 offset",
             ]
         );
@@ -522,7 +522,7 @@ mod tests {
         let fewer = ORDERS.replace("partitions = 3", "partitions = 2");
         assert!(changes(ORDERS, &fewer, false)[0].starts_with("! topic orders has 3 partitions"));
         let setting = "[settings]\nlog-level = \"warn\"\n";
-        assert_eq!(changes("", setting, false), ["~ setting log-level was default, becomes warn"]);
+        assert_eq!(changes("", setting, false), ["~ setting log-level: from default to warn"]);
         assert_eq!(changes(setting, "", false), [""; 0], "unlisted settings are kept");
         assert_eq!(changes(setting, "", true), ["- setting log-level"]);
         let quota = "[topics]\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n";

@@ -374,7 +374,7 @@ fn validity(days: i64, broker: u64) -> Finding {
 }
 
 fn text(findings: &[Finding]) -> String {
-    let mut table = Table::new(["", "LOOKED AT", "FOUND"]);
+    let mut table = Table::new(["STATUS", "CHECK", "RESULT"]);
     let mut advice = Vec::new();
     for finding in findings {
         let sign = match finding.level {

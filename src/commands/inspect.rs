@@ -130,7 +130,7 @@ fn fill(view: &mut LogView, log: &Log) -> io::Result<()> {
 }
 
 fn text(view: &DirectoryView) -> String {
-    let titles = ["LOG", "VOTERS", "LEARNERS", "TERM", "LAST ENTRY", "END", "SIZE", "STATE"];
+    let titles = ["LOG", "VOTERS", "LEARNERS", "TERM", "LAST INDEX", "END", "SIZE", "STATE"];
     let mut table = Table::new(titles).numbers([3, 4, 5, 6]);
     for log in &view.logs {
         let or_dash = |brokers: &[u64]| {
@@ -144,7 +144,7 @@ fn text(view: &DirectoryView) -> String {
             log.last_index.to_string(),
             log.end.to_string(),
             Size(log.size_bytes).to_string(),
-            log.damage.clone().unwrap_or_else(|| "whole".to_owned()),
+            log.damage.clone().unwrap_or_else(|| "intact".to_owned()),
         ]);
     }
     let DirectoryView { node, disk, cluster, feature_level, brokers, .. } = view;

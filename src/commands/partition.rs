@@ -228,7 +228,7 @@ fn under_way(moves: &[MoveView]) -> String {
     if moves.is_empty() {
         return "no moves in progress".to_owned();
     }
-    let titles = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "OF", "WAITS FOR"];
+    let titles = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "TOTAL", "WAITING FOR"];
     let mut table = Table::new(titles).numbers([4, 5]);
     for moving in moves {
         table.row([

@@ -112,10 +112,10 @@ fn table(quotas: &[OwnedQuota]) -> String {
         "USER",
         "CLIENT ID",
         "ADDRESS",
-        "WRITES",
-        "READS",
-        "REQUESTS",
-        "PARTITIONS",
+        "PRODUCE",
+        "FETCH",
+        "REQUEST TIME",
+        "MUTATIONS",
         "CONNECTIONS",
     ]);
     for quota in quotas {

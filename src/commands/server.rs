@@ -115,8 +115,8 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     report_end(failure, server.shutdown().await)
 }
 
-/// Starts the node. If it was given no Kafka address and the default port is in use, it listens on a free port instead:
-/// clients that bootstrap from another broker still find it.
+/// Starts the node. If no Kafka address is configured and the default port is in use, the node listens on a free port
+/// instead. Clients that bootstrap from another broker still discover it.
 async fn start(config: Config, file: Option<&Path>) -> io::Result<Server> {
     match Box::pin(Server::start(config.clone())).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {

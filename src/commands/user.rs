@@ -27,7 +27,7 @@ pub(crate) enum UserCommand {
     /// Delete a user with its tokens, ACLs and quotas, and revoke its certificates
     #[command(visible_alias = "rm")]
     Delete {
-        /// The user to remove
+        /// The user to delete
         name: String,
     },
 }
@@ -40,7 +40,7 @@ pub(crate) struct SetArgs {
     /// File that contains the password, or - for standard input
     #[arg(long, value_name = "PATH")]
     password_file: Option<PathBuf>,
-    /// No password: the user authenticates by a certificate or a token
+    /// Set no password; the user authenticates with a certificate or a token
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
     /// Whether the user is an administrator, who has all permissions
@@ -218,7 +218,7 @@ pub(crate) async fn users(
             }
             let name = &args.name;
             if args.no_password && !client.users().await?.iter().any(|user| user.name == *name) {
-                return Err(Failure::new(Exit::NotFound, format!("no user {name}")));
+                return Err(Failure::new(Exit::NotFound, format!("there is no user {name}")));
             }
             args.apply(&wanted, client).await?;
             output
@@ -230,7 +230,7 @@ pub(crate) async fn users(
 }
 
 async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), Failure> {
-    // Read first: afterwards, users who delete themselves have no access.
+    // Query the cluster first, because a user who deletes their own account loses access.
     let revokes_certificates = client.cluster().await?.feature_level >= 2;
     client.remove_user(name).await?;
     output.deleted(&[&format!("user {name}")])?;
@@ -246,7 +246,7 @@ async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), 
 async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(), Failure> {
     let name = args.name.clone();
     if client.users().await?.iter().any(|user| user.name == name) {
-        let failure = Failure::new(Exit::Conflict, format!("user {name} exists"));
+        let failure = Failure::new(Exit::Conflict, format!("user {name} already exists"));
         return Err(failure.hint("change an existing user with `ottla user alter`"));
     }
     let given = args.password_file.as_deref().map(read_password).transpose()?;
@@ -373,7 +373,7 @@ fn user_table(users: &[UserView]) -> String {
 }
 
 fn rule_table(rules: &[AccessRule]) -> String {
-    let mut table = Table::new(["PRINCIPAL", "HOST", "", "OPERATION", "RESOURCE", "NAME"]);
+    let mut table = Table::new(["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME"]);
     for rule in rules {
         let star = if rule.is_prefix { "*" } else { "" };
         table.row([

@@ -1,4 +1,4 @@
-//! `ottla backup create`: saves a cluster, and reports everything that it had to leave out.
+//! `ottla backup create`: backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
 use super::save::{BackupWriter, PartitionSaveError, PartitionSaveJob};
@@ -23,13 +23,13 @@ use std::time::Duration;
 use tokio::time::interval;
 use uuid::Uuid;
 
-/// How often the progress is stored, so that an interrupted backup can be continued.
+/// The interval between checkpoints of the snapshot, from which an interrupted backup is resumed.
 const CHECKPOINT_EVERY: Duration = Duration::from_mins(1);
-/// How often the progress is shown.
+/// The refresh interval of the progress display.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-/// The number of earlier snapshots that are searched for files to reuse.
+/// The maximum number of earlier snapshots that are searched for files to reuse.
 const EARLIER_MAX: usize = 16;
-/// The number of omissions that a snapshot lists.
+/// The maximum number of omissions that a snapshot lists.
 const OMITTED_MAX: usize = 100;
 
 /// Flags of `ottla backup create`.
@@ -37,13 +37,13 @@ const OMITTED_MAX: usize = 100;
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     location: Location,
-    /// After a complete backup, remove all but the last N, and the files that only they need
+    /// After a complete backup, keep only the last N backups and delete the files that they do not use
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Back up only the topics whose whole name matches, and the offsets of groups in them
+    /// Back up only the topics whose entire name matches, and their consumer group offsets
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
-    /// Also back up this
+    /// Additional data to back up
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<OptionalBackupContent>,
     /// Read and write every file again, which replaces damaged ones
@@ -51,7 +51,7 @@ pub(crate) struct CreateArgs {
     full: bool,
 }
 
-/// What a backup has only on request.
+/// Data that is backed up only with `--include`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OptionalBackupContent {
     /// The password verifiers and token hashes of all users
@@ -63,7 +63,7 @@ enum OptionalBackupContent {
 struct BackupSummary {
     snapshot: String,
     topics: usize,
-    /// The size of all its files.
+    /// The total size of the backup's files, including those reused from earlier backups.
     bytes: u64,
     /// The size of the files that this command wrote.
     bytes_written: u64,
@@ -103,7 +103,7 @@ pub(super) async fn run(
     let result = backup.save(&saver, output).await;
     let mut snapshot = backup.current();
     if let Err(failure) = result {
-        // The next backup continues from here. If this write fails too, the first failure is the one to report.
+        // Save the progress for the next backup to resume from. If this write fails too, report the original failure.
         drop(snapshot.write(&storage).await);
         return Err(failure);
     }
@@ -117,7 +117,7 @@ pub(super) async fn run(
     snapshot.write(&storage).await?;
     if let Some(exit) = backup.exit {
         return Err(snapshot.incomplete(exit).hint(
-            "the rest is saved, and no earlier backup was removed; to back up a subset, use --topics",
+            "everything else was saved, and no earlier backup was removed; use --topics to back up a subset",
         ));
     }
     let removed = match args.keep {
@@ -131,7 +131,7 @@ pub(super) async fn run(
     output.done(&created, |it| {
         let (name, topics) = (&it.snapshot, counted(it.topics, "topic"));
         let (all, new) = (Size(it.bytes), Size(it.bytes_written));
-        format!("backup {name}: {topics}, {all}, of which {new} are new")
+        format!("backup {name}: {topics}, {all} in total, {new} written")
     })?;
     Ok(Exit::Done)
 }
@@ -155,13 +155,13 @@ async fn earlier_topics(
         if snapshot.cluster_id != cluster_id {
             let (location, other) = (storage.name(), snapshot.cluster_id);
             let message = format!(
-                "{location} has backups of another cluster ({other}, and this is {cluster_id})"
+                "{location} contains backups of another cluster ({other}); this cluster is {cluster_id}"
             );
             return Err(
                 Failure::new(Exit::Conflict, message).hint("each cluster needs its own location")
             );
         }
-        // Version 1 does not record which log its files are of, so they cannot be trusted as a base.
+        // Version 1 records no leader epochs, so its files cannot be checked against the log and are not reused.
         if snapshot.version < snapshot::VERSION {
             break;
         }
@@ -177,7 +177,7 @@ async fn earlier_topics(
 }
 
 impl<'a> Backup<'a> {
-    /// Reads everything but the records.
+    /// Reads the cluster's metadata and committed offsets, and lists the partitions to back up.
     async fn plan(
         args: &CreateArgs,
         (cluster, storage): (&'a RemoteCluster, &'a Storage),
@@ -194,7 +194,8 @@ impl<'a> Backup<'a> {
             backup.snapshot.credentials =
                 Some(ClusterWideState::read(cluster, &[ClusterStateKind::Users]).await?.users);
         }
-        // The offsets are read before the ends of the partitions, so that no group is ahead of the backup.
+        // Read the committed offsets before the high watermarks, so that no group's offset is past the end of the
+        // backup.
         let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
             backup
                 .omit(failure.exit, format!("the offsets of consumer groups: {}", failure.message));
@@ -208,12 +209,12 @@ impl<'a> Backup<'a> {
             match (count, &args.topics) {
                 (0, _) => {}
                 (_, None) => backup.omit(Exit::Failed, what),
-                (_, Some(_)) => output.warn(format!("the backup leaves out {what}")),
+                (_, Some(_)) => output.warn(format!("the backup omits {what}")),
             }
         }
         if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
             output.warn(
-                "below feature level 2, the backup cannot tell whether this user sees everything",
+                "the cluster is below feature level 2, so topics and groups that this user may not describe are omitted without an error",
             );
         }
         if let Some(pattern) = &args.topics {
@@ -293,7 +294,7 @@ impl<'a> Backup<'a> {
             {
                 self.snapshot.cluster.remove_topic(topic);
                 output
-                    .note(format!("topic {topic} was deleted during the backup, and is left out"));
+                    .note(format!("topic {topic} was deleted during the backup and was skipped"));
             }
         }
         for (topic, name, why) in failed {
@@ -302,14 +303,14 @@ impl<'a> Backup<'a> {
                 PartitionSaveError::Source(it) | PartitionSaveError::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
                 PartitionSaveError::Stale => self.omit(
                     Exit::Unavailable,
-                    format!("{name}: tombstones expire faster than it is read; raise delete.retention.ms"),
+                    format!("{name}: tombstones expire before the backup can read them; raise delete.retention.ms"),
                 ),
             }
         }
         Ok(())
     }
 
-    /// Stores the progress at intervals, until that fails.
+    /// Writes a checkpoint of the snapshot periodically. Returns only if a write fails.
     async fn write_checkpoints(&self) -> Failure {
         loop {
             tokio::time::sleep(CHECKPOINT_EVERY).await;
@@ -320,7 +321,7 @@ impl<'a> Backup<'a> {
     }
 }
 
-/// Returns the partitions of a topic, each beginning with what an earlier backup has saved of it.
+/// Returns one job for each partition of a topic, starting from the partition's state in an earlier backup.
 fn work<'a>(
     cluster: &'a RemoteCluster,
     topic: &SourceTopic,

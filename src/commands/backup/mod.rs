@@ -2,19 +2,19 @@
 //!
 //! ```text
 //!   storage   the directory or bucket
-//!   s3        the client of a bucket
+//!   s3        configures the S3 client
 //!   profile   AWS profiles
-//!   snapshot  the document that describes one backup
-//!   create    plans a backup and reports it
-//!   save      writes the files of one partition
+//!   snapshot  the manifest of one backup
+//!   create    plans and runs a backup
+//!   writer    writes the files of one partition
 //!   prune     removes old backups
-//!   saved     reads the files of one partition
+//!   reader    reads the files of one partition
 //!   verify    lists and checks backups
 //!   restore   plans and runs a restore
 //! ```
 //!
-//! A file is named after its content and never changes. A snapshot is marked complete only after all its files are written, so
-//! an interrupted command leaves the earlier backups intact.
+//! Record files are immutable, and their names include a checksum of their content. A snapshot is marked complete only
+//! after all its files are written, so an interrupted command leaves the earlier backups intact.
 
 mod create;
 mod profile;
@@ -37,7 +37,7 @@ use client::Client;
 /// The subcommands of `ottla backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Back up a cluster; writes only what the previous backup lacks
+    /// Back up a cluster incrementally, reusing the files of the previous backup
     Create(create::CreateArgs),
     /// List the backups in a directory or bucket
     #[command(visible_alias = "ls")]

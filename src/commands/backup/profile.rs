@@ -1,4 +1,4 @@
-//! Reads a profile from the shared files of the AWS command line: `~/.aws/credentials` and `~/.aws/config`.
+//! Reads a profile from the shared files of the AWS CLI: `~/.aws/credentials` and `~/.aws/config`.
 
 use configparser::ini::Ini;
 use futures::FutureExt;
@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 /// Temporary credentials are renewed this long before they expire.
 const RENEW_BEFORE: SignedDuration = SignedDuration::from_mins(2);
 
-/// Environment variables by name. Empty ones are left out.
+/// Environment variables by name, excluding those with an empty value.
 pub(super) type Environment = BTreeMap<String, String>;
 
 /// The settings of one profile.
@@ -84,7 +84,7 @@ fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, St
     Ok(sections.collect())
 }
 
-/// Gets credentials from a profile's `credential_process`, and again when they are about to expire.
+/// Obtains credentials from a profile's `credential_process`, and refreshes them before they expire.
 #[derive(Debug)]
 pub(super) struct CredentialProcess {
     command: String,
@@ -119,11 +119,11 @@ impl CredentialProcess {
         let child = command.spawn().map_err(|error| error.to_string())?;
         let output = child.wait_with_output().await.map_err(|error| error.to_string())?;
         if !output.status.success() {
-            return Err(format!("it failed with {}", output.status));
+            return Err(format!("the command failed with {}", output.status));
         }
         // The parser's error could quote a secret.
         let issued: ProcessCredentials = serde_json::from_slice(&output.stdout)
-            .map_err(|_secret| "it printed no JSON object with AccessKeyId and SecretAccessKey")?;
+            .map_err(|_secret| "the output is not a JSON object with AccessKeyId and SecretAccessKey")?;
         let expires = issued.expiration.map(|text| text.parse::<Timestamp>()).transpose();
         let expires = expires.map_err(|error| format!("Expiration: {error}"))?;
         let credential = Arc::new(AwsCredential {

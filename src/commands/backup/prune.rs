@@ -15,7 +15,7 @@ const YOUNG_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and returns the names of those removed.
 ///
-/// Backups with another selection, and those that began after `newest`, are left alone.
+/// Backups with a different `--topics` pattern, and those that started after `newest`, are never removed.
 pub(super) async fn prune(
     storage: &Storage,
     newest: &Snapshot,
@@ -29,14 +29,15 @@ pub(super) async fn prune(
             Err(failure) if failure.exit == Exit::NotFound => continue,
             Err(failure) if failure.exit == Exit::DiskFailed => {
                 output
-                    .warn(format!("no files are removed until this is fixed: {}", failure.message));
+                    .warn(format!("record files are not pruned while a snapshot is unreadable: {}", failure.message));
                 is_any_unreadable = true;
                 continue;
             }
             snapshot => snapshot?,
         };
         if name <= newest.name() && snapshot.selection == newest.selection {
-            // A backup without topics may come from a cluster that has lost them, or from a user who cannot see them.
+            // An empty backup must not displace one with topics: the cluster may have lost them, or the user may lack
+            // the permission to describe them.
             let is_spared =
                 snapshot.is_complete && newest.topics.is_empty() && !snapshot.topics.is_empty();
             if snapshot.is_complete && kept < keep {
@@ -50,7 +51,7 @@ pub(super) async fn prune(
         }
         needed.extend(snapshot.files().map(|(path, _)| path));
     }
-    // Snapshots go first, so that none names a file that is gone.
+    // Delete the snapshots first, so that no snapshot refers to a deleted file.
     removed.reverse();
     for name in &removed {
         Snapshot::remove(storage, name).await?;

@@ -30,11 +30,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
-/// The partitions that are written concurrently. Each has up to two files in memory.
+/// The maximum number of partitions that are restored concurrently. Each holds up to two files in memory.
 const PARTITIONS_AT_ONCE: usize = 4;
-/// The topics that are planned concurrently. Checking a partition that has records takes up to two files of memory.
+/// The maximum number of topics that are planned concurrently. Checking a non-empty partition holds up to two files in
+/// memory.
 const PLANS_AT_ONCE: usize = 2;
-/// The number of groups and of refusals that are printed one by one.
+/// The maximum number of groups, and of rejected topics, that are listed individually.
 const LISTED_MAX: usize = 20;
 
 /// Flags of `ottla backup restore`.
@@ -46,25 +47,25 @@ pub(crate) struct RestoreArgs {
     /// The backup to restore [default: the newest complete one]
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
-    /// Restore only this topic and the offsets of groups in it; may be repeated
+    /// Restore only this topic and its consumer group offsets; repeatable
     #[arg(long, value_name = "NAME", value_parser = topic::name)]
     topic: Vec<TopicName>,
-    /// End each partition before its first record of this time (RFC 3339, or milliseconds since 1970)
+    /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970)
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
     until: Option<i64>,
-    /// Also restore these. A new cluster without topics gets all but users by default
+    /// Cluster-wide state to restore as well; a new cluster without topics gets everything except users by default
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<ClusterStateKind>,
-    /// Give groups the offsets of the backup even if they have committed later ones
+    /// Reset consumer groups to the offsets in the backup, even if they have committed later ones
     #[arg(long)]
     rewind_groups: bool,
-    /// Restore what an incomplete backup has
+    /// Restore from an incomplete backup
     #[arg(long)]
     allow_incomplete: bool,
-    /// Do not read all files before the first change; a damaged file then stops the restore midway
+    /// Skip verifying the files before the restore starts; a damaged file then stops the restore midway
     #[arg(long)]
     skip_verify: bool,
-    /// Check everything and print the plan, but change nothing
+    /// Run all checks and print the plan without applying it
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -86,7 +87,7 @@ struct RestoreSummary {
 struct RestoreDryRun {
     snapshot: String,
     dry_run: bool,
-    /// The size of the files that have records which the target lacks.
+    /// The total size of the files that contain records missing from the target.
     bytes_max: u64,
 }
 
@@ -102,9 +103,9 @@ struct Restore<'a> {
 struct Plan<'a> {
     access: ClusterWideStatePlan,
     topics: Vec<(TopicPlan, Vec<SavedLog<'a>>)>,
-    /// The offsets to commit, under the topic ids of the backup.
+    /// The offsets to commit, keyed by the topic ids in the backup.
     offsets: BTreeMap<GroupPartitionKey, CommittedPosition>,
-    /// The ids in the target of the topics that exist there, by their ids in the backup.
+    /// Maps a topic's id in the backup to its id in the target, for the topics that exist there.
     ids: BTreeMap<Uuid, Uuid>,
     lines: Vec<String>,
 }
@@ -190,14 +191,14 @@ impl<'a> Restore<'a> {
             let Some(topic) = snapshot.topics.get(name.as_str()) else {
                 let message = format!("backup {} has no topic {name}", snapshot.name());
                 return Err(Failure::new(Exit::NotFound, message)
-                    .hint("--snapshot names an earlier backup"));
+                    .hint("select an earlier backup with --snapshot"));
             };
             is_whole &= snapshot.has_all_of(topic);
         }
         if !is_whole && !args.allow_incomplete {
             return Err(snapshot
                 .incomplete(Exit::Conflict)
-                .hint("--allow-incomplete restores what it has"));
+                .hint("pass --allow-incomplete to restore it anyway"));
         }
         let mut names = topic_names(snapshot);
         names.retain(|name| {
@@ -206,11 +207,12 @@ impl<'a> Restore<'a> {
         Ok(names)
     }
 
-    /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only those that the user asks for.
+    /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only the kinds listed in
+    /// `--include`.
     async fn plan_access(&self) -> Result<(ClusterWideStatePlan, Vec<String>), Failure> {
         let (args, snapshot, target) = (self.args, self.snapshot, &self.inventory);
         if args.include.contains(&ClusterStateKind::Users) && snapshot.credentials.is_none() {
-            let message = format!("backup {} was made without --include users", snapshot.name());
+            let message = format!("backup {} was created without --include users", snapshot.name());
             return Err(Failure::new(Exit::NotFound, message));
         }
         let mut wanted = ClusterWideState {
@@ -244,11 +246,11 @@ impl<'a> Restore<'a> {
         let lacking = wanted.differing_from(&found);
         for part in parts.into_iter().filter(|part| !args.include.contains(part)) {
             let why = if part == ClusterStateKind::Acls && target.user.is_none() {
-                "the target has no access control".to_owned()
+                "the target cluster is unsecured".to_owned()
             } else if is_new {
                 continue;
             } else {
-                format!("the target is in use; --include {} restores them", part.name())
+                format!("the target cluster is in use; pass --include {} to restore them", part.name())
             };
             lines.extend((lacking.len(part) > 0).then(|| left_out(part, lacking.len(part), &why)));
             wanted.clear(part);
@@ -259,7 +261,7 @@ impl<'a> Restore<'a> {
             && !snapshot.cluster.users.is_empty()
         {
             let why = match snapshot.credentials {
-                Some(_) => "--include users restores them",
+                Some(_) => "pass --include users to restore them",
                 None => "the backup has no credentials; create them with `ottla user create`",
             };
             lines.push(left_out(ClusterStateKind::Users, snapshot.cluster.users.len(), why));
@@ -270,7 +272,8 @@ impl<'a> Restore<'a> {
         Ok((plan, lines))
     }
 
-    /// Plans every topic, and fails with all refusals if there is any. Returns the topics whose groups are restored.
+    /// Plans every topic, and returns those whose group offsets are to be restored. If any topics are rejected, fails
+    /// with one error that lists them.
     async fn plan_topics(
         &self,
         sources: Vec<(SourceTopic, Vec<SavedLog<'a>>)>,
@@ -294,7 +297,7 @@ impl<'a> Restore<'a> {
                 Err(failure) => return Err(failure),
                 Ok(None) => {
                     plan.lines.push(format!(
-                        "= topic {} is the original, and has all records",
+                        "= topic {} is the topic that was backed up, and has lost no records",
                         source.name
                     ));
                     grouped.extend(self.args.rewind_groups.then_some(source));
@@ -311,10 +314,11 @@ impl<'a> Restore<'a> {
         };
         refusal.message.push_str("\nnothing was changed");
         let remedy = refusal.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
-        Err(refusal.hint(format!("{remedy}--topic restores other topics alone")))
+        Err(refusal.hint(format!("{remedy}use --topic to restore only the other topics")))
     }
 
-    /// Plans one topic. Returns `None` for a topic that is the one that was backed up and has lost nothing since.
+    /// Plans one topic. Returns `None` if the target still has the original topic and it has lost no records since the
+    /// backup.
     async fn plan_topic(
         &self,
         source: &SourceTopic,
@@ -365,7 +369,7 @@ impl<'a> Restore<'a> {
             let Some(topic) = topics.get(&commit.at.topic) else { continue };
             let ends = topic.partitions.get(usize::try_from(number).unwrap_or(usize::MAX));
             let Some(Some(ends)) = ends else { continue };
-            // A group may have read records that `--until` leaves out.
+            // Clamp the offset, because the group may have consumed records that `--until` excludes.
             let wanted = (commit.offset.min(ends.high_watermark), commit.metadata);
             let current =
                 plan.ids.get(&topic.id).and_then(|id| found.get(&(group.to_owned(), *id, number)));
@@ -397,7 +401,7 @@ impl<'a> Restore<'a> {
         if !ahead.is_empty() {
             let groups = counted(ahead.len(), "group");
             plan.lines.push(format!(
-                "= later offsets of {groups} are kept; --rewind-groups replaces them"
+                "= keeping the later offsets of {groups}; pass --rewind-groups to replace them"
             ));
         }
         Ok(())
@@ -405,7 +409,8 @@ impl<'a> Restore<'a> {
 
     async fn apply(&self, mut plan: Plan<'_>, output: &Output) -> Result<RestoreSummary, Failure> {
         let (session, target) = (self.session, self.session.target());
-        // These go first: once a topic exists, a restore that is started again takes the cluster to be in use.
+        // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers the cluster to be
+        // in use and skips that state.
         plan.access.apply(target).await?;
         let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
         let ids: Vec<Uuid> = applied.buffered(REQUESTS_AT_ONCE).try_collect().await?;
@@ -440,7 +445,7 @@ impl<'a> Restore<'a> {
         offsets::check(&refused)?;
         for refused in refused.iter().take(LISTED_MAX) {
             output.warn(format!(
-                "group {:?} has members, so its offsets are not restored; stop them and restore \
+                "group {:?} has members, so its offsets were not restored; stop its consumers and restore \
                  again with --rewind-groups",
                 refused.group
             ));
@@ -457,7 +462,7 @@ impl<'a> Restore<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Returns the files that have records which the target lacks.
+    /// Returns the files that contain records missing from the target.
     fn missing_files(&self) -> impl Iterator<Item = (&SavedLog<'a>, &'a SavedFile)> {
         let partitions =
             self.topics.iter().flat_map(|(topic, logs)| logs.iter().zip(&topic.partitions));
@@ -467,7 +472,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Checks all files, and ends each partition before its first record with the timestamp `until` or a later one.
+/// Verifies all files, and ends each partition before its first record whose timestamp is at or after `until`.
 async fn cut(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: i64,

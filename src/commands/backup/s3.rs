@@ -1,4 +1,4 @@
-//! Configures the client of an S3 bucket from the `AWS_…` variables and the AWS profile.
+//! Configures the S3 client from the `AWS_…` environment variables and the AWS profile.
 
 use super::profile::{CredentialProcess, Environment, Profile};
 use crate::cli::exit::Exit;
@@ -8,14 +8,14 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use reqwest::Url;
 use std::sync::Arc;
 
-/// The time limit of one request, unless `AWS_TIMEOUT` sets another. Over a link of 0.5 MB/s, the files that are in flight
-/// together take four minutes.
+/// The request timeout, unless `AWS_TIMEOUT` overrides it. On a 0.5 MB/s link, transferring all files in flight takes
+/// about four minutes.
 pub(super) const REQUEST_TIMEOUT: &str = "15m";
-/// The hint of a failure to find credentials.
-pub(super) const CREDENTIALS_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name \
+/// The hint that is shown when no credentials are found.
+pub(super) const CREDENTIALS_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or select \
                                            a profile with AWS_PROFILE";
 
-/// Returns a client of the bucket. No request is sent yet.
+/// Returns a client for the bucket, without sending a request.
 pub(super) fn open(bucket: &str) -> Result<AmazonS3, Failure> {
     let variables = std::env::vars_os();
     let variables =
@@ -37,7 +37,7 @@ pub(super) fn open(bucket: &str) -> Result<AmazonS3, Failure> {
 }
 
 fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
-    // Every service has single deletes, and some lack bulk deletes.
+    // Some S3-compatible services do not support bulk deletes.
     let mut builder = AmazonS3Builder::new()
         .with_disable_bulk_delete(true)
         .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
@@ -74,7 +74,8 @@ fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
     with_credentials(builder, env, &profile, endpoint.as_ref())
 }
 
-/// Adds the credentials of the profile, or leaves it to the library to ask for those of the machine's role.
+/// Adds the profile's credentials. If it has none, `object_store` obtains those of the pod's, container's or instance's
+/// IAM role.
 fn with_credentials(
     builder: AmazonS3Builder,
     env: &Environment,
@@ -146,7 +147,7 @@ fn endpoint(builder: &AmazonS3Builder) -> Result<Option<Url>, Failure> {
 mod tests {
     use super::*;
 
-    /// Returns the failure of a configuration. No client is built, so nothing is sent.
+    /// Returns the error for an invalid configuration. No client is built, so no request is sent.
     fn refusal(variables: &[(&str, &str)]) -> Failure {
         let env = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         configure(&env.collect()).unwrap_err()

@@ -1,8 +1,8 @@
 //! Writes the files of one partition.
 //!
-//! The files of an earlier backup are reused only while the partition still has exactly their records. They are not if a
-//! recovery has replaced the end of the log, or if the partition was compacted since. The partition is then read again, and only
-//! files with new content are written.
+//! The files of an earlier backup are reused only if the partition still contains exactly their records. If a recovery
+//! has replaced the end of the log, or the partition has been compacted since, the partition is read again from its
+//! start, and only the files whose content changed are written.
 
 use super::snapshot::{Fingerprint, SavedFile, SavedPartition};
 use super::storage::{Listing, Storage};
@@ -27,19 +27,20 @@ use storage::planted;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
-/// A file ends once it has this size. It is in memory until it is written.
+/// The size at which a new file is started. A file is buffered in memory until it is written.
 const FILE_BYTES: u64 = 16 << 20;
-/// The files of all partitions that are being read or written. This bounds the command's memory.
+/// The maximum number of buffered files across all partitions, which bounds the command's memory use.
 const FILES_AT_ONCE: usize = 6;
-/// How often a partition is read before its backup fails because it keeps changing under the reader.
+/// The maximum number of attempts to read a partition that keeps changing during the read.
 const ATTEMPTS_MAX: usize = 5;
-/// The bytes of a batch before its attributes: the offset, the length, the epoch, the version and the checksum.
+/// The length of the batch header before the attributes: base offset, length, leader epoch, magic byte and CRC. A
+/// fingerprint excludes these bytes.
 const UNCHECKED_BYTES: usize = 21;
 
 /// Writes the partitions of one backup.
 pub(super) struct BackupWriter<'a> {
     storage: &'a Storage,
-    /// The files that need not be written again.
+    /// The files that are already stored, and are not written again.
     existing: &'a Listing,
     files: Semaphore,
     bytes_written: AtomicU64,
@@ -50,19 +51,20 @@ pub(super) struct BackupWriter<'a> {
 pub(super) struct PartitionSaveJob<'a> {
     pub(super) log: RemoteLog<'a>,
     pub(super) directory: String,
-    /// The end of the partition when the backup began.
+    /// The partition's high watermark when the backup started, or `None` if it had no leader.
     pub(super) goal: Option<u64>,
     pub(super) is_compacted_only: bool,
-    /// What is saved so far. It begins as the earlier backup left it, and is consistent at all times.
+    /// The state saved so far, initially that of the earlier backup. It is always consistent, so a checkpoint can be
+    /// taken at any time.
     pub(super) saved: Mutex<SavedPartition>,
 }
 
 /// The reason why a partition was not saved.
 #[derive(Debug)]
 pub(super) enum PartitionSaveError {
-    /// The cluster did not serve it. Other partitions may still be saved.
+    /// The partition could not be read from the cluster. Other partitions may still be saved.
     Source(Failure),
-    /// The backup's location failed.
+    /// Writing to the directory or bucket failed.
     Storage(Failure),
     /// The source changed in a way that invalidates what was read.
     Stale,
@@ -71,12 +73,12 @@ pub(super) enum PartitionSaveError {
 /// Reads a partition file by file.
 struct Reader<'a> {
     work: &'a PartitionSaveJob<'a>,
-    /// The partition up to the last file that was read, without its files.
+    /// The partition's state after the last file that was read, with an empty file list.
     state: SavedPartition,
     end: u64,
-    /// The offset after the last page.
+    /// The next offset to fetch.
     fetched: u64,
-    /// The batches of that page that are in no file yet.
+    /// The fetched batches that have not been added to a file yet.
     batches: VecDeque<RecordBatch>,
     horizon: Option<TombstoneHorizon>,
 }
@@ -85,13 +87,13 @@ struct Reader<'a> {
 struct PendingBackupFile<'a> {
     first: u64,
     batches: Vec<RecordBatch>,
-    /// The partition with this file as its last.
+    /// The partition's state once this file is written.
     state: SavedPartition,
     _memory: SemaphorePermit<'a>,
 }
 
 impl<'a> BackupWriter<'a> {
-    /// Returns a saver for a location that has the files `existing`.
+    /// Returns a writer for a location that already contains the files in `existing`.
     pub(super) fn new(storage: &'a Storage, existing: &'a Listing) -> Self {
         let (files, bytes_written) = (Semaphore::new(FILES_AT_ONCE), AtomicU64::default());
         Self { storage, existing, files, bytes_written, warnings: Mutex::default() }
@@ -156,7 +158,7 @@ impl<'a> BackupWriter<'a> {
         Ok(())
     }
 
-    /// Returns the part of an earlier backup that the partition still has, ready to be continued.
+    /// Returns the state to resume from: the files of an earlier backup that still match the partition.
     async fn reusable(
         &self,
         work: &PartitionSaveJob<'_>,
@@ -173,14 +175,14 @@ impl<'a> BackupWriter<'a> {
         };
         if is_continued == Some(false) {
             self.warnings.lock().push(format!(
-                "{name} has lost records before offset {} since the last backup, which still has \
-                 them; reading the partition again",
+                "{name} has lost records before offset {} since the last backup, which still \
+                 contains them; reading the partition again",
                 saved.next
             ));
         } else if (1..log_start).contains(&saved.next) && !work.is_compacted_only {
             let (first, last) = (saved.next, log_start - 1);
             let warning =
-                format!("{name} removed offsets {first} to {last} before any backup had them");
+                format!("{name}: offsets {first} to {last} were removed before they were backed up");
             self.warnings.lock().push(warning);
         }
         let is_current = saved.compaction == Some(compaction) || planted!(BackupKeepsDeleted);
@@ -235,7 +237,8 @@ impl<'a> BackupWriter<'a> {
 }
 
 impl Reader<'_> {
-    /// Moves the end so that it includes the records in whose favour compaction has removed earlier ones.
+    /// Extends the range to read up to the compaction point. Compaction may have removed a value in favor of a later
+    /// record with the same key, and the backup must include that record.
     fn extend_past_compaction(&mut self, history: &PartitionHistory) {
         if history.compaction_decided != UNKNOWN_COMPACTION {
             self.end = self.end.max(history.compaction_decided.compacted_below);
@@ -249,7 +252,7 @@ impl Reader<'_> {
         if self.state.next >= self.end {
             return Ok(None);
         }
-        let memory = files.acquire().await.expect("it is never closed");
+        let memory = files.acquire().await.expect("the semaphore is never closed");
         let (first, mut batches, mut bytes) = (self.state.next, Vec::new(), 0);
         while self.state.next < self.end && bytes < FILE_BYTES {
             match self.batches.pop_front() {
@@ -307,7 +310,7 @@ fn fingerprint(batch: &RecordBatch) -> Fingerprint {
     Fingerprint { base_offset: span(batch).start, checksum }
 }
 
-/// Returns whether a log still has the last batch of its backup, or `None` if that cannot be told.
+/// Returns whether the log still contains the last batch of its backup, or `None` if that cannot be determined.
 async fn has_last_batch(
     log: &RemoteLog<'_>,
     saved: &SavedPartition,
@@ -319,7 +322,7 @@ async fn has_last_batch(
     Ok(found.map(|batch| fingerprint(batch) == expected))
 }
 
-/// Joins pieces into ones of about a mebibyte, because each piece costs a system call.
+/// Coalesces small buffers into buffers of about 1 MiB, because writing each one costs a system call.
 fn join_small(pieces: Vec<Bytes>) -> Vec<Bytes> {
     const PIECE_BYTES: usize = 1 << 20;
     let (mut joined, mut run) = (Vec::new(), Vec::new());

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 use uuid::Uuid;
 
-/// The files of one partition that stay in memory: the one being copied, and the next.
+/// The maximum number of cached files per partition: the one being copied and the prefetched one.
 const CACHED_FILES_MAX: usize = 2;
 
 /// A partition of a backup.
@@ -28,22 +28,23 @@ pub(super) struct SavedLog<'a> {
     topic_id: Uuid,
     directory: String,
     saved: &'a SavedPartition,
-    /// The end of the log. `--until` moves it before that of the backup.
+    /// The end offset of the log. With `--until`, it may be lower than the end of the backup.
     end: u64,
     is_compacted: bool,
-    /// Batches by the first offset of their file.
+    /// The batches of the cached files, keyed by each file's first offset.
     cache: Mutex<VecDeque<(u64, Vec<RecordBatch>)>>,
 }
 
-/// What checking a file has found.
+/// The result of verifying one file.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FileCheckResult {
     pub(super) records: u64,
-    /// The offset of the first record that is as late as the given time.
+    /// The offset of the first record whose timestamp is at or after `--until`.
     pub(super) cut: Option<u64>,
 }
 
-/// Returns a topic of a backup with its partitions. Fails if its description is inconsistent or a file is missing.
+/// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file is missing or has the
+/// wrong size.
 pub(super) fn open_topic<'a>(
     (storage, listing): (&'a Storage, &Listing),
     snapshot: &'a Snapshot,
@@ -58,11 +59,12 @@ pub(super) fn open_topic<'a>(
     let (Some(declared), Some(saved)) =
         (snapshot.cluster.topics.get(name), snapshot.topics.get(name))
     else {
-        return Err(damaged("lacks its settings or its partitions"));
+        return Err(damaged("is missing its settings or its partitions"));
     };
-    // Version 1 read the partitions later than the settings, so it may have more of them.
+    // A version 1 backup read the partitions after the topic metadata, so it may contain more partitions than it
+    // declares.
     if saved.partitions.len() < usize::try_from(declared.partitions.max(1)).unwrap_or(usize::MAX) {
-        return Err(damaged("lacks partitions"));
+        return Err(damaged("is missing partitions"));
     }
     let values = declared.config.iter().map(|(name, value)| (name, Some(value)));
     settings::check(values)
@@ -114,7 +116,7 @@ fn is_covered(partition: &SavedPartition, version: u32) -> bool {
 }
 
 impl<'a> SavedLog<'a> {
-    /// Returns the offsets of the log.
+    /// Returns the log start offset, end offset and leader epoch.
     pub(super) fn ends(&self) -> PartitionEnds {
         PartitionEnds {
             log_start_offset: self.saved.log_start.min(self.end),
@@ -128,12 +130,12 @@ impl<'a> SavedLog<'a> {
         self.saved
     }
 
-    /// Makes the log end before `offset`, unless it ends earlier.
+    /// Lowers the end offset of the log to `offset`. Does nothing if the log ends earlier.
     pub(super) fn cut(&mut self, offset: u64) {
         self.end = self.end.min(offset);
     }
 
-    /// Returns the files that have offsets from `from` to the end of the log.
+    /// Returns the files that cover the offsets from `from` to the end of the log.
     pub(super) fn files_from(&self, from: u64) -> &'a [SavedFile] {
         let files = &self.saved.files;
         let first = files.partition_point(|file| file.next <= from);
@@ -142,7 +144,8 @@ impl<'a> SavedLog<'a> {
         files.get(first..end).unwrap_or_default()
     }
 
-    /// Checks a file down to its records, as the cluster will when it is restored. Finds the first record at or after `until`.
+    /// Verifies a file and validates its records, as a broker does during a restore. Also finds the first record at or
+    /// after `until`.
     pub(super) async fn check(
         &self,
         file: &SavedFile,
@@ -171,7 +174,7 @@ impl<'a> SavedLog<'a> {
         let (sum, batches) =
             read.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
         if format!("{sum:x}") != file.sha256 {
-            return Err(self.damaged(file, "its checksum is wrong"));
+            return Err(self.damaged(file, "checksum mismatch"));
         }
         let batches = batches.map_err(|error| self.damaged(file, &error.to_string()))?;
         let is_inside = |it: &RecordBatch| file.first < span(it).end && span(it).end <= file.next;
@@ -188,7 +191,7 @@ impl<'a> SavedLog<'a> {
         {
             return Ok(batches.clone());
         }
-        // Room is made before the read, so that the bound holds during it too.
+        // Evict before loading, so that the limit also holds during the load.
         let excess = (self.cache.lock().len() + 1).saturating_sub(CACHED_FILES_MAX);
         self.cache.lock().drain(..excess);
         let batches = self.load(file).await?;
@@ -221,7 +224,7 @@ impl Log for SavedLog<'_> {
         })
     }
 
-    /// Returns the rest of the file that has the offset, whatever `_bytes_max` says.
+    /// Returns the rest of the file that contains `from`, regardless of `_bytes_max`.
     async fn read(&self, from: u64, _bytes_max: u64) -> Result<Page, Failure> {
         let log_start = self.ends().log_start_offset;
         if from < log_start {
@@ -238,7 +241,7 @@ impl Log for SavedLog<'_> {
 
     async fn prefetch(&self, from: u64) {
         if let Some(file) = self.files_from(from).first() {
-            // The read that follows reports a failure.
+            // Ignore errors: the next read loads the file again and reports them.
             drop(self.load_cached(file).await);
         }
     }
@@ -254,7 +257,8 @@ fn first_at_or_after(
     log_start: u64,
     until: i64,
 ) -> Result<Option<u64>, BatchError> {
-    // Earlier releases stored the header of a compressed batch as its producer wrote it, possibly without a timestamp.
+    // The maximum timestamp is reliable only in uncompressed batches. Earlier releases stored the header of a
+    // compressed batch as the producer sent it, possibly without that timestamp.
     if batch.compression() == Compression::None && batch.max_timestamp() < until {
         return Ok(None);
     }

@@ -1,7 +1,7 @@
-//! The document that describes one backup: the cluster's setup, and the files with its records.
+//! The manifest of one backup, called a snapshot: the cluster's configuration and the list of record files.
 //!
-//! Version 2 adds the leader epochs and the compaction of each partition, the omissions, and file names that include a checksum.
-//! Its files cover a partition without gaps.
+//! Format version 2 adds each partition's leader epochs and compaction state, the list of omissions, and a checksum in
+//! each file name. Its files cover a partition without gaps.
 
 use super::storage::{Listing, Storage};
 use crate::cli::exit::Exit;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-/// The version that is written. A reader refuses later ones.
+/// The current format version. Snapshots with a higher version are rejected.
 pub(super) const VERSION: u32 = 2;
 /// The directory of the snapshots.
 const SNAPSHOTS: &str = "snapshots";
@@ -24,24 +24,24 @@ pub(super) const RECORDS: &str = "records";
 /// The resolution of snapshot names.
 const SECOND: SignedDuration = SignedDuration::from_secs(1);
 
-/// The description of one backup.
+/// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Snapshot {
     pub(super) version: u32,
     pub(super) cluster_id: Uuid,
-    /// The start of the backup, in the form of RFC 3339.
+    /// The start time of the backup, in RFC 3339 format.
     pub(super) begun: String,
-    /// Whether the backup has everything that the user asked for.
+    /// Whether the backup finished without omissions.
     pub(super) is_complete: bool,
-    /// The value of `--topics`, if the user asked for a subset.
+    /// The value of `--topics`, for a backup of a subset of the topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) selection: Option<String>,
-    /// What a finished but incomplete backup lacks, and why.
+    /// What is missing from a finished but incomplete backup, with the reason for each item.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) omitted: Vec<String>,
-    /// The setup of the cluster, with the offsets of its consumer groups.
+    /// The configuration of the cluster and the committed offsets of its consumer groups.
     pub(super) cluster: Declaration,
-    /// The password verifiers and token hashes by user, if the user asked for them.
+    /// The password verifiers and token hashes by user. Present only with `--include users`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) credentials: Option<BTreeMap<String, UserCredentials>>,
     /// The records, by topic.
@@ -59,7 +59,7 @@ pub(super) struct SavedTopic {
 /// The records of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedPartition {
-    /// The first offset that could be read.
+    /// The log start offset.
     pub(super) log_start: u64,
     /// The offset after the last saved one.
     pub(super) next: u64,
@@ -72,10 +72,11 @@ pub(super) struct SavedPartition {
     /// The leader epochs of the saved offsets. Empty for a cluster below feature level 2.
     #[serde(default)]
     pub(super) epochs: Vec<EpochStart>,
-    /// The compaction that all files reflect; `None` if it is unknown or changed while they were read.
+    /// The compaction state that all files reflect; `None` if it is unknown or changed while they were read.
     #[serde(default)]
     pub(super) compaction: Option<CompactionMark>,
-    /// The last batch that compaction had not changed.
+    /// The fingerprint of the last batch from which compaction had removed no records. The next backup uses it to
+    /// detect a diverged log.
     #[serde(default)]
     pub(super) last_batch: Option<Fingerprint>,
     /// The files, by offset.
@@ -100,13 +101,13 @@ pub(super) struct SavedFile {
     pub(super) bytes: u64,
     /// The checksum of the file, as `sha256sum` prints it.
     pub(super) sha256: String,
-    /// The name within the partition's directory. In version 1 it follows from the offsets.
+    /// The file name within the partition's directory. In version 1 it is derived from the offsets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
 }
 
 impl Snapshot {
-    /// Returns an empty, incomplete snapshot. [`Snapshot::reserve_name`] gives it its time.
+    /// Returns an empty, incomplete snapshot. [`Snapshot::reserve_name`] sets its start time.
     pub(super) fn new(cluster_id: Uuid, selection: Option<String>) -> Self {
         Self {
             version: VERSION,
@@ -140,7 +141,8 @@ impl Snapshot {
         loop {
             let now = Timestamp::now();
             let begun = earliest.map_or(now, |earliest| earliest.max(now));
-            // A longer wait means that a clock was set back. The names must sort by age all the same.
+            // Wait at most one second. A longer wait means that a clock was set back; the name is then in the future,
+            // so that names still sort chronologically.
             sleep(now.duration_until(begun).min(SECOND).unsigned_abs()).await;
             self.begun = begun.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
             if to.create(&path(&self.name()), self.encode()).await? {
@@ -159,7 +161,7 @@ impl Snapshot {
         serde_json::to_vec_pretty(self).expect("keys are strings").into()
     }
 
-    /// Reads the snapshot of this name. One that cannot be parsed gives [`Exit::DiskFailed`].
+    /// Reads the snapshot called `name`. Fails with [`Exit::DiskFailed`] if it cannot be parsed.
     pub(super) async fn read(from: &Storage, name: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Versioned {
@@ -173,7 +175,7 @@ impl Snapshot {
             serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
         if version > VERSION {
             return Err(unreadable(format!(
-                "it has version {version}; this release reads up to {VERSION}"
+                "unsupported format version {version}; this release reads versions up to {VERSION}"
             )));
         }
         serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))
@@ -190,18 +192,18 @@ impl Snapshot {
         from.remove(&path(name)).await
     }
 
-    /// Returns whether the backup has all of a topic.
+    /// Returns whether every partition of a topic was saved completely.
     pub(super) fn has_all_of(&self, topic: &SavedTopic) -> bool {
         self.is_complete || topic.partitions.iter().all(|partition| partition.is_complete)
     }
 
-    /// Returns the failure of a command that needs a complete backup.
+    /// Returns the error for a command that requires a complete backup.
     pub(super) fn incomplete(&self, exit: Exit) -> Failure {
         let name = self.name();
         let message = match self.omitted.as_slice() {
-            [] => format!("backup {name} is not complete: it was interrupted, or is still running"),
+            [] => format!("backup {name} is incomplete: it was interrupted, or is still running"),
             omitted => {
-                format!("backup {name} is not complete. It lacks:\n  {}", omitted.join("\n  "))
+                format!("backup {name} is incomplete. Missing:\n  {}", omitted.join("\n  "))
             }
         };
         Failure::new(exit, message)
@@ -238,7 +240,7 @@ impl SavedTopic {
 }
 
 impl SavedFile {
-    /// Describes a new file. Kafka's tools take the part of the name before the first dot for the base offset.
+    /// Describes a new file. The name starts with the base offset and a dot, as Kafka's tools expect of a segment file.
     pub(super) fn new(first: u64, next: u64, bytes: u64, sha256: String) -> Self {
         let name = format!("{first:020}.{next}.{}.log", sha256.get(..16).unwrap_or_default());
         Self { first, next, bytes, sha256, name: Some(name) }
@@ -252,7 +254,7 @@ impl SavedFile {
         }
     }
 
-    /// Returns whether a listing has the file at `path` with the right size.
+    /// Returns whether the listing contains a file at `path` with the expected size.
     pub(super) fn is_in(&self, listing: &Listing, path: &str) -> bool {
         listing.get(path).is_some_and(|listed| listed.bytes == self.bytes)
     }

@@ -16,17 +16,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The address at which a machine of AWS gets the credentials of its role.
+/// The address of the EC2 instance metadata service, which provides the credentials of an instance's IAM role.
 const ROLE_SERVICE: &str = "169.254.169.254";
-/// How long a listing may go without a result, or a delete without an answer.
+/// The timeout for a delete request, and for each result of a listing.
 const ANSWER_TIMEOUT: Duration = Duration::from_mins(4);
-/// The library stops repeating a request after three minutes. A transfer that failed later than that gets further attempts.
+/// The duration after which `object_store` no longer retries a request, and the number of additional attempts for a
+/// transfer that fails after that long.
 const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
 
-/// The location that a command names.
+/// The backup location argument of a command.
 #[derive(Debug, Args)]
 pub(super) struct Location {
-    /// A directory, or a bucket; AWS_… variables or an AWS profile give its credentials and endpoint
+    /// A directory or an S3 bucket; credentials and endpoint come from AWS_… variables or an AWS profile
     #[arg(value_name = "DIR|s3://BUCKET/PREFIX")]
     place: String,
 }
@@ -42,7 +43,7 @@ pub(super) struct Storage {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ListedFile {
     pub(super) bytes: u64,
-    /// When it was written, in milliseconds since the Unix epoch.
+    /// The modification time, in milliseconds since the Unix epoch.
     pub(super) written_ms: i64,
 }
 
@@ -67,7 +68,7 @@ impl Location {
             None if looks_like_url(&name) => {
                 let message = format!("{name}: expected a directory or s3://BUCKET/PREFIX");
                 return Err(Failure::new(Exit::Usage, message)
-                    .hint("if this is a directory, write ./ in front of it"));
+                    .hint("if this is a directory, prefix it with ./"));
             }
             None => {
                 let path = std::path::Path::new(&name);
@@ -76,7 +77,7 @@ impl Location {
                 }
                 let path = fs::canonicalize(path).map_err(|error| Failure::file(path, &error))?;
                 let store = LocalFileSystem::new_with_prefix(path);
-                // A file that a snapshot names must survive a power cut.
+                // Enable fsync, so that every file that a snapshot refers to survives a power failure.
                 Arc::new(store.map_err(|error| failure(&name, &error))?.with_fsync(true))
             }
         };
@@ -111,7 +112,8 @@ impl Storage {
         match self.store.put_opts(&location, content.clone().into(), options).await {
             Ok(_) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),
-            // Some services and file systems lack conditional writes. Any other cause makes this write fail too.
+            // Some services and file systems do not support conditional writes, so fall back to a plain write. If the
+            // error had another cause, that write fails too.
             Err(_unsupported) => self.write(path, vec![content]).await.map(|()| true),
         }
     }
@@ -161,7 +163,7 @@ impl Storage {
         self.answer(path, delete).await
     }
 
-    /// Awaits a small request, which need not get the long timeout of a transfer.
+    /// Awaits a list or delete request, with a shorter timeout than a transfer has.
     async fn answer<T>(
         &self,
         path: &str,
@@ -169,7 +171,7 @@ impl Storage {
     ) -> Result<T, Failure> {
         let answered = timeout(ANSWER_TIMEOUT, request).await.map_err(|_elapsed| {
             let (name, seconds) = (&self.name, ANSWER_TIMEOUT.as_secs());
-            Failure::new(Exit::Unavailable, format!("{name}: no answer within {seconds} s"))
+            Failure::new(Exit::Unavailable, format!("{name}: no response within {seconds} s"))
         })?;
         answered.map_err(|error| self.failed(path, &error))
     }
@@ -203,7 +205,7 @@ fn failure(what: &str, error: &Error) -> Failure {
     failure.hint(format!("AWS_TIMEOUT limits each request; the default is {}", s3::REQUEST_TIMEOUT))
 }
 
-/// Returns an element of a service's XML error, which the library quotes in full.
+/// Extracts an element from the XML error response that `object_store` includes in its error message.
 fn between<'a>(text: &'a str, element: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{element}>"))?;
     Some(rest.split_once(&format!("</{element}>"))?.0)

@@ -1,4 +1,4 @@
-//! `ottla backup list` and `verify`, and the choice of a backup that `verify` and `restore` share.
+//! `ottla backup list` and `verify`, and the snapshot selection that `verify` and `restore` share.
 
 use super::saved::{FileCheckResult, SavedLog, open_topic};
 use super::snapshot::{RECORDS, SavedFile, Snapshot};
@@ -13,7 +13,7 @@ use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-/// The files that are checked concurrently. Each is in memory meanwhile.
+/// The maximum number of files that are verified concurrently. Each is held in memory.
 const FILES_AT_ONCE: usize = 4;
 
 /// Flags of `ottla backup list`.
@@ -90,7 +90,7 @@ pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, F
                 _ if listed.error.is_some() => "no, unreadable".to_owned(),
                 (true, None, _) => "yes".to_owned(),
                 (true, Some(pattern), _) => format!("yes, for --topics {pattern}"),
-                (false, _, Some(first)) => format!("no, lacks {first}"),
+                (false, _, Some(first)) => format!("no, missing {first}"),
                 (false, _, None) => "no, interrupted or running".to_owned(),
             };
             let (topics, size) = (listed.topics.to_string(), Size(listed.bytes).to_string());
@@ -101,7 +101,7 @@ pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, F
     Ok(Exit::Done)
 }
 
-/// Makes every check that a restore makes on the backup itself.
+/// Runs all checks that a restore runs on the backup itself.
 pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, Failure> {
     let from = args.location.open(false)?;
     let snapshot = choose(&from, args.snapshot.as_deref(), &[], output).await?;
@@ -129,7 +129,8 @@ pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, 
     Ok(Exit::Done)
 }
 
-/// Returns the topics of a backup. Version 1 also lists the settings of topics that were deleted while it was written.
+/// Returns the names of the topics in a backup. Topics that a version 1 snapshot declares without records are ignored,
+/// because they were deleted during the backup.
 pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
     let declared = snapshot.cluster.topics.keys().filter(|_| snapshot.version > 1);
     let mut names: Vec<&str> = declared.chain(snapshot.topics.keys()).map(String::as_str).collect();
@@ -138,7 +139,7 @@ pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
     names
 }
 
-/// Reads and checks files, and returns what was found in each.
+/// Reads and verifies files, and returns one result per file, in order.
 pub(super) async fn check_files(
     files: &[(&SavedLog<'_>, &SavedFile)],
     until: Option<i64>,
@@ -159,9 +160,10 @@ pub(super) async fn check_files(
     checked
 }
 
-/// Returns the backup of this name, or else the newest complete one.
+/// Returns the backup called `name`, or else the newest complete one.
 ///
-/// A backup of a subset is chosen only if it has all of `topics`, or if there is no backup of the whole cluster.
+/// A backup created with `--topics` is selected only if it contains all of `topics`, or if there is no complete backup
+/// of the whole cluster.
 pub(super) async fn choose(
     from: &Storage,
     name: Option<&str>,
@@ -174,13 +176,13 @@ pub(super) async fn choose(
     };
     if snapshot.version == 1 {
         output.warn(format!(
-            "backup {} has format 1, which cannot show that it is free of deleted keys, of records \
-             that `ottla recover` replaced, and of omitted topics",
+            "backup {} has format 1, so it may contain deleted keys or records that `ottla recover` \
+             replaced, and topics may be missing from it",
             snapshot.name()
         ));
     }
     if let Some(pattern) = snapshot.selection.as_ref().filter(|_| topics.is_empty()) {
-        output.note(format!("backup {} has only the topics that match {pattern}", snapshot.name()));
+        output.note(format!("backup {} contains only the topics that match {pattern}", snapshot.name()));
     }
     Ok(snapshot)
 }
@@ -192,11 +194,11 @@ async fn newest(
 ) -> Result<Snapshot, Failure> {
     let mut subset = None;
     for name in Snapshot::names(from).await?.iter().rev() {
-        let hinted = |failure: Failure| failure.hint("--snapshot names an earlier backup");
+        let hinted = |failure: Failure| failure.hint("select an earlier backup with --snapshot");
         let snapshot = Snapshot::read(from, name).await.map_err(hinted)?;
         let has_topics = topics.iter().all(|topic| snapshot.topics.contains_key(topic.as_str()));
         if !snapshot.is_complete {
-            output.warn(format!("skipped the newer backup {name}, which is not complete"));
+            output.warn(format!("skipped the newer backup {name}, which is incomplete"));
         } else if snapshot.selection.is_none() || (has_topics && !topics.is_empty()) {
             return Ok(snapshot);
         } else {

@@ -1,4 +1,4 @@
-//! Plans and applies what belongs to a cluster as a whole: users, ACLs, quotas and the settings of all brokers.
+//! Plans and applies changes to cluster-wide state: users, ACLs, quotas and dynamic broker settings.
 
 use super::remote::RemoteCluster;
 use crate::cli::exit::Exit;
@@ -12,7 +12,7 @@ use server::config::check_live;
 use server::security::{Password, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The ACLs in one request.
+/// The maximum number of ACLs per request.
 const RULES_AT_ONCE: usize = 5000;
 
 /// A kind of cluster-wide state.
@@ -20,18 +20,18 @@ const RULES_AT_ONCE: usize = 5000;
 pub(crate) enum ClusterStateKind {
     /// Users with their password verifiers and token hashes
     Users,
-    /// Access rules
+    /// ACLs
     Acls,
-    /// Quotas of users, client ids and addresses
+    /// Quotas of users, client ids and IP addresses
     Quotas,
-    /// The settings of all brokers (`ottla config`)
+    /// Cluster-wide broker settings (`ottla config`)
     Settings,
 }
 
 /// The user, the client id and the address that a quota applies to.
 type QuotaOwner = (Option<String>, Option<String>, Option<String>);
 
-/// The cluster-wide state of a cluster or a backup. The parts that were not read are empty.
+/// The cluster-wide state of a cluster or a backup. Kinds that were not read are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ClusterWideState {
     pub(crate) users: BTreeMap<String, UserCredentials>,
@@ -40,7 +40,7 @@ pub(crate) struct ClusterWideState {
     pub(crate) settings: BTreeMap<String, String>,
 }
 
-/// The changes that bring a target's cluster-wide state to that of a source.
+/// The changes that make the target's cluster-wide state match the source's.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterWideStatePlan {
     set: ClusterWideState,
@@ -48,13 +48,13 @@ pub(crate) struct ClusterWideStatePlan {
     pub(crate) lines: Vec<String>,
 }
 
-/// Indexes quotas by their owners.
+/// Indexes quotas by the entity that they apply to.
 pub(crate) fn by_owner(quotas: Vec<OwnedQuota>) -> BTreeMap<QuotaOwner, OwnedQuota> {
     let owner = |it: &OwnedQuota| (it.user.clone(), it.client_id.clone(), it.ip.clone());
     quotas.into_iter().map(|quota| (owner(&quota), quota)).collect()
 }
 
-/// Names the owner of a quota.
+/// Formats the entity that a quota applies to, such as `user alice, client app`.
 pub(crate) fn quota_owner(quota: &OwnedQuota) -> String {
     let part =
         |kind: &str, name: &Option<String>| name.as_ref().map(|name| format!("{kind} {name}"));
@@ -64,7 +64,7 @@ pub(crate) fn quota_owner(quota: &OwnedQuota) -> String {
 }
 
 impl ClusterStateKind {
-    /// Returns the name that `--include` takes.
+    /// Returns the value that selects this kind in `--include`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Users => "users",
@@ -76,7 +76,7 @@ impl ClusterStateKind {
 }
 
 impl ClusterWideState {
-    /// Reads these parts of a cluster.
+    /// Reads the given kinds of state from a cluster.
     pub(crate) async fn read(
         remote: &RemoteCluster,
         parts: &[ClusterStateKind],
@@ -87,8 +87,8 @@ impl ClusterWideState {
                 ClusterStateKind::Users => {
                     access.users = match remote.retry(|| client.export_credentials()).await {
                         Err(error) if error.code() == Some(404) => {
-                            let message = "this cluster's release cannot export or import users";
-                            return Err(Failure::new(Exit::Conflict, message).hint("upgrade it"));
+                            let message = "this cluster's version does not support exporting or importing users";
+                            return Err(Failure::new(Exit::Conflict, message).hint("upgrade the cluster"));
                         }
                         users => users?,
                     };
@@ -110,7 +110,7 @@ impl ClusterWideState {
         Ok(access)
     }
 
-    /// Returns the number of entries of a part.
+    /// Returns the number of entries of one kind.
     pub(crate) fn len(&self, part: ClusterStateKind) -> usize {
         match part {
             ClusterStateKind::Users => self.users.len(),
@@ -120,7 +120,7 @@ impl ClusterWideState {
         }
     }
 
-    /// Removes the entries of a part.
+    /// Removes all entries of one kind.
     pub(crate) fn clear(&mut self, part: ClusterStateKind) {
         match part {
             ClusterStateKind::Users => self.users.clear(),
@@ -130,7 +130,7 @@ impl ClusterWideState {
         }
     }
 
-    /// Returns the entries that `other` lacks or has with another value.
+    /// Returns the entries that are missing from `other` or have a different value there.
     pub(crate) fn differing_from(&self, other: &Self) -> Self {
         let mut left = self.clone();
         left.users.retain(|name, user| other.users.get(name) != Some(user));
@@ -140,7 +140,8 @@ impl ClusterWideState {
         left
     }
 
-    /// Keeps the entries whose names `other` has, or those whose names it lacks.
+    /// Keeps only the entries whose keys are in `other` if `is_in_other` is set, and only the remaining entries
+    /// otherwise.
     fn retain_by_name(&mut self, other: &Self, is_in_other: bool) {
         self.users.retain(|name, _| other.users.contains_key(name) == is_in_other);
         self.rules.retain(|rule| other.rules.contains(rule) == is_in_other);
@@ -176,10 +177,10 @@ impl ClusterWideState {
 }
 
 impl ClusterWideStatePlan {
-    /// Plans to give the target, which has `found`, the entries of `wanted`.
+    /// Plans the changes from the target's current state, `found`, to the state `wanted`.
     ///
-    /// An entry that `wanted` lacks is removed only if `removable` has it too. The user who runs the command is never changed
-    /// and keeps its ACLs, because the command would lock itself out.
+    /// An entry that is not in `wanted` is removed only if it is in `removable`. The user who runs the command is never
+    /// modified and keeps its ACLs, so that the command cannot lock itself out.
     pub(crate) fn new(
         target: &Inventory,
         (found, removable): (&ClusterWideState, &ClusterWideState),
@@ -218,8 +219,8 @@ impl ClusterWideStatePlan {
             }
             let name = part.name();
             if operation == "alter" && target.user.is_none() {
-                let message = format!("the target has no access control, so it takes no {name}");
-                return Err(Failure::new(Exit::Conflict, message).hint("start it with --secure"));
+                let message = format!("cannot copy {name}: the target cluster is unsecured");
+                return Err(Failure::new(Exit::Conflict, message).hint("start its nodes with --secure"));
             }
             if target.denied.iter().any(|denied| denied == operation) {
                 let message = format!("not allowed: {operation} on the cluster, to copy {name}");
@@ -233,7 +234,7 @@ impl ClusterWideStatePlan {
         let (set, remove, mut lines) = (&self.set, &self.remove, Vec::new());
         lines.extend(set.settings.iter().map(|(name, value)| {
             let before = found.settings.get(name).map_or("default", String::as_str);
-            format!("~ setting {name} was {before}, becomes {value}")
+            format!("~ setting {name}: from {before} to {value}")
         }));
         lines.extend(remove.settings.keys().map(|name| format!("- setting {name}")));
         let sign = |name: &String| if found.users.contains_key(name) { '~' } else { '+' };
@@ -248,7 +249,7 @@ impl ClusterWideStatePlan {
         lines
     }
 
-    /// Makes the changes.
+    /// Applies the changes to the target cluster.
     pub(crate) async fn apply(&self, target: &RemoteCluster) -> Result<(), Failure> {
         let (client, set, remove) = (target.client(), &self.set, &self.remove);
         let settings = set.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
@@ -260,7 +261,7 @@ impl ClusterWideStatePlan {
         for (name, user) in &set.users {
             target.retry(|| client.import_credentials(name, user)).await?;
         }
-        // Denials come first and go last, so that no intermediate state allows more than the source does.
+        // Add deny ACLs first and remove them last, so that no intermediate state allows more than the source does.
         let in_order = |rules: &BTreeSet<AccessRule>, first: &str| {
             let mut rules: Vec<AccessRule> = rules.iter().cloned().collect();
             rules.sort_by_key(|rule| rule.permission != first);
@@ -288,13 +289,13 @@ impl ClusterWideStatePlan {
     }
 }
 
-/// Describes entries that are left out although the target lacks them.
+/// Returns the warning for entries that are missing from the target but are not copied.
 pub(crate) fn left_out(part: ClusterStateKind, count: usize, why: &str) -> String {
     let noun = match part {
         ClusterStateKind::Users => "user",
-        ClusterStateKind::Acls => "access rule",
+        ClusterStateKind::Acls => "ACL",
         ClusterStateKind::Quotas => "quota",
         ClusterStateKind::Settings => "broker setting",
     };
-    format!("! {} left out: {why}", counted(count, noun))
+    format!("! skipped {}: {why}", counted(count, noun))
 }

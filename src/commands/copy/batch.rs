@@ -7,7 +7,7 @@ use protocol::batch::{BatchError, Compression, Record, RecordBatch};
 use server::config::INFLATED_BATCH_BYTES_MAX;
 use std::ops::Range;
 
-/// The bytes of keys after which a batch of added tombstones ends.
+/// The size at which a new batch of generated tombstones is started.
 const TOMBSTONE_BATCH_BYTES: usize = 512 << 10;
 
 /// A record with its offset.
@@ -18,7 +18,7 @@ pub(crate) fn split(what: &str, bytes: Bytes) -> Result<Vec<RecordBatch>, Failur
     RecordBatch::split_stored(bytes).map_err(|error| damaged(what, &error))
 }
 
-/// Converts the error of a batch that cannot be decoded.
+/// Converts a batch decoding error into a failure that names the log.
 pub(crate) fn damaged(what: &str, error: &BatchError) -> Failure {
     Failure::new(Exit::DiskFailed, format!("{what}: {error}"))
 }
@@ -30,7 +30,7 @@ pub(crate) fn span(batch: &RecordBatch) -> Range<u64> {
     first..next
 }
 
-/// Returns whether each offset of a batch has a record.
+/// Returns whether a batch has a record at every offset that it spans, that is, compaction has removed none.
 pub(crate) fn is_whole(batch: &RecordBatch) -> bool {
     batch.record_count() == batch.span()
 }
@@ -40,7 +40,7 @@ pub(crate) fn bytes_of(batches: &[RecordBatch]) -> u64 {
     batches.iter().map(|batch| u64::try_from(batch.bytes().len()).unwrap_or(0)).sum()
 }
 
-/// Returns a batch without records that makes a log end at `end`. The broker fills the offsets before it.
+/// Returns an empty batch that advances the log end offset to `end`. The broker fills any gap before it.
 pub(crate) fn hole_before(end: u64) -> RecordBatch {
     RecordBatch::hole(signed(end) - 1, 1)
 }
@@ -73,7 +73,7 @@ pub(crate) fn within(
     Ok(kept)
 }
 
-/// Takes tombstones from `pending` and puts them at the first offsets of `range` that have no record.
+/// Moves tombstones from `pending` into the lowest offsets of `range` that have no record, splitting batches as needed.
 pub(crate) fn fill(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,

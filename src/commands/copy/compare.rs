@@ -9,16 +9,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::sync::Semaphore;
 
-/// The offsets at the end of a copy that are compared first. Without a common record, the window grows by this factor.
+/// The number of offsets at the end of a copy that are compared first. While no common record is found, the window
+/// moves back and grows by this factor.
 const WINDOW: u64 = 16;
-/// The bytes of keys that a search for deleted keys holds. Beyond it, the keys are split over several passes.
+/// The memory limit for keys in a search for deleted keys. A search that exceeds it is split into several passes.
 const KEYS_BYTES_MAX: usize = 64 << 20;
-/// The memory that a key takes in a map, apart from its bytes.
+/// The estimated memory overhead of one key in a map.
 const KEY_OVERHEAD_BYTES: usize = 96;
-/// The most parts into which the keys are split.
+/// The maximum number of hash buckets that the keys are split into, with one pass per bucket.
 const PASSES_MAX: u32 = 256;
 
-/// One search at a time, so that [`KEYS_BYTES_MAX`] bounds the process.
+/// Allows one search at a time, so that [`KEYS_BYTES_MAX`] applies to the whole process.
 static SEARCH: Semaphore = Semaphore::const_new(1);
 
 /// The result of comparing the last records that two logs have in common.
@@ -76,7 +77,8 @@ pub(super) async fn first_offset(
     Ok(Cursor::new(log, range).next().await?.map(|(offset, _)| offset))
 }
 
-/// Returns a tombstone for each key that has a value in the `copied` range of the copy, and no record at all in the source.
+/// Returns a tombstone for each key that has a value in the `copied` range of the copy, but no longer has a record in
+/// the source.
 ///
 /// The source has deleted these keys and has since removed their tombstones too.
 pub(super) async fn missed_tombstones(
@@ -86,7 +88,7 @@ pub(super) async fn missed_tombstones(
 ) -> Result<Vec<Record>, Failure> {
     let _turn = SEARCH.acquire().await;
     let (mut tombstones, mut bytes) = (Vec::new(), 0);
-    // A part is the keys whose checksum leaves this remainder for this modulus.
+    // Each pass covers one hash bucket: the keys whose CRC modulo `modulus` equals `remainder`.
     let mut parts = vec![(0, 1)];
     while let Some((remainder, modulus)) = parts.pop() {
         let is_in_part = |key: &[u8]| crc32c::crc32c(key) % modulus == remainder;
@@ -104,7 +106,7 @@ pub(super) async fn missed_tombstones(
             }
             Some(_) | None => {
                 let message = format!(
-                    "{} has missed more deletions than {} MiB of keys can hold",
+                    "{} has missed too many tombstones: the deleted keys exceed the limit of {} MiB",
                     copy.name(),
                     KEYS_BYTES_MAX >> 20
                 );
@@ -138,7 +140,7 @@ impl KeyTimestamps {
     }
 }
 
-/// Returns the deleted keys of one part, or `None` if the search needs more than [`KEYS_BYTES_MAX`].
+/// Returns the deleted keys in one hash bucket, or `None` if the search needs more than [`KEYS_BYTES_MAX`].
 async fn deleted_keys(
     source: &impl Log,
     copy: &impl Log,
@@ -159,8 +161,9 @@ async fn deleted_keys(
             return Ok(None);
         }
     }
-    // What is left was either overwritten or deleted. A compaction during the search may have used records that came after it
-    // began, so the search continues until it has passed the last compaction.
+    // The remaining keys were either overwritten or deleted, so discard those that have a later record in the source. A
+    // concurrent compaction may have removed a value in favor of a record that was appended after the search started,
+    // so keep reading until the latest compaction point is passed.
     let mut unread = copied.end..source.history().await?.ends.high_watermark;
     while !keys.times.is_empty() && !unread.is_empty() {
         let mut later = Cursor::new(source, unread.clone());

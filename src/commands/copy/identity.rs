@@ -1,14 +1,15 @@
-//! Decides whether an existing topic is a copy of a source, so that more of the source may be appended to it.
+//! Decides whether an existing target topic is a copy of the source topic, so that copying can resume. A topic's
+//! *origin* is the source cluster and topic that the target's metadata records for it.
 //!
-//! | the target topic | is accepted if no record contradicts the source, and |
+//! | the target topic | is accepted if none of its records differs from the source's, and |
 //! |---|---|
-//! | has no offsets | always |
-//! | has this source as its origin, and had no other writer | its recorded epochs are those of the source |
+//! | has never been written to | always |
+//! | has this source as its origin, and had no other writer | its recorded leader epochs match the source's |
 //! | has had another writer, or has another source | the source has the last record of each partition |
 //! | has an earlier topic of the same name as its origin | never |
-//! | has no origin | it shares a record with the source, or has none that could be foreign |
+//! | has no origin | it shares a record with the source, or the source's retention or compaction explains why it shares none |
 //!
-//! With `--adopt`, only the absence of contradictions is required.
+//! With `--adopt`, a topic is accepted unless its leader epochs or records conflict with the source's.
 
 use super::compare::{self, LogTailComparison};
 use super::lineage::{self, Lineage};
@@ -20,42 +21,43 @@ use protocol::api::{CopyState, EpochStart, InventoryTopic, OriginView, Partition
 use std::ops::Range;
 use storage::planted;
 
-/// What it takes to accept a topic.
+/// The evidence that is required to accept an existing topic as a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TopicMatchRequirement {
-    /// The recorded epochs must not contradict the source.
+    /// The recorded leader epochs must be consistent with the source's.
     Epochs,
     /// The source must have the last record of each partition.
     LastRecord,
     /// The topic must share some record with the source.
     AnyRecord,
-    /// The user vouches for the topic.
+    /// The user declared the topic to be a copy with `--adopt`, so no evidence is required.
     Adopted,
 }
 
 /// The result of checking one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PartitionCheckResult {
-    /// The partition shares a record with the source.
+    /// The partition shares a record with the source, or was adopted.
     Confirmed,
-    /// Nothing speaks against the partition.
+    /// The partition is consistent with being a copy, although its records do not prove it.
     Plausible,
-    /// The partition has records that the source can neither confirm nor contradict.
+    /// The partition has records that cannot be compared, because the source has none at those offsets.
     Unconfirmed,
 }
 
-/// One partition of an existing topic, with the partition that it is to continue.
+/// A partition of an existing target topic, paired with its source partition.
 pub(super) struct PartitionPair<'a, S, C> {
     pub(super) source: &'a S,
     pub(super) history: &'a PartitionHistory,
     pub(super) copy: &'a C,
-    /// The offsets of the copy.
+    /// The offset range of the copy.
     pub(super) copied: Range<u64>,
-    /// The source's epochs when the copy was written.
+    /// The source's leader epochs, as recorded when the copy was written.
     pub(super) recorded: &'a [EpochStart],
 }
 
-/// Returns the proof that a topic with offsets needs, or refuses it.
+/// Returns the evidence that a non-empty target topic requires. Fails if it is a copy of a deleted topic of the same
+/// name.
 pub(super) fn required_proof(
     source: &SourceTopic,
     target: &InventoryTopic,
@@ -87,7 +89,8 @@ pub(super) fn required_proof(
 }
 
 impl<S: Log, C: Log> PartitionPair<'_, S, C> {
-    /// Refuses a partition whose epochs or records contradict the source. Returns the lineage and the evidence otherwise.
+    /// Fails if the partition's leader epochs or records conflict with the source's. Otherwise returns the results of
+    /// both comparisons.
     pub(super) async fn check_consistent(&self) -> Result<(Lineage, LogTailComparison), Failure> {
         let (name, end, ends) = (self.copy.name(), self.copied.end, self.history.ends);
         let lineage = lineage::compare(self.recorded, self.history, end);
@@ -106,7 +109,7 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
         }
     }
 
-    /// Checks a partition that has offsets.
+    /// Checks a partition whose end offset is above zero against the required evidence.
     pub(super) async fn check(
         &self,
         proof: TopicMatchRequirement,
@@ -123,7 +126,7 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
             TopicMatchRequirement::Epochs if lineage == Lineage::Recovered => Err(recovered(&name)),
             TopicMatchRequirement::LastRecord => Err(unverifiable(
                 &name,
-                "it has had another writer or source, and the source lacks its last record",
+                "it has had another writer or source, and its last record is not in the source",
             )),
             TopicMatchRequirement::Epochs | TopicMatchRequirement::Adopted => {
                 Ok(PartitionCheckResult::Plausible)
@@ -132,7 +135,8 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
                 Ok(PartitionCheckResult::Confirmed)
             }
             TopicMatchRequirement::AnyRecord if is_empty => Ok(PartitionCheckResult::Plausible),
-            // The source has overwritten each key of a true copy.
+            // If this is a real copy, compaction removed its records from the source because every key has a later
+            // record there.
             TopicMatchRequirement::AnyRecord if is_compacted => {
                 let copied = self.copied.clone();
                 let missing = compare::missed_tombstones(self.source, self.copy, copied).await?;
@@ -150,7 +154,7 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
     }
 }
 
-/// Refuses a topic of which some partition is in doubt and none is confirmed.
+/// Fails if at least one partition of the topic is unconfirmed and none is confirmed.
 pub(super) fn check_findings(
     topic: &str,
     findings: &[PartitionCheckResult],
@@ -164,7 +168,7 @@ pub(super) fn check_findings(
     Ok(())
 }
 
-/// Refuses a copy that ends at `end` if its source is shorter or has diverged.
+/// Fails if the source ends before `end`, the end offset of the copy, or has diverged from the copy.
 pub(super) fn check_lineage(
     name: &str,
     lineage: Lineage,
@@ -175,26 +179,28 @@ pub(super) fn check_lineage(
         Lineage::Shorter => format!("it ends at offset {end}, and the source at {source_end}"),
         Lineage::Diverged if !planted!(CopyIgnoresRecovery) => format!(
             "the source lost records before offset {end}, for example in `ottla recover`, and \
-             has others in their place"
+             now has different records at those offsets"
         ),
         Lineage::Diverged | Lineage::Same | Lineage::Recovered | Lineage::Unknown => return Ok(()),
     };
     Err(other_records(name, &why))
 }
 
-/// Returns the refusal of a copy whose source was recovered at an unknown offset.
+/// Returns the error for a copy whose source went through `ottla recover` and may have been truncated at an unknown
+/// offset.
 pub(super) fn recovered(name: &str) -> Failure {
-    unverifiable(name, "the source was recovered, and has removed the records to compare")
+    unverifiable(name, "the source was recovered, and no longer has the records to compare")
 }
 
-/// Returns the refusal of a topic or partition that is not a copy.
+/// Returns the error for a topic or partition that is not a copy of its source.
 pub(super) fn other_records(name: &str, why: &str) -> Failure {
-    // The hint has no command to paste: it would go to the default cluster, which may be the source.
-    Failure::new(Exit::Conflict, format!("{name} has other records than its source: {why}"))
-        .hint("delete the topic in the target cluster if nobody needs it there")
+    // The hint deliberately contains no command: if pasted, it would run against the default cluster, which may be the
+    // source.
+    Failure::new(Exit::Conflict, format!("{name} does not match its source: {why}"))
+        .hint("delete the topic in the target cluster if it is not needed there")
 }
 
 fn unverifiable(name: &str, why: &str) -> Failure {
-    Failure::new(Exit::Conflict, format!("{name} may have other records than its source: {why}"))
-        .hint("if the topic is a copy, name it with --adopt; otherwise delete it in the target cluster")
+    Failure::new(Exit::Conflict, format!("{name} may not match its source: {why}"))
+        .hint("if the topic is a copy, pass --adopt TOPIC; otherwise delete it in the target cluster")
 }

@@ -9,11 +9,11 @@ use std::ops::Range;
 /// The relation of a source log to an earlier copy of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lineage {
-    /// The source continues the copy.
+    /// The copy is a prefix of the source.
     Same,
     /// The source ends before the copy does.
     Shorter,
-    /// The source has other records at the last offsets of the copy.
+    /// The source has a different leader epoch at the last offset of the copy.
     Diverged,
     /// The source was recovered, and has removed the records that would show whether the copy is affected.
     Recovered,
@@ -21,13 +21,14 @@ pub(crate) enum Lineage {
     Unknown,
 }
 
-/// Returns the epoch of an offset, if the list reaches back to it.
+/// Returns the leader epoch of an offset, or `None` if the offset precedes the first listed epoch.
 pub(crate) fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u64> {
     let begun = epochs.partition_point(|start| start.start_offset <= offset);
     epochs.get(begun.checked_sub(1)?).map(|start| start.epoch)
 }
 
-/// Compares a source with a copy that ends at `end` and was made when the source had the epochs `recorded`.
+/// Compares a source with a copy that ends at `end`. `recorded` holds the source's leader epochs at the time of
+/// copying.
 pub(crate) fn compare(recorded: &[EpochStart], source: &PartitionHistory, end: u64) -> Lineage {
     let Some(last) = end.checked_sub(1) else { return Lineage::Same };
     if source.ends.high_watermark < end {
@@ -55,7 +56,7 @@ pub(crate) fn window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>, u64) 
     (window, rest.next().map_or(u64::MAX, |start| start.start_offset))
 }
 
-/// Returns whether `recorded` gives each offset of `range` the epoch that `source` gives it.
+/// Returns whether `recorded` agrees with `source` on the leader epoch of every offset in `range` that `source` covers.
 pub(crate) fn describes(
     recorded: &[EpochStart],
     source: &[EpochStart],

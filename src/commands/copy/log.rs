@@ -33,16 +33,16 @@ pub(crate) trait Log {
     /// Returns `TOPIC-PARTITION`, for messages.
     fn name(&self) -> String;
 
-    /// Returns the current history.
+    /// Returns the partition's current offsets, leader epochs and compaction state.
     async fn history(&self) -> Result<PartitionHistory, Failure>;
 
-    /// Reads about `bytes_max` from an offset. An offset outside of the log gives a page without batches.
+    /// Reads about `bytes_max` bytes from an offset. Returns an empty page if the offset is out of range.
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure>;
 
-    /// Prepares a read from an offset, while the caller is busy with the previous page.
+    /// Prefetches the data at an offset while the caller processes the previous page.
     async fn prefetch(&self, _from: u64) {}
 
-    /// Frees the memory that earlier reads have kept.
+    /// Frees any data that earlier reads have cached.
     fn release(&self) {}
 }
 
@@ -57,7 +57,8 @@ pub(crate) struct RemoteLog<'a> {
 }
 
 impl<'a> RemoteLog<'a> {
-    /// Returns a partition of the topic that has this name and id in `remote`. `source` gives the name and the settings.
+    /// Returns a partition of the topic with id `id` in `remote`. The topic's name and settings are taken from
+    /// `source`.
     pub(crate) fn new(
         remote: &'a RemoteCluster,
         source: &SourceTopic,
@@ -104,7 +105,8 @@ impl Log for RemoteLog<'_> {
         match self.remote.fetch(self.place(), from, (bytes_max, self.batch_bytes_max)).await {
             Ok(fetched) => {
                 let batches = batch::split(&self.name(), fetched.batches)?;
-                // A trim that followed the read does not affect the page.
+                // The reported log start offset may reflect a trim after the read, which must not exclude the fetched
+                // batches.
                 let limit = if batches.is_empty() { u64::MAX } else { from };
                 let log_start = fetched.log_start.min(limit);
                 Ok(Page { batches, log_start, next: fetched.next.max(log_start).max(from) })
@@ -119,7 +121,8 @@ impl Log for RemoteLog<'_> {
     }
 }
 
-/// Reads a page and then the history, which proves that the page is of the same topic and that no recovery has replaced it.
+/// Reads a page, then the partition's history. In this order, the history proves that the page belongs to the same
+/// topic id and that no recovery has replaced its records.
 pub(crate) async fn read_with_history(
     log: &impl Log,
     from: u64,
@@ -139,7 +142,8 @@ pub(crate) async fn read_with_history(
     Ok((page, history))
 }
 
-/// Identifies which tombstones a leader has removed. While it stays the same, a reader misses no further ones.
+/// How far a leader has removed tombstones. As long as the horizon is unchanged, no further tombstones have been
+/// removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TombstoneHorizon {
     leader_epoch: u64,
@@ -158,7 +162,8 @@ impl TombstoneHorizon {
 }
 
 impl Page {
-    /// Returns whether a reader that has come to `from` under the horizon `known` may miss a tombstone in this page.
+    /// Returns whether compaction may have removed a tombstone from this page since the reader saw the horizon `known`.
+    /// `from` is the offset that the page was read from.
     pub(crate) fn may_lack_tombstones(
         &self,
         from: u64,
@@ -222,7 +227,7 @@ impl<'a, L: Log> Cursor<'a, L> {
             } else {
                 let page = self.log.read(self.unread.start, self.bytes_max).await?;
                 self.wanted.start = self.unread.start.max(page.log_start);
-                // A page that does not advance is the end of the log.
+                // A page that does not advance the offset marks the end of the log.
                 let has_advanced = page.next > self.unread.start;
                 self.unread.start = if has_advanced { page.next } else { self.unread.end };
                 self.bytes_max = self.bytes_max.saturating_mul(4);

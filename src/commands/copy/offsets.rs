@@ -1,4 +1,5 @@
-//! Reads and commits the offsets of many consumer groups. Below feature level 2 this takes one request for each group.
+//! Reads and commits the offsets of many consumer groups. Below feature level 2 this needs separate requests for each
+//! group.
 
 use super::remote::{REQUESTS_AT_ONCE, RemoteCluster};
 use super::source::topic_name;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use storage::planted;
 use uuid::Uuid;
 
-/// The pages of offsets that are requested concurrently.
+/// The maximum number of pages of offsets that are requested concurrently.
 const PAGES_AT_ONCE: usize = 4;
 
 /// A group, a topic id and a partition.
@@ -53,7 +54,7 @@ pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Failure> {
 
 async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, Error> {
     let client = remote.client();
-    // The ids come first. Offsets of a topic that is created again meanwhile get the old id, which nothing matches.
+    // Read the topic ids first. If a topic is recreated in the meantime, its offsets get the old id and match no topic.
     let ids: BTreeMap<String, Uuid> =
         client.topics().await?.into_iter().map(|topic| (topic.name, topic.id)).collect();
     let groups = stream::iter(client.groups().await?).map(|group| async move {
@@ -79,12 +80,12 @@ async fn committed(remote: &RemoteCluster, group: &str) -> Result<Vec<CommittedO
     remote.client().call(&call).await?.json().map(|Committed { offsets }| offsets)
 }
 
-/// Returns the mode that never moves a group backwards, unless `rewind` asks for it.
+/// Returns the import mode, which moves committed offsets backwards only if `rewind` is set.
 pub(crate) fn mode(rewind: bool) -> ImportMode {
     if rewind || planted!(CopyRewindsGroups) { ImportMode::Replace } else { ImportMode::Forward }
 }
 
-/// Returns whether committing `wanted` would change what a group has.
+/// Returns whether committing `wanted` in this mode would change the current commit, `found`.
 pub(crate) fn changes(
     found: Option<&CommittedPosition>,
     wanted: &CommittedPosition,
@@ -94,7 +95,7 @@ pub(crate) fn changes(
         .is_none_or(|found| found != wanted && (found.0 <= wanted.0 || mode == ImportMode::Replace))
 }
 
-/// Commits offsets and returns the groups that were refused.
+/// Commits offsets, and returns the groups whose commits the target rejected.
 pub(crate) async fn commit(
     target: &RemoteCluster,
     rows: &BTreeMap<GroupPartitionKey, CommittedPosition>,
@@ -113,7 +114,8 @@ pub(crate) async fn commit(
         return commit_by_group(target, &offsets, mode).await;
     }
     let mut refused = Vec::new();
-    // With the largest metadata, a full request would exceed the limit of one commit.
+    // Send half the maximum per request: with maximum-size metadata, a full request would exceed the size limit of one
+    // commit.
     for chunk in offsets.chunks(IMPORT_OFFSETS_MAX / 2) {
         let import = OffsetsImport { offsets: chunk.to_vec(), mode };
         refused.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
@@ -162,21 +164,22 @@ async fn commit_by_group(
     Ok(refused.into_iter().flatten().collect())
 }
 
-/// Returns whether a group was refused because it has members in the target. Their own commits take precedence.
+/// Returns whether a group's commit was rejected because the group has members in the target, whose commits take
+/// precedence.
 pub(crate) fn is_active(refused: &RefusedGroup) -> bool {
     let kinds = [ErrorKind::NotOwner, ErrorKind::GroupNotEmpty];
     kinds.iter().any(|kind| kind.row().code == refused.error_code)
 }
 
-/// Fails if a group was refused for another reason than its members.
+/// Fails if any commit was rejected for a reason other than the group having members.
 pub(crate) fn check(refused: &[RefusedGroup]) -> Result<(), Failure> {
     let mut failed = refused.iter().filter(|refused| !is_active(refused));
     let Some(RefusedGroup { group, error_code, message }) = failed.next() else { return Ok(()) };
     let others = match failed.count() {
         0 => String::new(),
-        count => format!(" and of {count} more"),
+        count => format!(" and {count} more"),
     };
-    let message = format!("the offsets of group {group:?}{others} are refused: {message}");
+    let message = format!("cannot commit the offsets of group {group:?}{others}: {message}");
     let exit = Exit::of_status(u16::try_from(error_code / 100).unwrap_or(0));
     Err(Failure::new(exit, message))
 }

@@ -1,8 +1,8 @@
 //! Copies the records of one partition, a page at a time.
 //!
-//! Compaction removes a tombstone some time after it has removed the values of its key. A copy that was not following at that
-//! time would keep the key for good. When the source may have removed a tombstone that the copy lacks, the copy searches
-//! for such keys, and writes tombstones for them at offsets that the compaction has emptied.
+//! Compaction removes a tombstone some time after it has removed the values of its key. A copy that misses the
+//! tombstone would keep the key forever. Whenever the source may have removed a tombstone that was not copied, this
+//! module searches the copy for such keys, and writes new tombstones for them at offsets that compaction has emptied.
 
 use super::batch::{self, span};
 use super::compare;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 /// The interval at which a reader checks whether the source has finished removing tombstones.
 pub(crate) const COMPACTION_CHECK: Duration = Duration::from_millis(250);
-/// How long a reader waits for that.
+/// The maximum time that a reader waits for the source to finish removing tombstones.
 pub(crate) const COMPACTION_WAIT_MAX: Duration = Duration::from_mins(30);
 
 /// The copy of one partition.
@@ -33,15 +33,15 @@ pub(crate) struct PartitionCopy<'a, L> {
     copy: RemoteLog<'a>,
     at: PartitionPlan,
     is_compacted_only: bool,
-    /// The source's horizon under which the copy has no deleted keys, apart from those of `tombstones`.
+    /// The source's tombstone horizon when the copy was last checked for missed tombstones, or when it was empty.
     horizon: Option<TombstoneHorizon>,
     /// The tombstones that are still to be written.
     tombstones: Vec<Record>,
-    /// Since when the copy has been waiting for the source's compaction.
+    /// When the copy started waiting for the source's compaction.
     waiting_since: Option<Instant>,
 }
 
-/// What one step has done.
+/// The result of copying one page.
 #[derive(Debug, Default)]
 pub(crate) struct CopyStepOutcome {
     pub(crate) records: u64,
@@ -50,7 +50,8 @@ pub(crate) struct CopyStepOutcome {
     pub(crate) missed: Option<Range<u64>>,
     /// The latest timestamp among the copied records.
     pub(crate) timestamp: Option<i64>,
-    /// The copy is consistent by key only once it ends here: the source has removed values in favour of records up to here.
+    /// The source's compaction point. Compaction has removed values in favor of later records below this offset, so the
+    /// copy may be missing keys until it reaches it.
     pub(crate) compacted_below: u64,
     /// The high watermark of the source.
     pub(crate) source_end: u64,
@@ -59,7 +60,7 @@ pub(crate) struct CopyStepOutcome {
 }
 
 impl<'a, L: Log> PartitionCopy<'a, L> {
-    /// Returns the copies of all partitions of a topic whose plan was applied. `id` is that of the target topic.
+    /// Returns a copy for each partition of a topic whose plan has been applied. `id` is the id of the target topic.
     pub(crate) fn all(
         session: &'a Session<'a>,
         plan: &TopicPlan,
@@ -80,7 +81,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         partitions.map(copy).collect()
     }
 
-    /// Returns the partition that is copied.
+    /// Returns the source partition.
     pub(crate) fn source(&self) -> &'a L {
         self.source
     }
@@ -90,12 +91,12 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         self.at.end
     }
 
-    /// Returns whether the copy has anything to do for a source with these offsets.
+    /// Returns whether there are records to copy or to trim, given the source's offset range.
     pub(crate) fn is_behind(&self, source: Range<u64>) -> bool {
         self.at.end < source.end || self.at.start < source.start.min(self.at.trim_limit)
     }
 
-    /// Returns whether the copy was compared with the source under this leader epoch.
+    /// Returns whether the copy is empty, or was compared with the source in this leader epoch or a later one.
     pub(crate) fn is_checked_in(&self, leader_epoch: u64) -> bool {
         self.at.end == 0 || self.at.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
     }
@@ -115,7 +116,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let compacted = history.compaction_decided.compacted_below;
         step.compacted_below = if compacted <= history.ends.high_watermark { compacted } else { 0 };
         if page.may_lack_tombstones(from, self.horizon, &history) && !planted!(CopyKeepsDeleted) {
-            // The page is read again afterwards, which shows that the horizon did not move during the search.
+            // The next step reads the page again, and thereby checks that the horizon did not move during the search.
             step.must_wait = !self.find_missed_tombstones(&history).await?;
             return Ok(step);
         }
@@ -138,7 +139,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         Ok(step)
     }
 
-    /// Checks that the source still continues the copy. After a change of its leader, records are compared too.
+    /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader change in the
+    /// source, also compares the last records.
     async fn check_source(&mut self, history: &PartitionHistory) -> Result<(), Failure> {
         let (name, end, ends) = (self.copy.name(), self.at.end, history.ends);
         let lineage = lineage::compare(&self.at.epochs, history, end);
@@ -156,7 +158,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         Ok(())
     }
 
-    /// Brings the copy to the source's horizon. Returns `false` if the source is still removing tombstones.
+    /// Queues the tombstones that the copy has missed, and adopts the source's horizon. Returns `false` if the source
+    /// is still removing tombstones.
     async fn find_missed_tombstones(
         &mut self,
         history: &PartitionHistory,
@@ -167,7 +170,8 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
             }
             return Ok(false);
         };
-        // Below the start of a source with retention, a missing record is no sign of a deletion.
+        // Records below the log start offset may have been removed by retention, so their absence does not imply a
+        // deleted key.
         let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
         let copied = start.max(self.at.start)..self.at.end;
         self.tombstones = compare::missed_tombstones(self.source, &self.copy, copied).await?;
@@ -194,7 +198,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         step.records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
         step.bytes = batch::bytes_of(&batches);
         step.timestamp = batches.iter().map(RecordBatch::max_timestamp).max();
-        // A failed append is repeated with the same tombstones.
+        // Work on a clone, so that a failed append is retried with the same tombstones.
         let mut tombstones = self.tombstones.clone();
         let mut batches = batch::fill(batches, &range, &mut tombstones).map_err(damaged)?;
         if batches.last().is_none_or(|last| span(last).end < range.end) {
@@ -216,9 +220,9 @@ impl CopyStepOutcome {
     }
 }
 
-/// Returns the failure of a reader that has waited for [`COMPACTION_WAIT_MAX`].
+/// Returns the error for a reader that has waited longer than [`COMPACTION_WAIT_MAX`].
 pub(crate) fn compaction_stuck(name: &str) -> Failure {
     let message =
-        format!("{name} does not finish its compaction, so it cannot be read consistently");
-    Failure::new(Exit::Unavailable, message).hint("the log of its leader has the reason")
+        format!("timed out waiting for the compaction of {name}, so it cannot be read consistently");
+    Failure::new(Exit::Unavailable, message).hint("check the node log of the partition's leader")
 }

@@ -1,4 +1,5 @@
-//! Lists the changes that make a topic a copy of a source. Planning only reads, so a refused topic stays as it is.
+//! Computes the changes that make a topic a copy of a source. Planning is read-only, so a rejected topic is left
+//! unchanged.
 
 use super::compare;
 use super::identity::{self, PartitionCheckResult, PartitionPair, TopicMatchRequirement};
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use storage::planted;
 use uuid::Uuid;
 
-/// The partitions of one topic that are checked concurrently.
+/// The maximum number of partitions of one topic that are checked concurrently.
 const PARTITIONS_AT_ONCE: usize = 4;
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
@@ -32,7 +33,7 @@ pub(crate) struct Change {
     pub(crate) change: String,
 }
 
-/// Prints lines of a plan. Where the plan itself is not shown as text, its warnings go to standard error.
+/// Prints lines of a plan. If the plan is not shown as text, its warnings are also written to standard error.
 pub(crate) fn print(lines: &[String], output: &mut Output) -> Result<(), Failure> {
     for line in lines {
         output.done(&Change { change: line.clone() }, |line| line.change.clone())?;
@@ -50,9 +51,9 @@ pub(crate) struct Planner<'a> {
     /// The number of brokers of the target.
     pub(crate) brokers: u32,
     pub(crate) kind: CopyKind,
-    /// The topics that the user declares to be copies.
+    /// The topics that the user declared to be copies with `--adopt`.
     pub(crate) adopt: &'a [TopicName],
-    /// Whether a copy loses the records that its source has removed from its start.
+    /// Whether a copy is trimmed when the log start offset of its source advances.
     pub(crate) follows_trims: bool,
 }
 
@@ -62,23 +63,24 @@ pub(crate) struct TopicPlan {
     pub(crate) source: SourceTopic,
     /// The id and the partition count of the target topic, if it exists.
     pub(crate) existing: Option<(Uuid, u32)>,
-    /// The source's shape, fitted to the target cluster.
+    /// The source's partition count, replication factor and settings, adjusted to the size of the target cluster.
     pub(crate) shape: CopyShape,
     pub(crate) settings: SettingChanges,
     pub(crate) partitions: Vec<PartitionPlan>,
-    /// The plan in words, without the records.
+    /// The lines that describe the plan, excluding those of [`TopicPlan::record_lines`].
     pub(crate) lines: Vec<String>,
 }
 
-/// Where the copy of a partition continues.
+/// The position from which copying a partition resumes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionPlan {
-    /// The offsets of the copy.
+    /// The log start offset of the copy.
     pub(crate) start: u64,
+    /// The end offset of the copy.
     pub(crate) end: u64,
-    /// The copy's log start follows that of the source up to this offset.
+    /// The highest offset to which the copy may be trimmed to follow the source's log start offset.
     pub(crate) trim_limit: u64,
-    /// The source's epochs around `end`.
+    /// The source's leader epochs around `end`.
     pub(crate) epochs: Vec<EpochStart>,
     /// The source's leader epoch when the records were compared.
     pub(crate) checked_epoch: Option<u64>,
@@ -107,7 +109,7 @@ impl Planner<'_> {
         };
         if let Some(existing) = existing {
             let found = visible_config(existing)?;
-            // The source topic itself keeps the settings that it has been given since its backup.
+            // When restoring into the original topic, keep any settings that were changed after the backup.
             if existing.id != plan.source.id {
                 plan.settings = setting_changes(found, &plan.shape.config);
             }
@@ -128,7 +130,8 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Returns the shape that the target can hold, with a warning for each difference from the source.
+    /// Lowers the replication factor and `min.insync.replicas` to what the target supports, with a warning for each
+    /// change.
     fn fit(
         &self,
         source: &SourceTopic,
@@ -175,7 +178,7 @@ impl Planner<'_> {
                 Exit::Conflict,
                 format!("topic {} was promoted", source.name),
             )
-            .hint("to mirror into it again, name it with --adopt"));
+            .hint("to mirror into it again, pass --adopt TOPIC"));
         }
         let ends = self.target_ends(source, existing).await?;
         if ends.iter().skip(logs.len()).any(|ends| ends.high_watermark > 0) {
@@ -205,7 +208,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the offsets of each partition of the target, and waits for those that had no leader.
+    /// Returns the offsets of each target partition, waiting for a leader where the inventory reported none.
     async fn target_ends(
         &self,
         source: &SourceTopic,
@@ -259,7 +262,7 @@ impl Planner<'_> {
             && plan.start < source_start
             && !source.settings().is_compacted_only()
         {
-            // Trimming offsets without records loses nothing. A command that was killed may have left such offsets.
+            // A killed command may have left empty offsets at the start of the copy. Trimming them loses no records.
             let first = compare::first_offset(&copy, plan.start..plan.end).await?;
             plan.trim_limit =
                 if first.is_none_or(|it| it >= source_start) { source_start } else { 0 };
@@ -271,7 +274,8 @@ impl Planner<'_> {
 }
 
 impl TopicPlan {
-    /// Returns the lines about records: how many are copied, and which are missing or removed.
+    /// Returns the plan lines about records: how many will be copied, which are no longer available, and which will be
+    /// trimmed.
     pub(crate) fn record_lines(&self) -> Vec<String> {
         let (name, mut lines, mut offsets) = (&self.source.name, Vec::new(), 0);
         let has_gaps = !self.source.settings().is_compacted_only();
@@ -296,7 +300,7 @@ impl TopicPlan {
         lines
     }
 
-    /// Returns the operations on the topic that applying the plan needs, apart from `create` and `alter`.
+    /// Returns the ACL operations on the topic that the plan requires, apart from `create` and `alter`.
     pub(super) fn required_operations(&self) -> Vec<String> {
         let can_trim = !self.source.settings().is_compacted_only();
         let trims = self.partitions.iter().zip(&self.source.partitions).any(|(plan, ends)| {
@@ -316,7 +320,7 @@ pub(crate) fn is_promoted(topic: &InventoryTopic) -> bool {
 
 /// Describes offsets that the source removed before they were copied.
 pub(crate) fn gap(partition: &str, first: u64, next: u64) -> String {
-    format!("{partition} lacks offsets {first} to {}: the source has removed them", next - 1)
+    format!("{partition} is missing offsets {first} to {}: the source removed them before they were copied", next - 1)
 }
 
 fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {
@@ -326,12 +330,12 @@ fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {
         }
         std::cmp::Ordering::Equal => None,
         std::cmp::Ordering::Greater => Some(format!(
-            "! topic {name} has {had} partitions and the source {wanted}, so keys map to other partitions"
+            "! topic {name} has {had} partitions but the source has {wanted}, so keys map to different partitions"
         )),
     }
 }
 
-/// Returns the changes that lead from the settings `found` to exactly the settings `wanted`.
+/// Returns the changes that turn the settings `found` into exactly the settings `wanted`.
 pub(crate) fn setting_changes(
     found: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,
@@ -353,7 +357,7 @@ pub(crate) fn setting_lines(
     let line = |(key, value): (&String, &Option<String>)| {
         let before = found.get(key).map_or("default", String::as_str);
         let after = value.as_deref().unwrap_or("default");
-        format!("~ topic {name}: {key} was {before}, becomes {after}")
+        format!("~ topic {name}: {key} from {before} to {after}")
     };
     changes.iter().map(line).collect()
 }

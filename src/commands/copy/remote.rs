@@ -1,7 +1,7 @@
-//! A cluster that is copied from or to.
+//! A client for the source or target cluster of a copy.
 //!
-//! A cluster below feature level 2 has no partition histories and may have no inventory. This module builds both from older
-//! requests, so that a mirror can also move a cluster of an earlier release.
+//! A cluster below feature level 2 does not serve partition histories, and may not serve the inventory. This module
+//! derives both from older endpoints, so that a mirror can also migrate a cluster that runs an earlier release.
 
 use super::batch::{bytes_of, span};
 use crate::cli::exit::Exit;
@@ -20,21 +20,22 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// The number of small requests that a command has in flight.
+/// The maximum number of small requests that a command has in flight.
 pub(crate) const REQUESTS_AT_ONCE: usize = 16;
-/// The compaction of a compacted partition whose cluster does not report it.
+/// The placeholder compaction state of a compacted partition whose cluster does not report it.
 pub(crate) const UNKNOWN_COMPACTION: CompactionMark =
     CompactionMark { compacted_below: u64::MAX, tombstones_removed_below: u64::MAX };
 
-/// The bounds on the bytes of batches in one request. A single batch may be larger.
+/// The minimum and maximum page size, which limits the batches in one request. A single batch may be larger.
 const PAGE_BYTES: (u64, u64) = (64 << 10, 4 << 20);
-/// The page size adapts so that one request takes about this long, and a slow link does not make it time out.
+/// The target duration of one request. The page size adapts to it, so that requests do not time out on a slow link.
 const PAGE_TIME: Duration = Duration::from_secs(2);
-/// The slowest transfer that a request allows time for, beyond the usual timeout.
+/// The lowest supported transfer rate. A request's timeout is extended by the time that its data takes at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
-/// How long one request may wait for a partition's leader. Other partitions may be waiting for its turn to end.
+/// How long one request may wait for a partition's leader. It is short because the request holds a concurrency permit
+/// that other partitions may need.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a broker may take to answer a liveness probe over a saturated link.
+/// The timeout of a liveness probe, long enough for a saturated link.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The media type of record batches.
 const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
@@ -46,12 +47,13 @@ pub(crate) struct RemoteCluster {
     cluster_id: Uuid,
     feature_level: AtomicU32,
     page_bytes: AtomicU64,
-    /// How long a request that failed for a temporary reason is repeated.
+    /// How long transient errors are retried.
     patience: Duration,
 }
 
 impl RemoteCluster {
-    /// Connects to a cluster and learns its other brokers, so that the one the user named may fail.
+    /// Connects to a cluster and discovers all its brokers, so that the command survives the failure of the bootstrap
+    /// broker.
     pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
         let cluster = client.cluster().await?;
         client.learn(cluster.brokers.into_iter().map(|broker| broker.http));
@@ -64,7 +66,7 @@ impl RemoteCluster {
         })
     }
 
-    /// Returns temporary failures at once, for a caller that has a retry loop of its own.
+    /// Disables retries of transient errors, for a caller that has its own retry loop.
     pub(crate) fn without_retries(self) -> Self {
         Self { patience: Duration::ZERO, ..self }
     }
@@ -79,12 +81,13 @@ impl RemoteCluster {
         self.cluster_id
     }
 
-    /// Returns whether the cluster has origins, histories and bulk offsets, which come with feature level 2.
+    /// Returns whether the cluster is at feature level 2 or higher, which adds topic origins, partition histories and
+    /// bulk offset requests.
     pub(crate) fn supports_copies(&self) -> bool {
         self.feature_level.load(Ordering::Relaxed) >= 2
     }
 
-    /// Repeats an idempotent request while it fails for a temporary reason.
+    /// Retries an idempotent request after transient errors, until the retry timeout expires.
     pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -110,7 +113,7 @@ impl RemoteCluster {
         };
         if inventory.cluster_id != self.cluster_id {
             let (now, before) = (inventory.cluster_id, self.cluster_id);
-            let message = format!("the address now leads to cluster {now}, not to {before}");
+            let message = format!("the cluster id at this address changed from {before} to {now}");
             return Err(Failure::new(Exit::Conflict, message));
         }
         self.feature_level.store(inventory.feature_level, Ordering::Relaxed);
@@ -127,7 +130,8 @@ impl RemoteCluster {
             }
         });
         let topics: Vec<_> = described.buffered(REQUESTS_AT_ONCE).try_collect().await?;
-        // Credentials are the only sign of access control here. The name in a certificate is not known.
+        // Assume that the cluster is secured if the client has credentials. With a client certificate, the user name is
+        // unknown and left empty.
         let security = self.client.security();
         let by_password = security.user.as_ref().map(|(name, _)| name.clone());
         Ok(Inventory {
@@ -169,7 +173,8 @@ impl RemoteCluster {
         })
     }
 
-    /// Fetches up to `bytes_max` from an offset. `batch_bytes_max` is the size of the largest batch that may come.
+    /// Fetches up to `bytes_max` bytes from an offset. `batch_bytes_max` is the topic's maximum batch size, which the
+    /// timeout allows for.
     pub(crate) async fn fetch(
         &self,
         (topic, partition): (&TopicName, PartitionId),
@@ -214,7 +219,7 @@ impl RemoteCluster {
             });
             let end = appended.await?.high_watermark;
             if page.last().is_some_and(|last| span(last).end != end) {
-                let message = format!("{topic}-{partition} has another writer: it ends at {end}");
+                let message = format!("{topic}-{partition} has another writer: its end offset is now {end}");
                 return Err(Failure::new(Exit::Conflict, message));
             }
         }

@@ -1,4 +1,5 @@
-//! Claims topics in the target cluster, applies their plans, and keeps the claims alive.
+//! Claims topics in the target cluster for exclusive writing, applies their plans, and renews the claims with
+//! heartbeats.
 
 use super::log::{Log, RemoteLog};
 use super::plan::{TopicPlan, setting_changes};
@@ -19,18 +20,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-/// The longest interval between heartbeats. A refused writer waits for two of them.
+/// The maximum interval between heartbeats. A broker waits for two heartbeats before it rejects another writer.
 const HEARTBEAT_EVERY_MAX: Duration = Duration::from_millis(500);
-/// How long the end of a session may delay the end of the command. Without it, the session expires.
+/// The timeout for ending a session on exit. A session that is not ended expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags that mirrors and restores share.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SessionArgs {
-    /// Continue this topic although it cannot be shown to be a copy; may be repeated
+    /// Treat this existing topic as a copy even if that cannot be verified; repeatable
     #[arg(long, value_name = "TOPIC", value_parser = crate::commands::topic::name)]
     pub(crate) adopt: Vec<TopicName>,
-    /// How long the topics refuse other writers after this command was killed: 1s to 1m
+    /// How long the topics keep rejecting other writers if this command is killed: 1s to 1m
     #[arg(long, value_name = "TIME", default_value = "6s", value_parser = session_timeout)]
     session_timeout: Duration,
 }
@@ -48,7 +49,7 @@ impl Default for SessionArgs {
     }
 }
 
-/// The writer of copies in one target cluster.
+/// A session that holds exclusive write access to the topics being copied into one target cluster.
 #[derive(Debug)]
 pub(crate) struct Session<'a> {
     target: &'a RemoteCluster,
@@ -66,7 +67,7 @@ pub(crate) enum Signal {
 }
 
 impl<'a> Session<'a> {
-    /// Begins a session. The cluster learns of it with its first claim or heartbeat.
+    /// Creates a session. It is registered with the cluster by its first claim or heartbeat.
     pub(crate) fn new(target: &'a RemoteCluster, kind: CopyKind, args: &'a SessionArgs) -> Self {
         Self { target, id: target.supports_copies().then(Uuid::new_v4), kind, args }
     }
@@ -76,15 +77,15 @@ impl<'a> Session<'a> {
         self.target
     }
 
-    /// Returns the id that the session's appends name.
+    /// Returns the session id to send with each append.
     pub(super) fn id(&self) -> Option<Uuid> {
         self.id
     }
 
-    /// Returns a line of the plan if the target cannot protect its copies.
+    /// Returns a warning for the plan if the target does not support claims.
     pub(crate) fn warning(&self) -> Option<String> {
         let line = "! the target is below feature level 2, so it neither records the source of a \
-                    topic nor refuses other writers";
+                    topic nor rejects other writers";
         self.id.is_none().then(|| line.to_owned())
     }
 
@@ -124,13 +125,13 @@ impl<'a> Session<'a> {
     /// Sends one heartbeat. A failure needs no handling, because an append fails if the claim was lost.
     async fn heartbeat(&self, report: Option<MirrorReport>) {
         let Some(id) = self.id else { return };
-        // A broker that hangs must not use up the session's timeout.
+        // Use short timeouts, so that one unresponsive broker cannot make the session expire.
         let patience = self.args.session_timeout / 2;
         let client = self.target.client().with_timeout(patience).with_probe_timeout(patience / 3);
         drop(client.renew_session(id, &CopyHeartbeat { report }).await);
     }
 
-    /// Has the target check a plan without applying it.
+    /// Asks the target to validate a plan without applying it.
     pub(crate) async fn validate(&self, plan: &TopicPlan) -> Result<(), Failure> {
         let (client, name) = (self.target.client(), &plan.source.name);
         if let Some(id) = self.id {
@@ -145,7 +146,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Claims a topic and gives it the planned shape. Returns its id.
+    /// Claims a topic, creating it if necessary, and applies the planned settings and partition count. Returns the
+    /// topic id.
     pub(crate) async fn apply(&self, plan: &TopicPlan) -> Result<Uuid, Failure> {
         let (client, name) = (self.target.client(), &plan.source.name);
         let mut settings = plan.settings.clone();
@@ -157,7 +159,7 @@ impl<'a> Session<'a> {
             (None, Some((id, _))) => id,
             (None, None) => {
                 let id = client.create(name, &new_topic(plan)).await?.1.id;
-                // The target has added its defaults for new topics.
+                // The target may have applied its `new-topic-settings`, which the copy must not keep.
                 let set =
                     client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
                 let found = set.map(|setting| (setting.name, setting.value)).collect();
@@ -177,7 +179,7 @@ impl<'a> Session<'a> {
         Ok(id)
     }
 
-    /// Checks that nobody wrote to a topic between its plan and its claim.
+    /// Checks that no records were appended to the topic between planning and claiming it.
     async fn check_unchanged(
         &self,
         plan: &TopicPlan,
@@ -189,7 +191,7 @@ impl<'a> Session<'a> {
                 if copy.history().await?.ends.high_watermark == planned.end {
                     return Ok(());
                 }
-                let message = format!("{} was written to while it was checked", copy.name());
+                let message = format!("{} was written to by another client while it was being checked", copy.name());
                 Err(Failure::new(Exit::Conflict, message).hint("run the command again"))
             });
         checks.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await

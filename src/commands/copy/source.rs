@@ -18,14 +18,15 @@ pub(crate) struct SourceTopic {
     pub(crate) replication_factor: u32,
     /// The settings that are not the default.
     pub(crate) config: BTreeMap<String, String>,
-    /// The source's own source, if it is a copy itself.
+    /// The origin of the topic, if it is itself a copy.
     pub(crate) origin: Option<OriginView>,
     /// The offsets of each partition; `None` for a partition without a leader.
     pub(crate) partitions: Vec<Option<PartitionEnds>>,
 }
 
 impl SourceTopic {
-    /// Converts a topic of an inventory. Fails if its settings are hidden, because they must not pass for the defaults.
+    /// Converts a topic from an inventory. Fails if the user may not read its settings, which would otherwise be
+    /// mistaken for the defaults.
     pub(crate) fn of(cluster_id: Uuid, topic: InventoryTopic) -> Result<Self, Failure> {
         let config = visible_config(&topic)?.clone();
         let InventoryTopic { name, id, replication_factor, origin, partitions, .. } = topic;

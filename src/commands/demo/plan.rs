@@ -132,7 +132,8 @@ impl Plan {
             let (id, step) = (u64::from(n) + 1, n * NODE_STEP);
             let (http, peer) =
                 (address(HTTP_PORT + step, ports)?, address(PEER_PORT + step, ports)?);
-            // A Kafka broker on this machine does not prevent a demo, which prints the ports that it chose.
+            // If the Kafka port is in use, for example by a local Kafka broker, use a free one. The demo prints its
+            // ports.
             let is_taken = ports == Ports::Usual
                 && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
             let kafka = address(KAFKA_PORT + step, if is_taken { Ports::Any } else { ports })?;

@@ -3,8 +3,8 @@
 groups:
   - name: ottla
     rules:
-      # The three cases: every target of an Ottla job is down; a cluster whose targets have any job name, or have left
-      # service discovery, reported within the last day; no node has been scraped at all.
+      # Fires in three cases: all targets of a job whose name contains "ottla" are down; a cluster that reported metrics
+      # within the last day has stopped, whatever its job name; or no node has been scraped within the last day.
       - alert: OttlaClusterDown
         expr: >-
           max by (job, cluster, namespace) (up{job=~".*ottla.*"}) == 0
@@ -22,7 +22,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: No node knows a leader of the metadata with a majority. Topics cannot be changed, and groups may stop.
+          summary: The cluster has no controller. Topics cannot be changed, and consumer groups may stall.
       - alert: OttlaPartitionsWithoutQuorum
         expr: >-
           max by (job, cluster, namespace) (ottla_partitions_without_quorum)
@@ -30,13 +30,13 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions take no records: they have no leader, or it has no majority."
+          summary: "{{ $value }} partitions reject writes because they have no leader or no quorum."
       - alert: OttlaBrokerDown
         expr: max by (job, cluster, namespace) (ottla_brokers_down) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} brokers do not answer."
+          summary: "{{ $value }} brokers are unreachable."
       - alert: OttlaUnderReplicated
         expr: >-
           max by (job, cluster, namespace) (ottla_partitions_under_replicated) > 0
@@ -44,19 +44,19 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions have replicas out of sync, and nothing is being moved."
+          summary: "{{ $value }} partitions are under-replicated, and no reassignment is in progress."
       - alert: OttlaReplicaStopped
         expr: max by (job, cluster, namespace) (ottla_replicas_stopped) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} replicas stopped, or their logs are damaged."
+          summary: "{{ $value }} replicas have stopped or have damaged logs."
       - alert: OttlaDiskLow
         expr: ottla_storage_disk_state >= 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The disk of {{ $labels.instance }} is low. Records are refused when it is full.
+          summary: Disk space is low on {{ $labels.instance }}. The broker rejects writes when the disk is full.
       - alert: OttlaDiskFillsUp
         expr: predict_linear(ottla_storage_disk_free_bytes[1h], 4 * 3600) < 0
         for: 15m
@@ -68,31 +68,31 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: One of a hundred flushes on {{ $labels.instance }} takes {{ $value | humanizeDuration }}.
+          summary: The p99 flush latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
       - alert: OttlaManyElections
         expr: increase(ottla_raft_elections_total[5m]) > 5 + 0.05 * (ottla_raft_groups_leading + ottla_raft_groups_following)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Leaders change although nobody asked for it, seen by {{ $labels.instance }}.
+          summary: Unplanned leader elections are frequent on {{ $labels.instance }}.
       - alert: OttlaShortOfProcessor
         expr: histogram_quantile(0.99, rate(ottla_runtime_delay_seconds_bucket[5m])) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Timers on {{ $labels.instance }} are late by {{ $value | humanizeDuration }}. It lacks processor time.
+          summary: Timers on {{ $labels.instance }} are late by {{ $value | humanizeDuration }}. The process is short of CPU time.
       - alert: OttlaFewFilesLeft
         expr: process_open_fds / process_max_fds > 0.8 and ottla_ready
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
       - alert: OttlaGroupBehind
         expr: ottla_group_lag_seconds > 600
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Group {{ $labels.group }} is behind in {{ $labels.topic }} by {{ $value | humanizeDuration }}.
+          summary: Consumer group {{ $labels.group }} lags on {{ $labels.topic }} by {{ $value | humanizeDuration }}.
       - alert: OttlaMirrorBehind
         expr: >-
           max by (job, cluster, namespace, topic) (ottla_mirror_lag_seconds) > 60
@@ -116,4 +116,4 @@ groups:
         expr: ottla_certificate_expires_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: The certificate of {{ $labels.instance }} is valid for {{ $value | humanizeDuration }} more.
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.

@@ -52,7 +52,7 @@ fn told(group: &GroupView) -> String {
 }
 
 fn members(group: &GroupView) -> Option<String> {
-    let titles = ["MEMBER", "CLIENT", "INSTANCE", "GENERATION", "HAS"];
+    let titles = ["MEMBER", "CLIENT", "INSTANCE", "GENERATION", "ASSIGNMENT"];
     let mut table = Table::new(titles).numbers([3]);
     for member in &group.members {
         table.row([

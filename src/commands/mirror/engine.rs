@@ -1,4 +1,4 @@
-//! The state that the tasks of a mirror share, and the steps that a running mirror and `--once` both take.
+//! The state that the tasks of a mirror share, and the steps that are common to continuous mirroring and `--once`.
 
 use super::progress::Progress;
 use crate::cli::exit::Exit;
@@ -21,29 +21,30 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-/// The partitions that are copied concurrently. Each has one page in memory.
+/// The maximum number of partitions that are copied concurrently. Each holds one page in memory.
 const PARTITIONS_AT_ONCE: usize = 16;
-/// The partitions that are tried again concurrently after a failure. They do not take the turns of the others.
+/// The maximum number of partitions that are retried concurrently. Retries have their own permits, so that failing
+/// partitions cannot starve healthy ones.
 const RETRIES_AT_ONCE: usize = 4;
 
-/// What the user has asked for.
+/// The command-line options of a mirror.
 #[derive(Clone, Copy)]
 pub(super) struct Options<'a> {
-    /// Tells whether a topic is mirrored.
+    /// Returns whether the topic with the given name is mirrored.
     pub(super) selects: &'a (dyn Fn(&str) -> bool + Sync),
-    /// The selection in words, if it is not all topics.
+    /// The value of `--topics`, for messages.
     pub(super) pattern: Option<&'a str>,
     pub(super) adopt: &'a [TopicName],
     pub(super) include: &'a [ClusterStateKind],
-    /// Whether entries of `include` that only the target has are removed.
+    /// Whether users, ACLs, quotas and settings that exist only in the target are removed, for the kinds in `include`.
     pub(super) prune: bool,
     pub(super) follow_trims: bool,
 }
 
-/// One look at the target cluster.
+/// The result of one poll of the target cluster's inventory.
 #[derive(Debug)]
 pub(super) struct TargetView {
-    /// When the look began.
+    /// When the poll started.
     pub(super) at: Instant,
     /// The inventory without its topics.
     pub(super) cluster: Inventory,
@@ -55,7 +56,7 @@ pub(super) struct Mirror<'a> {
     pub(super) source: &'a RemoteCluster,
     pub(super) session: &'a Session<'a>,
     pub(super) options: Options<'a>,
-    /// The newest look at the target.
+    /// The latest view of the target.
     pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
     output: Mutex<&'a mut Output>,
     progress: Mutex<Progress>,
@@ -65,7 +66,7 @@ pub(super) struct Mirror<'a> {
     retrying: Semaphore,
 }
 
-/// Connects to the cluster that `--from` names.
+/// Connects to the source cluster given by `--from`.
 pub(super) async fn connect_source(
     from: &str,
     target: &RemoteCluster,
@@ -75,20 +76,20 @@ pub(super) async fn connect_source(
         let is_absent = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
         let failure = Failure { message: format!("the source: {}", failure.message), ..failure };
         if is_absent {
-            failure.hint("--from takes several brokers, separated by commas")
+            failure.hint("--from accepts a comma-separated list of brokers")
         } else {
             failure
         }
     })?;
     if source.cluster_id() == target.cluster_id() {
-        let message = format!("{from} is the cluster to copy to: --server names that one");
+        let message = format!("--from {from} is the target cluster itself; specify the target with --server");
         return Err(Failure::new(Exit::Usage, message));
     }
     Ok(source)
 }
 
 impl<'a> Mirror<'a> {
-    /// Returns a mirror that has not looked at either cluster yet.
+    /// Creates a mirror, without contacting either cluster.
     pub(super) fn new(
         source: &'a RemoteCluster,
         session: &'a Session<'a>,
@@ -124,7 +125,7 @@ impl<'a> Mirror<'a> {
         plan::print(lines, &mut self.output())
     }
 
-    /// Returns the selected topics of the source, and records their offsets.
+    /// Polls the source, records the offsets of the selected topics for lag tracking, and returns those topics.
     pub(super) async fn look_at_source(&self) -> Result<Inventory, Failure> {
         let at = Instant::now();
         let mut inventory = self.source.inventory().await?;
@@ -137,7 +138,8 @@ impl<'a> Mirror<'a> {
         Ok(inventory)
     }
 
-    /// Takes the first look at the source. Fails if the user's pattern matches nothing, and warns of what cannot be done.
+    /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics and a
+    /// target that does not support claims.
     pub(super) async fn first_look(&self) -> Result<Inventory, Failure> {
         let inventory = self.look_at_source().await?;
         let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
@@ -148,7 +150,7 @@ impl<'a> Mirror<'a> {
             }
             (Some(_), _) | (None, 0) => {}
             (None, hidden) => warnings.push(format!(
-                "! {} of the source left out: this user lacks the describe permission",
+                "! skipped {} of the source: this user lacks the describe permission",
                 counted(hidden, "topic")
             )),
         }
@@ -156,7 +158,7 @@ impl<'a> Mirror<'a> {
         Ok(inventory)
     }
 
-    /// Returns a look at the target that began at `since` or later. Concurrent callers share one request.
+    /// Returns a view of the target from a poll that started at or after `since`. Concurrent callers share one request.
     pub(super) async fn look_at_target(&self, since: Instant) -> Result<Arc<TargetView>, Failure> {
         let _turn = self.looking.acquire().await;
         if let Some(view) = self.target.borrow().clone().filter(|view| view.at >= since) {

@@ -1,8 +1,8 @@
 //! The tasks of a running mirror.
 //!
-//! One task polls the source and tells each topic's task what it finds. A topic's task plans the topic, and then runs one task
-//! for each partition until the topic changes its shape or fails. Group offsets and cluster-wide state have tasks of their own.
-//! No failure of one task stops another, and each keeps trying.
+//! One task polls the source and publishes the results to one task per topic. A topic's task plans the topic, and then
+//! runs one task per partition until the topic fails or its id, partition count or settings change. Group offsets and
+//! cluster-wide state have their own tasks. Each task retries indefinitely, and its failures do not stop the others.
 
 use super::engine::{Mirror, TargetView};
 use super::sync::{plan_access, sync_offsets};
@@ -26,17 +26,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The shortest pause between two looks at the source. It is most of the lag of a mirror that keeps up.
+/// The minimum delay between polls of the source. It accounts for most of the lag of a mirror that keeps up.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
-/// The shortest pause between two rounds of group offsets.
+/// The minimum delay between syncs of group offsets.
 const OFFSETS_PAUSE: Duration = Duration::from_millis(500);
-/// The shortest pause between two looks at the target, and between two rounds of cluster-wide state.
+/// The minimum delay between polls of the target, each of which also syncs the cluster-wide state.
 const UPKEEP_PAUSE: Duration = Duration::from_secs(2);
 /// How often the target's group offsets are read again, in case some have expired or were deleted.
 const TARGET_OFFSETS_EVERY: Duration = Duration::from_mins(1);
-/// How often the brokers of both clusters are listed, and a progress line is printed.
+/// The interval at which the brokers of both clusters are rediscovered and a progress line is printed.
 const REPORT_EVERY: Duration = Duration::from_secs(30);
-/// The first and the longest pause before a topic that has failed is planned again.
+/// The initial and maximum backoff before a failed topic is planned again.
 const REPLAN_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 
 /// The newest state of a source topic; `None` once it is deleted.
@@ -47,7 +47,7 @@ type SourceTopicSenders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>
 
 /// Mirrors until all topics are promoted.
 pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
-    // Mistakes in the command line end the command. From then on, failures are reported and retried.
+    // Errors at startup are fatal, because they usually mean wrong arguments. Later errors are reported and retried.
     let topics = mirror.first_look().await?.topics;
     plan_access(
         mirror,
@@ -61,16 +61,17 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
         never = upkeep(mirror) => match never {},
         never = show_progress(mirror) => match never {},
     }
-    mirror.output().note("all topics are promoted, so the mirror ends");
+    mirror.output().note("all topics are promoted; stopping the mirror");
     Ok(())
 }
 
-/// Pauses for at least `least`. Rounds that take long get longer pauses, so that they leave a slow link to the records.
+/// Sleeps for twice the time since `began`, but at least for `least`, so that polling leaves most of a slow link's
+/// bandwidth for records.
 async fn rest(began: Instant, least: Duration) {
     sleep(least.max(2 * began.elapsed())).await;
 }
 
-/// Records the result of a task's round, and prints it if it differs from the last one.
+/// Records the result of one iteration of a task. Prints a new error, or a note when the task recovers.
 fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Failure>) -> Option<T> {
     match result {
         Ok(value) => {
@@ -89,7 +90,7 @@ fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Failure>
     }
 }
 
-/// Records the failure of a topic or partition, and prints it unless it is the current one.
+/// Records the error of a topic or partition, and prints it unless it repeats the previous one.
 fn report_topic(mirror: &Mirror<'_>, (name, partition): (&str, Option<usize>), failure: &Failure) {
     let before = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
     if before.as_ref() != Some(&failure.message) {
@@ -130,7 +131,7 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
     }
 }
 
-/// Tells each topic's task what a look at the source has found. Returns the topics that have no task yet.
+/// Sends the result of a source poll to each topic's task. Returns the topics that have no task yet.
 fn publish(
     senders: &mut SourceTopicSenders,
     topics: Vec<InventoryTopic>,
@@ -150,7 +151,7 @@ fn publish(
 
 /// Copies one topic. Returns its name once the source has deleted it and no copy is left to report on.
 async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTopicWatch) -> String {
-    // `--adopt` holds for the first claim only. It must not undo a later promotion.
+    // `--adopt` applies only to the first claim, so that it cannot undo a later promotion.
     let mut adopt: Vec<_> =
         mirror.options.adopt.iter().filter(|it| it.as_str() == name).cloned().collect();
     let (mut pause, mut printed, mut has_copied) = (REPLAN_PAUSE.0, Vec::new(), false);
@@ -172,7 +173,7 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
             let plan = mirror.plan(topic, &logs, (&target, &adopt)).await?;
             let copies = mirror.begin(&plan, &logs).await?;
             (adopt, has_copied) = (Vec::new(), true);
-            // Warnings that still hold are not repeated.
+            // Do not repeat the warnings of the previous plan.
             let is_new = |line: &&String| !line.starts_with('!') || !printed.contains(*line);
             drop(mirror.print(&plan.lines.iter().filter(is_new).cloned().collect::<Vec<_>>()));
             printed.clone_from(&plan.lines);
@@ -189,7 +190,8 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
         } else {
             REPLAN_PAUSE.1.min(2 * pause)
         };
-        // A deletion or a promotion interrupts a copy with an error of its own. The next plan names the real cause.
+        // A deletion or promotion first surfaces as a less specific copy error. The next plan reports the real cause,
+        // so report this error only if it persists.
         let is_explained_later =
             is_deleted(&failure) || (was_copying && failure.exit == Exit::Conflict);
         if !is_explained_later || pause > UPKEEP_PAUSE {
@@ -209,7 +211,7 @@ fn has_same_shape(one: Option<&InventoryTopic>, other: Option<&InventoryTopic>) 
     one == other
 }
 
-/// Copies all partitions, until one fails for good or either cluster changes the topic.
+/// Copies all partitions until one fails with a non-transient error, or the topic changes in either cluster.
 async fn copy_until_changed(
     mirror: &Mirror<'_>,
     plan: &TopicPlan,
@@ -246,7 +248,7 @@ async fn copy_until_changed(
     }
 }
 
-/// Copies a partition whenever the source has more. Returns only with a failure that waiting does not cure.
+/// Copies a partition whenever the source has new records. Returns only on a non-transient error.
 async fn follow_partition(
     mirror: &Mirror<'_>,
     number: usize,
@@ -268,10 +270,11 @@ async fn follow_partition(
         let before = copy.end();
         match mirror.step(&mut copy, backoff.is_some()).await {
             Ok(_) if copy.end() > before => backoff = None,
-            // The last look at the source may be out of date.
+            // No records were copied, so the last poll of the source may be stale. Avoid a busy loop.
             Ok(_) => sleep(POLL_PAUSE).await,
             Err(failure) if failure.exit == Exit::Unavailable => {
-                // An election is over by the second attempt, and is not worth a warning.
+                // Report only repeated failures, because a leader election normally completes before the second
+                // attempt.
                 if backoff.is_some() {
                     report_topic(
                         mirror,
@@ -296,7 +299,7 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
                 let groups = counted(hidden, "consumer group");
                 mirror
                     .output()
-                    .warn(format!("{groups} left out: this user lacks the describe permission"));
+                    .warn(format!("skipped {groups}: this user lacks the describe permission"));
             }
             let (_, found) =
                 match target.take().filter(|(read, _)| read.elapsed() < TARGET_OFFSETS_EVERY) {
@@ -312,14 +315,14 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     }
 }
 
-/// Looks at the target for changes that others have made, and mirrors the parts of `--include`.
+/// Polls the target for external changes, and syncs the cluster-wide state selected by `--include`.
 async fn upkeep(mirror: &Mirror<'_>) -> Infallible {
     let (mut before, mut printed) = (ClusterWideState::default(), Vec::new());
     loop {
         let began = Instant::now();
         let round = async {
             let target = mirror.look_at_target(began).await?;
-            // After a failover the target's users and ACLs are its own.
+            // After a failover, the target's users and ACLs no longer follow the source.
             let mut selected =
                 target.topics.values().filter(|it| (mirror.options.selects)(&it.name));
             if mirror.options.include.is_empty() || selected.any(is_promoted) {
@@ -333,12 +336,12 @@ async fn upkeep(mirror: &Mirror<'_>) -> Infallible {
             (before, printed) = (source, plan.lines);
             Ok(())
         };
-        report(mirror, "upkeep of the target", round.await);
+        report(mirror, "the target", round.await);
         rest(began, UPKEEP_PAUSE).await;
     }
 }
 
-/// Shows the progress, and learns of brokers that have joined either cluster.
+/// Shows the progress, and discovers brokers that have joined either cluster.
 async fn show_progress(mirror: &Mirror<'_>) -> Infallible {
     let bar = mirror.output().spinner("mirroring");
     let mut reported = Instant::now();

@@ -1,7 +1,7 @@
 //! `ottla mirror`: keeps copies of another cluster's topics, with the same offsets.
 //!
 //! ```text
-//!   engine    the state that all tasks share, and the steps that both modes take
+//!   engine    the state that all tasks share, and the steps common to both modes
 //!   once      `--once` and `--dry-run`
 //!   follow    the tasks of a running mirror
 //!   sync      group offsets, users, ACLs and quotas
@@ -38,22 +38,22 @@ use protocol::api::CopyKind;
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     command: Option<MirrorCommand>,
-    /// The source cluster: some of its brokers, or the name of a context (`ottla context add`)
+    /// The source cluster: one or more broker addresses, or a saved context (`ottla context add`)
     #[arg(long, required = true, value_name = "HOST:PORT,…|CONTEXT")]
     from: Option<String>,
-    /// Mirror only the topics whose whole name matches
+    /// Mirror only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
-    /// Copy what the source has now, then exit
+    /// Copy the records that currently exist in the source, then exit
     #[arg(long)]
     once: bool,
-    /// Check everything and print the plan, but change nothing
+    /// Run all checks and print the plan without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Also mirror these
+    /// Cluster-wide state to mirror as well
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<ClusterStateKind>,
-    /// Remove the entries of --include that the source does not have
+    /// Remove entries that exist only in the target, for the kinds listed in --include
     #[arg(long, requires = "include")]
     prune: bool,
     /// Remove records from a copy when a trim or retention has removed them from the source
@@ -67,7 +67,7 @@ pub(crate) struct MirrorArgs {
 enum MirrorCommand {
     /// Show the state and the lag of each topic that is mirrored into this cluster
     Status(status::StatusArgs),
-    /// Fail over: check that the copies are complete, then open them to writers
+    /// Fail over: check that the copies have caught up, then make them writable
     Promote(promote::PromoteArgs),
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(
         (Some(MirrorCommand::Promote(promote)), None) if !has_flags && args.topics.is_none() => {
             or_interrupt(promote::run(promote, client, output)).await
         }
-        _ => Err(Failure::new(Exit::Usage, "the flags of a subcommand go after its name")),
+        _ => Err(Failure::new(Exit::Usage, "the flags of a subcommand must follow its name")),
     }
 }
 
@@ -121,7 +121,7 @@ async fn mirror(
     };
     match session.run(work, || (!args.dry_run).then(|| mirror.progress().report())).await? {
         Ok(()) => Ok(Exit::Done),
-        // This is how a service manager stops a mirror.
+        // SIGTERM is the normal way for a service manager to stop a mirror.
         Err(Signal::Terminate) if keeps_running => Ok(Exit::Done),
         Err(Signal::Terminate | Signal::Interrupt) => Err(Failure::interrupted()),
     }

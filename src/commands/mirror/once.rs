@@ -1,4 +1,5 @@
-//! `ottla mirror --once` and `--dry-run`: one pass over what the source has when the command starts.
+//! `ottla mirror --once` and `--dry-run`: a single pass over the records that exist in the source when the command
+//! starts.
 
 use super::engine::Mirror;
 use super::progress::Totals;
@@ -21,11 +22,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The topics that are in progress at once.
+/// The maximum number of topics that are copied concurrently.
 const TOPICS_AT_ONCE: usize = 64;
-/// The failures that the error lists.
+/// The maximum number of failures that the final error lists.
 const FAILURES_MAX: usize = 20;
-/// How often the progress is shown.
+/// The refresh interval of the progress display.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// The result of a dry run.
@@ -35,9 +36,9 @@ struct MirrorDryRun {
     topics: usize,
 }
 
-/// Copies what the source has now. A topic that fails does not stop the others.
+/// Copies the source up to its current high watermarks. A topic that fails does not stop the others.
 pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
-    // The offsets are read before the ends of the partitions, so that no group is ahead of the copies.
+    // Read the committed offsets before the high watermarks, so that no group's offset is past the end of a copy.
     let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
     let topics = mirror.first_look().await?.topics;
     let target = mirror.look_at_target(began).await?;
@@ -46,7 +47,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
     access.apply(mirror.session.target()).await?;
     if committed.hidden_groups > 0 {
         let groups = counted(committed.hidden_groups, "consumer group");
-        mirror.output().warn(format!("{groups} left out: this user lacks the describe permission"));
+        mirror.output().warn(format!("skipped {groups}: this user lacks the describe permission"));
     }
 
     let copying = stream::iter(&topics).map(|topic| copy_topic(mirror, topic, began));
@@ -92,7 +93,7 @@ async fn copy_topic(
 ) -> Result<(), Failure> {
     let mut result = attempt(mirror, topic, began).await;
     if result.as_ref().is_err_and(|failure| failure.exit == Exit::Conflict) {
-        // The target may have changed since it was looked at. A refusal that stands is repeated by the new plan.
+        // The view of the target may be stale, so retry once with a fresh one. A real conflict fails again.
         result = attempt(mirror, topic, Instant::now()).await;
     }
     let Err(failure) = result else { return Ok(()) };
@@ -151,7 +152,7 @@ async fn copy_partition(
     Ok(())
 }
 
-/// Prints what a mirror would change, after the same checks.
+/// Runs the same checks as a real mirror, and prints the changes that it would make.
 pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
     let topics = mirror.first_look().await?.topics;
@@ -177,7 +178,8 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
         mirror.print(&[plan.lines.clone(), plan.record_lines()].concat())?;
         let ends =
             plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark));
-        // A topic that does not exist yet has no id in the target, and no offsets under that of the source.
+        // A topic that does not exist in the target yet has no id there. Use the source's id, under which the target
+        // has no committed offsets either.
         copies.insert(
             plan.source.id,
             (plan.existing.map_or(plan.source.id, |(id, _)| id), ends.collect()),

@@ -1,7 +1,7 @@
-//! Tracks how far a mirror has come.
+//! Tracks the progress and lag of a mirror.
 //!
-//! The lag in time is the age of the newest look at the source whose records are all in the copy. It therefore also grows while
-//! the source cannot be reached, and it does not depend on any clock but the mirror's.
+//! The time lag is the age of the latest source poll whose records have all been copied. It therefore keeps growing
+//! while the source is unreachable, and it depends only on the mirror's clock.
 
 use crate::cli::size::{Count, Size, counted};
 use crate::commands::copy::partition::CopyStepOutcome;
@@ -14,18 +14,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The looks at the source that are remembered for one topic. Beyond it, every second one is dropped.
+/// The maximum number of pending polls per topic. At the limit, every second one is dropped.
 const LOOKS_MAX: usize = 32;
-/// The gaps that the result lists.
+/// The maximum number of offset gaps that the result lists.
 const GAPS_MAX: usize = 100;
 
 /// The progress of all topics.
 #[derive(Debug)]
 pub(super) struct Progress {
     started: Instant,
-    /// The start of the last successful look at the source.
+    /// The start time of the last successful poll of the source.
     looked: Instant,
-    /// The time as of which the target has the source's group offsets.
+    /// The start time of the last successful sync of group offsets.
     pub(super) offsets_synced: Instant,
     pub(super) topics: BTreeMap<String, TopicProgress>,
     /// The current failures that affect all topics, by task.
@@ -36,20 +36,20 @@ pub(super) struct Progress {
 /// The progress of one topic.
 #[derive(Debug, Default)]
 pub(super) struct TopicProgress {
-    /// The ids in the source and in the target, while the topic is being copied.
+    /// The topic's ids in the source and in the target, while it is being copied.
     pub(super) ids: Option<(Uuid, Uuid)>,
-    /// The end of each partition of the copy.
+    /// The end offset of each partition of the copy.
     pub(super) ends: Vec<u64>,
-    /// The current failures of partitions, and that of the whole topic under `None`.
+    /// The current error of each partition. The key `None` holds an error of the whole topic.
     pub(super) errors: BTreeMap<Option<usize>, String>,
     pub(super) is_promoted: bool,
     /// The last known offsets of each partition of the source.
     source: Vec<PartitionEnds>,
-    /// The looks whose records are not all copied yet, oldest first.
+    /// The start time and high watermarks of each poll whose records have not all been copied, oldest first.
     pending: VecDeque<(Instant, Vec<u64>)>,
-    /// The newest look whose records are all copied.
+    /// The start time of the latest poll whose records have all been copied.
     complete: Option<Instant>,
-    /// The timestamp of the last copied record, which stands in for `complete` until there is one.
+    /// The timestamp of the last copied record. It is used to estimate the lag while `complete` is `None`.
     timestamp: Option<i64>,
     missed: u64,
 }
@@ -61,7 +61,7 @@ pub(super) struct Totals {
     partitions: usize,
     records: u64,
     bytes: u64,
-    /// The offsets that the source has and the copies lack.
+    /// The total lag of all copies, in offsets.
     behind: u64,
     /// The offsets that the source removed before they were copied.
     gaps: Vec<OffsetGap>,
@@ -82,12 +82,12 @@ impl Progress {
         Self { started: now, looked: now, offsets_synced: now, topics, errors, totals }
     }
 
-    /// Returns the progress of a topic, which begins with its first mention.
+    /// Returns the progress of a topic, and creates the entry if necessary.
     pub(super) fn topic(&mut self, name: &str) -> &mut TopicProgress {
         self.topics.entry(name.to_owned()).or_default()
     }
 
-    /// Records what a look at the source that began at `at` has found of a topic.
+    /// Records a topic's offsets from a poll of the source that started at `at`.
     pub(super) fn observe(
         &mut self,
         name: &str,
@@ -100,7 +100,7 @@ impl Progress {
         for (known, found) in topic.source.iter_mut().zip(partitions) {
             *known = found.unwrap_or(*known);
         }
-        // A partition without a leader may have records that nobody can report.
+        // A leaderless partition has an unknown high watermark, so such a poll cannot show that the copy has caught up.
         let ends = partitions.iter().map(|ends| ends.map(|ends| ends.high_watermark));
         if let Some(ends) = ends.collect() {
             if topic.pending.len() == LOOKS_MAX {
@@ -111,7 +111,7 @@ impl Progress {
         }
     }
 
-    /// Records a step after which a partition ends at `end`.
+    /// Records a copied page, after which the partition's copy ends at `end`.
     pub(super) fn advance(
         &mut self,
         (name, partition): (&str, usize),
@@ -173,7 +173,7 @@ impl Progress {
 }
 
 impl TopicProgress {
-    /// Records that the copy continues from these ends.
+    /// Records that copying starts or resumes from these end offsets.
     pub(super) fn begin(&mut self, ids: (Uuid, Uuid), ends: Vec<u64>) {
         (self.ids, self.ends, self.is_promoted) = (Some(ids), ends, false);
         self.errors.clear();
@@ -209,7 +209,7 @@ impl TopicProgress {
 }
 
 impl Totals {
-    /// Returns one line for people.
+    /// Formats the totals as one line of text.
     pub(super) fn text(&self) -> String {
         let (topics, partitions) =
             (counted(self.topics, "topic"), counted(self.partitions, "partition"));
@@ -241,6 +241,6 @@ mod tests {
         assert_eq!(lag(&mut progress), (1, 8));
         progress.advance(("t", 1), 1, &CopyStepOutcome::default());
         progress.observe("t", &[ends(9), None], at(4));
-        assert_eq!(lag(&mut progress), (0, 7), "a look without a leader proves nothing");
+        assert_eq!(lag(&mut progress), (0, 7), "a poll with a leaderless partition does not reduce the lag");
     }
 }

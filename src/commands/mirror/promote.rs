@@ -1,4 +1,5 @@
-//! `ottla mirror promote`: fails over to the copies, after checking that they have everything and that the source is quiet.
+//! `ottla mirror promote`: fails over to the copies, after checking that they have caught up and that the source is
+//! idle.
 
 use super::engine::{Mirror, Options, connect_source};
 use super::{once, status};
@@ -17,25 +18,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long the source must take no records.
+/// How long the source must receive no new records before a promotion.
 const QUIET: Duration = Duration::from_secs(2);
 /// The interval between two checks of a running mirror.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-const FORCE_HINT: &str = "if the source is lost, --force promotes the copies as they are";
+const FORCE_HINT: &str = "if the source is lost, pass --force to promote the copies as they are";
 
 /// Flags of `ottla mirror promote`.
 #[derive(Debug, Args)]
 pub(super) struct PromoteArgs {
-    /// Promote only the topics whose whole name matches
+    /// Promote only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
-    /// The source cluster, to catch up with if no mirror is running
+    /// The source cluster, from which the remaining records are copied if no mirror is running
     #[arg(long, value_name = "HOST:PORT,…|CONTEXT", conflicts_with = "force")]
     from: Option<String>,
-    /// Promote without checks; what the mirror has not copied is missing
+    /// Promote without checks; records that have not been mirrored yet will be missing
     #[arg(long)]
     force: bool,
-    /// Make the checks, but neither copy nor promote
+    /// Run the checks without copying or promoting anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -44,7 +45,7 @@ pub(super) struct PromoteArgs {
 #[derive(Debug, Serialize)]
 struct PromotionSummary {
     dry_run: bool,
-    /// The status of each topic just before it.
+    /// The status of each topic immediately before the promotion.
     topics: Vec<MirrorView>,
 }
 
@@ -60,7 +61,7 @@ pub(super) async fn run(
     let target = RemoteCluster::connect(client).await?;
     let views = status::read(client, args.topics.as_ref()).await?;
     if views.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "no such topic is mirrored into this cluster"));
+        return Err(Failure::new(Exit::NotFound, "no matching topic is mirrored into this cluster"));
     }
     let is_stopped =
         views.iter().all(|view| !matches!(view.state.as_str(), "mirroring" | "failing"));
@@ -94,20 +95,20 @@ fn has_failed_over(view: &MirrorView) -> bool {
     matches!(view.state.as_str(), "written" | "promoted")
 }
 
-/// Describes what a topic may lack.
+/// Describes the records that a topic may lose if it is promoted now.
 fn loss(view: &MirrorView) -> String {
     let topic = &view.topic;
     match (view.source_cluster_id, view.lag_records.zip(view.lag_seconds)) {
         (None, _) => format!("{topic} is not a copy, so it is not promoted"),
-        (Some(_), None) => format!("{topic} may lack records: its lag is unknown"),
+        (Some(_), None) => format!("{topic} may be missing records: its lag is unknown"),
         (Some(_), Some((records, seconds))) => format!(
-            "{topic} may lack what the source accepted in the last {seconds:.1} s; {} known to be missing",
+            "{topic} may be missing records that the source accepted in the last {seconds:.1} s; {} known to be missing",
             counted(records, "record")
         ),
     }
 }
 
-/// Waits until the running mirror has copied everything, and the source has taken no records for [`QUIET`].
+/// Waits until the running mirror has caught up and the source has received no records for [`QUIET`].
 async fn await_mirror(
     args: &PromoteArgs,
     target: &RemoteCluster,
@@ -124,13 +125,14 @@ async fn await_mirror(
                 stopped.topic
             );
             return Err(Failure::new(Exit::Conflict, message)
-                .hint(format!("--from names the source; {FORCE_HINT}")));
+                .hint(format!("specify the source with --from; {FORCE_HINT}")));
         }
         let now = ends(target, &open.iter().map(|view| view.topic.as_str()).collect()).await?;
         if now != known {
             (known, since, changes) = (now, Instant::now(), changes + 1);
         }
-        // The copies must be complete as of a time that is `QUIET` after they last grew.
+        // The mirror must have caught up with a poll of the source that started at least `QUIET` after the copies last
+        // grew.
         let allowed = asked.saturating_duration_since(since + QUIET).as_secs_f64();
         let is_current = |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds < allowed);
         let is_complete = |view: &MirrorView| {
@@ -155,7 +157,7 @@ async fn await_mirror(
     }
 }
 
-/// Copies what a stopped mirror has left, and checks that the source takes no more records.
+/// Copies the records that a stopped mirror has not copied, and checks that the source receives no new ones.
 async fn catch_up(
     args: &PromoteArgs,
     (from, target): (&str, &RemoteCluster),
@@ -168,7 +170,7 @@ async fn catch_up(
     let before = ends(&source, &names).await?;
     if let Some(missing) = names.iter().find(|name| !before.contains_key(**name)) {
         return Err(Failure::new(Exit::Conflict, format!("the source has no topic {missing}"))
-            .hint("--topics leaves it out, and --force promotes it as it is"));
+            .hint("exclude it with --topics, or pass --force to promote it as it is"));
     }
     sleep(QUIET).await;
     let session_args = SessionArgs::default();
@@ -208,6 +210,6 @@ async fn ends(cluster: &RemoteCluster, names: &BTreeSet<&str>) -> Result<HighWat
 }
 
 fn still_written() -> Failure {
-    Failure::new(Exit::Conflict, "the source still accepts records, which the copies would lack")
+    Failure::new(Exit::Conflict, "the source is still receiving records, which would be missing from the copies")
         .hint("stop its producers first")
 }

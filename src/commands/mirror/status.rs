@@ -14,7 +14,7 @@ use server::security::terminal::escape_line;
 /// Flags of `ottla mirror status`.
 #[derive(Debug, Args)]
 pub(super) struct StatusArgs {
-    /// Show only the topics whose whole name matches
+    /// Show only the topics whose entire name matches
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
 }
@@ -39,7 +39,7 @@ pub(super) async fn read(
     Ok(views)
 }
 
-/// Returns the status for people.
+/// Formats the status as a table, followed by any errors.
 pub(super) fn table(views: &[MirrorView]) -> String {
     if views.is_empty() {
         return "no topic is mirrored into this cluster".to_owned();

@@ -1,4 +1,4 @@
-//! Mirrors what is not records: the offsets of consumer groups, and on request users, ACLs, quotas and broker settings.
+//! Mirrors consumer group offsets and, with `--include`, users, ACLs, quotas and broker settings.
 
 use super::engine::{Mirror, TargetView};
 use crate::cli::failure::Failure;
@@ -7,9 +7,10 @@ use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey,
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// Returns the commits that move groups of the target forward to where they are in the source.
+/// Returns the commits that advance the target's groups to their offsets in the source.
 ///
-/// `copies` has the target's id and the ends of each copied topic, by the source's id. No offset goes beyond such an end.
+/// `copies` maps the id of each source topic to the id and end offsets of its copy. Offsets are clamped to those end
+/// offsets.
 pub(super) fn due_commits(
     source: Offsets,
     target: &Offsets,
@@ -26,7 +27,7 @@ pub(super) fn due_commits(
     due.collect()
 }
 
-/// Commits the source's offsets in the topics that are being copied, and adds them to `target`.
+/// Commits the source's group offsets for the topics being copied, and updates the cached offsets in `target`.
 pub(super) async fn sync_offsets(
     mirror: &Mirror<'_>,
     source: Offsets,
@@ -45,9 +46,10 @@ pub(super) async fn sync_offsets(
     offsets::check(&refused)
 }
 
-/// Plans the parts of `--include`, and returns the source's entries too.
+/// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current state.
 ///
-/// Without `--prune`, only entries that the source had `before` are removed from the target.
+/// Without `--prune`, an entry is removed from the target only if it is in `before`, the source's state at the previous
+/// sync.
 pub(super) async fn plan_access(
     mirror: &Mirror<'_>,
     target: &TargetView,

@@ -118,7 +118,7 @@ fn replicas(topic: &TopicView, wanted: u32) -> String {
     }
     let now = topic.replication_factor;
     format!(
-        "{name} will have {wanted_of_each} of each partition, and has {now} now; `partition moves` shows the progress"
+        "{name} will have {wanted_of_each} of each partition, and has {now} now; `ottla partition moves` shows the progress"
     )
 }
 

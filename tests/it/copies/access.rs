@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Returns a command against `node` by the user whose credentials are in this file. Contexts are kept in `home`.
+/// Returns a command that connects to `node` with the credentials in this file. Contexts are stored under `home`.
 fn command(node: &Node, (credentials, home): (&Path, &Path), line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", &node.url(""), "--format", "json"]).args(line.split_whitespace());
@@ -110,7 +110,7 @@ async fn users_are_restored_on_request_and_a_revoked_acl_does_not_return() {
     // The target's administrator has the same name as the source's, and keeps its own password.
     target.administer("POST /v1/acls", json!({"remove": [acl]})).await;
     let again = as_admin(&target, dir.path(), &format!("backup restore {place}")).await;
-    assert!(again.plans("1 access rule left out"), "{again:?}");
+    assert!(again.plans("skipped 1 ACL"), "{again:?}");
     assert_eq!(target.administer("GET /v1/acls", Value::Null).await["rules"], json!([]));
 }
 

@@ -21,7 +21,7 @@ async fn a_backup_and_a_mirror_notice_that_a_recovery_replaced_records() {
     assert!(second.stderr.contains("t-0 has lost records before offset 3"), "{second:?}");
     let before = target.topic("t").await;
     target.refused(&source.mirror("--once"), 5, "ottla recover").await;
-    target.refused(&format!("backup restore {place}"), 5, "has other records").await;
+    target.refused(&format!("backup restore {place}"), 5, "does not match its source").await;
     assert_eq!(target.topic("t").await, before);
     target.done("topic delete t --yes").await;
     target.done(&format!("backup restore {place}")).await;
@@ -40,7 +40,7 @@ async fn a_deleted_key_stays_deleted_in_the_next_backup() {
     source.done(&format!("backup create {place}")).await;
     assert_eq!(source.done(&format!("backup create {place}")).await.result["bytes_written"], 0);
 
-    // A restore on top of the earlier one deletes the key, and a new one never has it.
+    // An incremental restore deletes the key, and a fresh restore never contains it.
     target.done(&format!("backup restore {place}")).await;
     assert_copied(&source, &target, "t").await;
     target.done("topic delete t --yes").await;
@@ -100,7 +100,7 @@ async fn an_incomplete_backup_fails_and_prunes_nothing() {
     target.done(&format!("backup restore {partial} --topic safe")).await;
     assert_copied(&source, &target, "safe").await;
 
-    // A subset is complete, and replaces only backups of the same subset.
+    // A backup with `--topics` counts as complete, and prunes only backups with the same pattern.
     source.done(&format!("backup create {place} --topics safe --keep 1")).await;
     assert_eq!(source.done(&format!("backup verify {place}")).await.result["snapshot"], good);
 }

@@ -150,7 +150,7 @@ async fn a_backup_is_restored_with_the_same_offsets_though_a_broker_dies() {
 
     produce(&other, "orders", 0..10).await;
     let (code, why) = refused(&other, &["backup", "restore", place]).await;
-    assert!(code == 5 && why.contains("has other records"), "{code}: {why}");
+    assert!(code == 5 && why.contains("does not match its source"), "{code}: {why}");
     damage(Path::new(place));
     let (code, why) = refused(&one, &["backup", "verify", place]).await;
     assert!(code == 74 && why.contains("is damaged"), "{code}: {why}");
@@ -226,8 +226,8 @@ async fn a_mirror_follows_topics_records_and_groups() {
     following.wait().unwrap();
     assert_same(&one, &other, "orders", 2).await;
     let (code, why) = refused(&one, &mirror).await;
-    assert!(code == 2 && why.contains("is the cluster to copy to"), "{code}: {why}");
+    assert!(code == 2 && why.contains("is the target cluster itself"), "{code}: {why}");
     produce(&other, "orders", 0..50).await;
     let (code, why) = refused(&other, &mirror).await;
-    assert!(code == 5 && why.contains("has other records"), "{code}: {why}");
+    assert!(code == 5 && why.contains("does not match its source"), "{code}: {why}");
 }

@@ -1,4 +1,4 @@
-//! Other writers of a mirrored topic, and `ottla mirror promote`.
+//! Write protection of mirrored topics, and `ottla mirror promote`.
 
 use super::site::{Site, assert_copied};
 use crate::harness::eventually;
@@ -51,7 +51,7 @@ async fn a_write_after_a_mirror_is_killed_succeeds_and_is_detected_as_a_conflict
     drop(mirror);
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
 
-    // The source no longer has the offset that the other writer took, so no comparison of records could reveal it.
+    // The source trims the offset that the other writer used, so comparing records cannot detect that write.
     source.produce("t", 0, "k=3 k=4").await;
     source.done("topic trim t -p 0 --before 3").await;
     target.refused(&source.mirror("--once"), 5, "another writer").await;
@@ -91,7 +91,7 @@ async fn a_promotion_without_a_mirror_catches_up_unless_the_source_is_still_writ
     });
     tokio::select! {
         () = writing => unreachable!(),
-        _ = target.refused(&promote, 5, "still accepts records") => {}
+        _ = target.refused(&promote, 5, "still receiving records") => {}
     }
     source.produce("t", 0, "k=last").await;
     target.done(&promote).await;
@@ -111,7 +111,7 @@ async fn a_lost_source_needs_a_forced_promotion() {
     target.refused("mirror promote --timeout 5s", 5, "--force").await;
 
     let forced = target.done("mirror promote --force").await;
-    assert!(forced.stderr.contains("t may lack what the source accepted"), "{forced:?}");
+    assert!(forced.stderr.contains("t may be missing records that the source accepted"), "{forced:?}");
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
     assert_eq!(mirror.until_ended().await, Some(0));
     let (status, _) = target.send("POST /v1/mirrors/promote", json!({"topics": ["none"]})).await;

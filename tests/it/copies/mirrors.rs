@@ -1,4 +1,4 @@
-//! `ottla mirror`: which topics it continues, and what it survives.
+//! `ottla mirror`: which existing topics it resumes, and which failures it tolerates.
 
 use super::site::{Site, assert_copied};
 use crate::harness::eventually;
@@ -70,9 +70,9 @@ async fn a_mirror_reports_offsets_trimmed_before_they_were_copied() {
     source.produce("t", 0, "k=1 k=2 k=3 k=4 k=5 k=6 k=7 k=8").await;
     source.done("topic trim t -p 0 --before 7").await;
 
-    assert!(target.done(&source.mirror("--dry-run")).await.plans("t-0 lacks offsets 1 to 6"));
+    assert!(target.done(&source.mirror("--dry-run")).await.plans("t-0 is missing offsets 1 to 6"));
     let ran = target.done(&source.mirror("--once --quiet")).await;
-    assert!(ran.stderr.contains("t-0 lacks offsets 1 to 6"), "{ran:?}");
+    assert!(ran.stderr.contains("t-0 is missing offsets 1 to 6"), "{ran:?}");
     let gap = json!({"topic": "t", "partition": 0, "first_offset": 1, "last_offset": 6});
     assert_eq!(ran.result["gaps"], json!([gap]));
     let offsets: Vec<_> =
@@ -132,7 +132,7 @@ async fn a_mirror_survives_bootstrap_broker_loss_and_errors_in_other_topics() {
         }
     };
     target.until_status("deleted", failing("deleted in the source")).await;
-    target.until_status("foreign", failing("other records")).await;
+    target.until_status("foreign", failing("does not match its source")).await;
     target.until_status("t", |view| view["state"] == "mirroring" && view["lag_records"] == 0).await;
     assert_eq!(
         target.topic("t").await.unwrap().content(),
@@ -147,7 +147,7 @@ async fn a_mirror_survives_bootstrap_broker_loss_and_errors_in_other_topics() {
         assert!(metrics.contains(series), "{series}");
     }
 
-    // Once the obstacle is gone, the topic is copied without a restart.
+    // Once the conflicting topic is deleted, the mirror copies the source's topic without a restart.
     target.done("topic delete foreign --yes").await;
     target
         .until_status("foreign", |view| view["state"] == "mirroring" && view["lag_records"] == 0)

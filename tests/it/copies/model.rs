@@ -1,9 +1,10 @@
 //! A seeded test of backups, restores and mirrors on real clusters.
 //!
-//! Each seed interleaves writes, tombstones, compaction, trims, recreated topics, one recovery and commits with backups, restores
-//! and mirrors, some of which are killed. The model tracks only which write took each offset in the source, in each backup and in
-//! the target. From that it knows whether a topic of the target is a prefix of what is copied into it. If it is, the command must
-//! make the topic equal. If not, the command must fail, name the topic and leave it unchanged.
+//! Each seed interleaves writes, tombstones, compaction, trims, recreated topics, one recovery and commits with
+//! backups, restores and mirrors, some of which are killed. The model tracks only which write is at each offset in the
+//! source, in each backup and in the target. This determines whether a target topic is a prefix of the data that is
+//! copied into it. If it is, the command must make the two equal. If not, the command must fail, name the topic and
+//! leave it unchanged.
 //!
 //! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that planted bugs are found.
 #![expect(clippy::print_stdout, reason = "the output of a failed test lists its steps")]
@@ -20,7 +21,7 @@ use std::time::Duration;
 const TOPICS: [&str; 2] = ["events", "table"];
 const PARTITIONS: usize = 2;
 const STEPS: usize = 60;
-/// The number of steps during which the node that later survives is down.
+/// The number of steps for which node 1 is down before the cluster is recovered from that node alone.
 const LAGGING_STEPS: usize = 8;
 
 /// The history of a topic: its id in the source, and the number of the write at each offset of each partition.
@@ -107,7 +108,7 @@ impl Model {
         }
     }
 
-    /// Creates a topic in the source, in place of the one that has its name.
+    /// Creates a topic in the source, after deleting any existing topic of that name.
     async fn create(&mut self, topic: &'static str) {
         println!("create {topic}");
         self.source.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
@@ -120,7 +121,8 @@ impl Model {
             // A key that is never overwritten keeps the log start from moving past deleted ones.
             self.append(topic, 0, &[Some(9)]).await;
         }
-        // The new topic may outgrow the old one and lose the records that would give it away.
+        // Sometimes grow the new topic past the old one and trim the overlap, so that comparing records cannot
+        // distinguish them.
         if let Some(before) = before.filter(|_| topic == "events" && self.chance.random()) {
             for (partition, old) in before.partitions.iter().enumerate() {
                 self.append(topic, partition, &vec![Some(0); old.len() + 1]).await;
@@ -131,7 +133,7 @@ impl Model {
         }
     }
 
-    /// Appends a value for each `Some(key)`, and a tombstone for the key that was written last for each `None`.
+    /// Appends a value for each `Some(key)`, and a tombstone for the first live key for each `None`.
     async fn append(&mut self, topic: &'static str, partition: usize, keys: &[Option<u8>]) {
         let mut records = Vec::new();
         for key in keys {
@@ -150,7 +152,8 @@ impl Model {
             });
         }
         println!("produce {topic}-{partition}: {records:?}");
-        // A write whose outcome is unknown is repeated, so the end is checked against the model.
+        // A write with an unknown outcome is retried and may be duplicated, so extend the model to the actual end
+        // offset.
         self.source.produce(topic, partition, &records.join(" ")).await;
         let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
         self.source_writes.get_mut(topic).unwrap().partitions[partition].resize(end, self.writes);
@@ -196,7 +199,7 @@ impl Model {
         self.source.call(&line, json!({"offset": offset})).await;
     }
 
-    /// Commits an offset in the source, and sometimes the last possible one in the target.
+    /// Commits an offset in the source, and sometimes commits the end offset in the target.
     async fn commit(&mut self, topic: &'static str, partition: usize) {
         let end = self.source.partition(topic, partition).await.end;
         let offset = self.chance.random_range(0..=end / 2);
@@ -224,7 +227,8 @@ impl Model {
         writes.push(self.writes);
     }
 
-    /// Makes the source lose what it has accepted since its first node went down, after copying it, and then outgrow that.
+    /// Backs up and mirrors the source, then recovers it from its first node, which loses the records written since
+    /// that node went down. Most partitions are then written past their previous end offsets.
     async fn recover(&mut self) {
         self.back_up().await;
         self.mirror().await;
@@ -251,7 +255,7 @@ impl Model {
         state
     }
 
-    /// Kills a command at a random point. A restore or a mirror sometimes takes the target's node with it.
+    /// Kills a command at a random point. During a restore or a mirror, sometimes kills the target's node too.
     async fn kill_midway(&mut self, line: &str, is_on_target: bool) {
         let (delay, kills_node) = (self.chance.random_range(0..250), self.chance.random_bool(0.3));
         println!("  killed after {delay} ms");
@@ -349,7 +353,8 @@ impl Model {
             Some(self.target.run(&line).await)
         };
         if let Some(ran) = &ran {
-            // A true copy cannot be told from a diverged one once a recovered source has removed the records in question.
+            // A valid copy cannot be distinguished from a diverged one once a recovered source has removed the records
+            // to compare.
             let unverifiable =
                 TOPICS.into_iter().filter(|it| names(ran, it, "the source was recovered"));
             refused.extend(unverifiable);
@@ -359,7 +364,7 @@ impl Model {
                 "{refused:?} are foreign: {ran:?}"
             );
             assert!(
-                refused.iter().all(|topic| names(ran, topic, "other records")),
+                refused.iter().all(|topic| names(ran, topic, "not match its source")),
                 "{refused:?}: {ran:?}"
             );
         }
@@ -394,7 +399,7 @@ fn is_empty(topic: &Topic) -> bool {
     topic.partitions.iter().all(|partition| partition.end == 0)
 }
 
-/// Returns whether each offset of `copy`, whose history is `copied`, was taken by the same write in `source`.
+/// Returns whether each offset of `copy`, whose history is `copied`, holds the same write as in `source`.
 fn is_prefix(copy: &Topic, copied: &Writes, source: &Writes) -> bool {
     let partitions = copy.partitions.iter().zip(&copied.partitions).zip(&source.partitions);
     let mut pairs = partitions
@@ -404,7 +409,7 @@ fn is_prefix(copy: &Topic, copied: &Writes, source: &Writes) -> bool {
             && pairs.all(|(ours, theirs)| theirs.starts_with(ours)))
 }
 
-/// Returns whether a line of a command's error is about a topic and has these words.
+/// Returns whether a line of the command's error message starts with `topic` and contains `words`.
 fn names(ran: &Ran, topic: &str, words: &str) -> bool {
     let error: Value =
         serde_json::from_str(ran.stderr.lines().last().unwrap_or("")).unwrap_or_default();

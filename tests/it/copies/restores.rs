@@ -18,13 +18,13 @@ async fn a_refused_topic_keeps_its_settings_partitions_and_groups() {
 
     for flags in ["--dry-run", "", "--adopt t"] {
         target
-            .refused(&format!("backup restore {place} {flags}"), 5, "t-0 has other records")
+            .refused(&format!("backup restore {place} {flags}"), 5, "t-0 does not match its source")
             .await;
     }
     assert_eq!(target.topic("other").await, None, "a restore is all or nothing");
-    target.refused(&source.mirror("--dry-run"), 5, "t-0 has other records").await;
+    target.refused(&source.mirror("--dry-run"), 5, "t-0 does not match its source").await;
     assert_eq!(target.topic("other").await, None);
-    target.refused(&source.mirror("--once"), 5, "t-0 has other records").await;
+    target.refused(&source.mirror("--once"), 5, "t-0 does not match its source").await;
     assert_copied(&source, &target, "other").await;
     assert_eq!(target.topic("t").await, before);
 }

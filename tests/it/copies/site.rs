@@ -1,4 +1,4 @@
-//! A cluster that is copied from or to, and what can be read of it.
+//! Test helpers for the source or target cluster of a copy: running commands and reading back topics.
 
 use crate::harness::{Cluster, Options, eventually};
 use reqwest::{Method, StatusCode};
@@ -28,7 +28,7 @@ pub struct Ran {
 /// A command in the background. It is killed when this is dropped.
 pub struct Running(pub Child);
 
-/// All that a topic has.
+/// The complete observable state of a topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Topic {
     pub id: String,
@@ -102,7 +102,7 @@ impl Site {
         format!("mirror --from {} {flags}", self.address())
     }
 
-    /// Sends a request such as `GET /v1/topics` until it gets an answer that is not temporary.
+    /// Sends a request such as `GET /v1/topics`, and retries until the response is not a transient error.
     pub async fn send(&self, line: &str, body: Value) -> (StatusCode, Value) {
         let (method, path) = line.split_once(' ').unwrap();
         let (method, url) =
@@ -228,7 +228,7 @@ impl Site {
         .await
     }
 
-    /// Loses nodes 2 and 3 for good, and continues with what node 1 has. Node 1 must be down.
+    /// Permanently kills nodes 2 and 3, and recovers the cluster from node 1, which must be down.
     pub async fn recover(&mut self) {
         let id = self.get("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
         let data = self.cluster.nodes[0].data.display();
@@ -297,7 +297,8 @@ impl Partition {
 }
 
 impl Topic {
-    /// Returns what a copy has in common with its source: the settings, the ends, and the records apart from compaction.
+    /// Returns what must be equal in a copy and its source: the settings, offsets and records. For a compacted topic,
+    /// only the latest value of each key counts.
     pub fn content(&self) -> (Value, Vec<Partition>) {
         let mut partitions = self.partitions.clone();
         if self.config["cleanup.policy"] == "compact" {

@@ -122,7 +122,7 @@ async fn applying_a_cluster_file_converges_and_is_idempotent() {
     std::fs::write(&file, more).unwrap();
     let shown = ottla(&cluster, &["cluster", "apply", path, "--dry-run"]).await;
     assert!(shown.contains("+ topic new") && shown.contains("from 2 to 3 partitions"), "{shown}");
-    assert!(shown.contains("log-level was warn, becomes info,raft=debug"), "{shown}");
+    assert!(shown.contains("log-level: from warn to info,raft=debug"), "{shown}");
     assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, shown, "same as the dry run");
     assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
     let topic = ottla(&cluster, &["cluster", "export"]).await;
