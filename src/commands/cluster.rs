@@ -40,13 +40,6 @@ pub(crate) struct HealthArgs {
     /// Check every second and print each change
     #[arg(long, short)]
     watch: bool,
-    #[command(flatten)]
-    until: ExitWhenHealthyFlag,
-}
-
-/// The `--exit-when-healthy` flag.
-#[derive(Debug, Args)]
-struct ExitWhenHealthyFlag {
     /// Check repeatedly until the cluster is healthy or --timeout expires
     #[arg(long, short, conflicts_with = "watch")]
     exit_when_healthy: bool,
@@ -100,7 +93,7 @@ pub(crate) async fn run(
             output.result(&client.finalize().await?, finalized)?;
             Ok(Exit::Done)
         }
-        ClusterCommand::Health(args) if args.until.exit_when_healthy => {
+        ClusterCommand::Health(args) if args.exit_when_healthy => {
             let bar = output.spinner("waiting until the cluster is healthy");
             let health = until_healthy(client).await;
             bar.finish_and_clear();

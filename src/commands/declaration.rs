@@ -5,7 +5,7 @@
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
 //! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
 
-use super::copy::access::quota_owner;
+use super::copy::cluster_state::quota_owner;
 use super::copy::offsets::{self, Offsets};
 use super::copy::plan::{setting_changes, setting_lines};
 use super::copy::remote::RemoteCluster;
@@ -41,18 +41,11 @@ pub(crate) struct ApplyArgs {
     /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    #[command(flatten)]
-    prune: Prune,
-    #[command(flatten)]
-    sure: YesFlag,
-}
-
-/// The `--prune` flag.
-#[derive(Debug, Args)]
-struct Prune {
     /// Also remove broker settings, ACLs and quotas that are not in the file
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 /// The declared configuration of a cluster.
@@ -239,7 +232,7 @@ pub(crate) async fn apply(
 ) -> Result<Exit, Failure> {
     let wanted = read_file(&args.file)?;
     let found = Declaration::read(client, !wanted.offsets.is_empty()).await?;
-    let differences = compare(&found, &wanted, args.prune.prune)?;
+    let differences = compare(&found, &wanted, args.prune)?;
     if let (Some(question), false) = (fewer_replicas(&differences, &found), args.dry_run) {
         output.confirm(args.sure.yes, &question).await?;
     }
@@ -353,7 +346,9 @@ fn compare(
             Some(known) if known == user => {}
             Some(_) => add(format!("~ user {name}"), ApplyStep::User(name.clone(), user.clone())),
             None => add(
-                format!("! user {name} does not exist, and the file has no credentials: ottla user create {name}"),
+                format!(
+                    "! user {name} does not exist, and the file has no credentials: ottla user create {name}"
+                ),
                 ApplyStep::Nothing,
             ),
         }

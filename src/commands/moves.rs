@@ -38,14 +38,14 @@ pub(crate) struct YesFlag {
     pub(crate) yes: bool,
 }
 
-/// Prompts for confirmation if the plan would leave any partition with fewer replicas.
+/// Prompts for confirmation if the plan would leave any partition with fewer replicas, unless `yes` is set.
 pub(crate) async fn confirm_fewer(
     plan: &MovePlan,
-    sure: YesFlag,
+    yes: bool,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
-    if sure.yes || plan.dry_run || !output.can_ask() {
+    if yes || plan.dry_run || !output.can_ask() {
         return Ok(());
     }
     let moves = client.move_partitions(&MovePlan { dry_run: true, ..plan.clone() }).await?;

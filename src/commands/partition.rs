@@ -150,7 +150,7 @@ async fn move_partitions(
         (None, None) => unreachable!("clap requires a partition or --plan"),
     };
     plan.dry_run = args.dry_run;
-    confirm_fewer(&plan, args.sure, client, output).await?;
+    confirm_fewer(&plan, args.sure.yes, client, output).await?;
     let moves = client.move_partitions(&plan).await?;
     output.done(&moves, |moves| planned(moves))?;
     if args.wait.wait {
@@ -181,7 +181,7 @@ async fn move_leader(
     let mut replicas = partition.replicas.clone();
     let to = match args.to {
         Some(to) if replicas.contains(&to) => to,
-        Some(to) => return Err(has_no_replica(client, to, &replicas, (&topic, at)).await?),
+        Some(to) => return Err(has_no_replica(client, to, &replicas, &topic, at).await?),
         None => replicas.get(1).or(replicas.first()).copied().unwrap_or_default(),
     };
     replicas.retain(|replica| *replica != to);
@@ -211,7 +211,8 @@ async fn has_no_replica(
     client: &Client,
     broker: u64,
     replicas: &[u64],
-    (topic, at): (&TopicName, PartitionId),
+    topic: &TopicName,
+    at: PartitionId,
 ) -> Result<Failure, Failure> {
     if client.cluster().await?.brokers.iter().all(|view| view.id != broker) {
         return Ok(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));

@@ -108,7 +108,8 @@ fn plan(view: &RecoveryView, is_done: bool) -> String {
         lines.push("every partition has a quorum".to_owned());
     }
     if !view.survivors.is_empty() {
-        let titles = ["PARTITION", "OLD REPLICAS", "SURVIVOR", "NEW REPLICAS", "START", "COMMITTED", "END"];
+        let titles =
+            ["PARTITION", "OLD REPLICAS", "SURVIVOR", "NEW REPLICAS", "START", "COMMITTED", "END"];
         let mut table = Table::new(titles).numbers([4, 5, 6]);
         for survivor in &view.survivors {
             table.row([

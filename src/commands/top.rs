@@ -153,9 +153,17 @@ fn broker(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerR
 }
 
 fn tables(rates: &Rates) -> String {
-    let mut brokers =
-        Table::new(["BROKER", "CPU", "MEMORY", "DISK FREE", "LEADERS", "RECORDS/S", "IN/S", "OUT/S"])
-            .numbers([1, 2, 3, 4, 5, 6, 7]);
+    let mut brokers = Table::new([
+        "BROKER",
+        "CPU",
+        "MEMORY",
+        "DISK FREE",
+        "LEADERS",
+        "RECORDS/S",
+        "IN/S",
+        "OUT/S",
+    ])
+    .numbers([1, 2, 3, 4, 5, 6, 7]);
     for it in &rates.brokers {
         brokers.row([
             it.broker.to_string(),
@@ -179,7 +187,8 @@ fn tables(rates: &Rates) -> String {
             Size(it.fetched_bytes_per_second).to_string(),
         ]);
     }
-    let mut groups = Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "LAG TIME"]).numbers([2, 3, 4]);
+    let mut groups =
+        Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "LAG TIME"]).numbers([2, 3, 4]);
     for it in &rates.groups {
         groups.row([
             it.group.clone(),

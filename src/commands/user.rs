@@ -373,7 +373,8 @@ fn user_table(users: &[UserView]) -> String {
 }
 
 fn rule_table(rules: &[AccessRule]) -> String {
-    let mut table = Table::new(["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME"]);
+    let mut table =
+        Table::new(["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME"]);
     for rule in rules {
         let star = if rule.is_prefix { "*" } else { "" };
         table.row([

@@ -1,14 +1,14 @@
 //! `ottla backup create`: backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
-use super::save::{BackupWriter, PartitionSaveError, PartitionSaveJob};
 use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
+use super::writer::{BackupWriter, PartitionSaveError, PartitionSaveJob};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, counted};
-use crate::commands::copy::access::{ClusterStateKind, ClusterWideState};
+use crate::commands::copy::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, Offsets};
 use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster, is_deleted};
@@ -95,7 +95,7 @@ pub(super) async fn run(
     if args.full {
         earlier.clear();
     }
-    let mut backup = Backup::plan(args, (&cluster, &storage), earlier, output).await?;
+    let mut backup = Backup::plan(args, &cluster, &storage, earlier, output).await?;
     backup.snapshot = backup.current();
     backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
 
@@ -180,7 +180,8 @@ impl<'a> Backup<'a> {
     /// Reads the cluster's metadata and committed offsets, and lists the partitions to back up.
     async fn plan(
         args: &CreateArgs,
-        (cluster, storage): (&'a RemoteCluster, &'a Storage),
+        cluster: &'a RemoteCluster,
+        storage: &'a Storage,
         mut earlier: BTreeMap<Uuid, SavedTopic>,
         output: &Output,
     ) -> Result<Self, Failure> {
@@ -293,8 +294,7 @@ impl<'a> Backup<'a> {
                 && self.topics.remove(topic).is_some()
             {
                 self.snapshot.cluster.remove_topic(topic);
-                output
-                    .note(format!("topic {topic} was deleted during the backup and was skipped"));
+                output.note(format!("topic {topic} was deleted during the backup and was skipped"));
             }
         }
         for (topic, name, why) in failed {

@@ -19,13 +19,13 @@
 mod create;
 mod profile;
 mod prune;
+mod reader;
 mod restore;
 mod s3;
-mod save;
-mod saved;
 mod snapshot;
 mod storage;
 mod verify;
+mod writer;
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;

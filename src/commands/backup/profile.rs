@@ -122,8 +122,9 @@ impl CredentialProcess {
             return Err(format!("the command failed with {}", output.status));
         }
         // The parser's error could quote a secret.
-        let issued: ProcessCredentials = serde_json::from_slice(&output.stdout)
-            .map_err(|_secret| "the output is not a JSON object with AccessKeyId and SecretAccessKey")?;
+        let issued: ProcessCredentials = serde_json::from_slice(&output.stdout).map_err(
+            |_secret| "the output is not a JSON object with AccessKeyId and SecretAccessKey",
+        )?;
         let expires = issued.expiration.map(|text| text.parse::<Timestamp>()).transpose();
         let expires = expires.map_err(|error| format!("Expiration: {error}"))?;
         let credential = Arc::new(AwsCredential {

@@ -28,8 +28,10 @@ pub(super) async fn prune(
         let snapshot = match Snapshot::read(storage, &name).await {
             Err(failure) if failure.exit == Exit::NotFound => continue,
             Err(failure) if failure.exit == Exit::DiskFailed => {
-                output
-                    .warn(format!("record files are not pruned while a snapshot is unreadable: {}", failure.message));
+                output.warn(format!(
+                    "record files are not pruned while a snapshot is unreadable: {}",
+                    failure.message
+                ));
                 is_any_unreadable = true;
                 continue;
             }

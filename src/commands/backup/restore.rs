@@ -1,6 +1,6 @@
 //! `ottla backup restore`: checks a backup and the target, prints a plan, and only then changes anything.
 
-use super::saved::{SavedLog, open_topic};
+use super::reader::{SavedLog, open_topic};
 use super::snapshot::{RECORDS, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
 use super::verify::{check_files, choose, topic_names};
@@ -8,7 +8,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, counted};
-use crate::commands::copy::access::{
+use crate::commands::copy::cluster_state::{
     ClusterStateKind, ClusterWideState, ClusterWideStatePlan, by_owner, left_out,
 };
 use crate::commands::copy::lineage::{self, Lineage};
@@ -162,7 +162,7 @@ impl<'a> Restore<'a> {
     async fn plan(&self, storage: &'a Storage, output: &Output) -> Result<Plan<'a>, Failure> {
         let (listing, mut sources) = (storage.list(RECORDS).await?, Vec::new());
         for name in self.selected_topics()? {
-            sources.push(open_topic((storage, &listing), self.snapshot, name)?);
+            sources.push(open_topic(storage, &listing, self.snapshot, name)?);
         }
         if let Some(until) = self.args.until {
             cut(&mut sources, until, output).await?;
@@ -250,7 +250,10 @@ impl<'a> Restore<'a> {
             } else if is_new {
                 continue;
             } else {
-                format!("the target cluster is in use; pass --include {} to restore them", part.name())
+                format!(
+                    "the target cluster is in use; pass --include {} to restore them",
+                    part.name()
+                )
             };
             lines.extend((lacking.len(part) > 0).then(|| left_out(part, lacking.len(part), &why)));
             wanted.clear(part);
@@ -267,7 +270,7 @@ impl<'a> Restore<'a> {
             lines.push(left_out(ClusterStateKind::Users, snapshot.cluster.users.len(), why));
         }
         let plan =
-            ClusterWideStatePlan::new(target, (&found, &ClusterWideState::default()), &wanted)?;
+            ClusterWideStatePlan::new(target, &found, &ClusterWideState::default(), &wanted)?;
         lines.splice(..0, plan.lines.clone());
         Ok((plan, lines))
     }

@@ -1,6 +1,6 @@
 //! `ottla backup list` and `verify`, and the snapshot selection that `verify` and `restore` share.
 
-use super::saved::{FileCheckResult, SavedLog, open_topic};
+use super::reader::{FileCheckResult, SavedLog, open_topic};
 use super::snapshot::{RECORDS, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
 use crate::cli::exit::Exit;
@@ -110,7 +110,7 @@ pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, 
     }
     let (listing, mut logs) = (from.list(RECORDS).await?, Vec::new());
     for name in topic_names(&snapshot) {
-        logs.extend(open_topic((&from, &listing), &snapshot, name)?.1);
+        logs.extend(open_topic(&from, &listing, &snapshot, name)?.1);
     }
     snapshot.cluster.commits()?;
     let files: Vec<_> =
@@ -182,7 +182,10 @@ pub(super) async fn choose(
         ));
     }
     if let Some(pattern) = snapshot.selection.as_ref().filter(|_| topics.is_empty()) {
-        output.note(format!("backup {} contains only the topics that match {pattern}", snapshot.name()));
+        output.note(format!(
+            "backup {} contains only the topics that match {pattern}",
+            snapshot.name()
+        ));
     }
     Ok(snapshot)
 }

@@ -201,6 +201,7 @@ pub(super) fn other_records(name: &str, why: &str) -> Failure {
 }
 
 fn unverifiable(name: &str, why: &str) -> Failure {
-    Failure::new(Exit::Conflict, format!("{name} may not match its source: {why}"))
-        .hint("if the topic is a copy, pass --adopt TOPIC; otherwise delete it in the target cluster")
+    Failure::new(Exit::Conflict, format!("{name} may not match its source: {why}")).hint(
+        "if the topic is a copy, pass --adopt TOPIC; otherwise delete it in the target cluster",
+    )
 }

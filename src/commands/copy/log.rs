@@ -102,7 +102,8 @@ impl Log for RemoteLog<'_> {
     }
 
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure> {
-        match self.remote.fetch(self.place(), from, (bytes_max, self.batch_bytes_max)).await {
+        let (topic, partition) = self.place();
+        match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
             Ok(fetched) => {
                 let batches = batch::split(&self.name(), fetched.batches)?;
                 // The reported log start offset may reflect a trim after the read, which must not exclude the fetched

@@ -2,24 +2,24 @@
 //! use it for reading.
 //!
 //! ```text
-//!   remote     a cluster, with fallbacks for one below feature level 2
-//!   log        a partition that can be read: in a cluster, or in a backup
-//!   batch      splits record batches, and inserts tombstones between them
-//!   lineage    compares leader epochs
-//!   compare    compares records
-//!   identity   decides whether an existing topic is a copy of a source
-//!   plan       computes the changes that a topic needs, without applying them
-//!   session    claims topics and applies their plans
-//!   partition  copies the records of one partition
-//!   offsets    reads and commits the offsets of many groups
-//!   access     plans and applies users, ACLs, quotas and broker settings
+//!   remote         a cluster, with fallbacks for one below feature level 2
+//!   log            a partition that can be read: in a cluster, or in a backup
+//!   batch          splits record batches, and inserts tombstones between them
+//!   lineage        compares leader epochs
+//!   compare        compares records
+//!   identity       decides whether an existing topic is a copy of a source
+//!   plan           computes the changes that a topic needs, without applying them
+//!   session        claims topics and applies their plans
+//!   partition      copies the records of one partition
+//!   offsets        reads and commits the offsets of many groups
+//!   cluster_state  plans and applies users, ACLs, quotas and broker settings
 //! ```
 //!
 //! The commands keep no local state. The target's metadata records the source of each copy, and copying resumes from
 //! the end offsets of the target's partitions, so a command can be killed at any point.
 
-pub(crate) mod access;
 pub(crate) mod batch;
+pub(crate) mod cluster_state;
 mod compare;
 mod identity;
 pub(crate) mod lineage;

@@ -189,7 +189,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let (topic, partition) = self.copy.place();
         if !lineage::describes(&self.at.epochs, &history.epochs, &range) {
             let epochs = lineage::window(&history.epochs, range.start).0;
-            self.session.record_epochs((topic, partition.0), epochs.clone()).await?;
+            self.session.record_epochs(topic, partition.0, epochs.clone()).await?;
             self.at.epochs = epochs;
         }
         let damaged = |error| batch::damaged(&self.source.name(), &error);
@@ -204,7 +204,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         if batches.last().is_none_or(|last| span(last).end < range.end) {
             batches.push(batch::hole_before(range.end));
         }
-        let append = self.session.target().append((topic, partition), self.session.id(), &batches);
+        let append = self.session.target().append(topic, partition, self.session.id(), &batches);
         tokio::join!(append, self.source.prefetch(range.end)).0?;
         (self.at.end, self.tombstones) = (range.end, tombstones);
         Ok(())
@@ -222,7 +222,8 @@ impl CopyStepOutcome {
 
 /// Returns the error for a reader that has waited longer than [`COMPACTION_WAIT_MAX`].
 pub(crate) fn compaction_stuck(name: &str) -> Failure {
-    let message =
-        format!("timed out waiting for the compaction of {name}, so it cannot be read consistently");
+    let message = format!(
+        "timed out waiting for the compaction of {name}, so it cannot be read consistently"
+    );
     Failure::new(Exit::Unavailable, message).hint("check the node log of the partition's leader")
 }

@@ -195,7 +195,7 @@ impl Planner<'_> {
         };
         let partitions = (0..).zip(logs.iter().zip(ends));
         let checks = stream::iter(partitions).map(|(number, (log, ends))| {
-            self.check_partition((source, existing), (number, log), ends, proof)
+            self.check_partition(source, existing, number, log, ends, proof)
         });
         let checked: Vec<(PartitionPlan, PartitionCheckResult)> =
             checks.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
@@ -228,8 +228,10 @@ impl Planner<'_> {
 
     async fn check_partition(
         &self,
-        (source, existing): (&SourceTopic, &InventoryTopic),
-        (number, log): (u32, &impl Log),
+        source: &SourceTopic,
+        existing: &InventoryTopic,
+        number: u32,
+        log: &impl Log,
         ends: PartitionEnds,
         proof: TopicMatchRequirement,
     ) -> Result<(PartitionPlan, PartitionCheckResult), Failure> {
@@ -320,7 +322,10 @@ pub(crate) fn is_promoted(topic: &InventoryTopic) -> bool {
 
 /// Describes offsets that the source removed before they were copied.
 pub(crate) fn gap(partition: &str, first: u64, next: u64) -> String {
-    format!("{partition} is missing offsets {first} to {}: the source removed them before they were copied", next - 1)
+    format!(
+        "{partition} is missing offsets {first} to {}: the source removed them before they were copied",
+        next - 1
+    )
 }
 
 fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {

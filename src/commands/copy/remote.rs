@@ -177,9 +177,11 @@ impl RemoteCluster {
     /// timeout allows for.
     pub(crate) async fn fetch(
         &self,
-        (topic, partition): (&TopicName, PartitionId),
+        topic: &TopicName,
+        partition: PartitionId,
         offset: u64,
-        (bytes_max, batch_bytes_max): (u64, u64),
+        bytes_max: u64,
+        batch_bytes_max: u64,
     ) -> Result<Fetched, Error> {
         self.retry(|| async {
             let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
@@ -197,7 +199,8 @@ impl RemoteCluster {
     /// Appends batches at their offsets, and checks that the partition then ends with them.
     pub(crate) async fn append(
         &self,
-        (topic, partition): (&TopicName, PartitionId),
+        topic: &TopicName,
+        partition: PartitionId,
         session: Option<Uuid>,
         mut batches: &[RecordBatch],
     ) -> Result<(), Failure> {
@@ -219,7 +222,8 @@ impl RemoteCluster {
             });
             let end = appended.await?.high_watermark;
             if page.last().is_some_and(|last| span(last).end != end) {
-                let message = format!("{topic}-{partition} has another writer: its end offset is now {end}");
+                let message =
+                    format!("{topic}-{partition} has another writer: its end offset is now {end}");
                 return Err(Failure::new(Exit::Conflict, message));
             }
         }

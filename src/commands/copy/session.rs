@@ -168,7 +168,7 @@ impl<'a> Session<'a> {
             }
         };
         if let Some((_, had)) = plan.existing {
-            self.check_unchanged(plan, (id, had)).await?;
+            self.check_unchanged(plan, id, had).await?;
         }
         if !settings.is_empty() {
             self.target.retry(|| client.alter(name, &settings)).await?;
@@ -180,18 +180,17 @@ impl<'a> Session<'a> {
     }
 
     /// Checks that no records were appended to the topic between planning and claiming it.
-    async fn check_unchanged(
-        &self,
-        plan: &TopicPlan,
-        (id, had): (Uuid, u32),
-    ) -> Result<(), Failure> {
+    async fn check_unchanged(&self, plan: &TopicPlan, id: Uuid, had: u32) -> Result<(), Failure> {
         let checks =
             stream::iter((0..had).zip(&plan.partitions)).map(|(number, planned)| async move {
                 let copy = RemoteLog::new(self.target, &plan.source, id, number);
                 if copy.history().await?.ends.high_watermark == planned.end {
                     return Ok(());
                 }
-                let message = format!("{} was written to by another client while it was being checked", copy.name());
+                let message = format!(
+                    "{} was written to by another client while it was being checked",
+                    copy.name()
+                );
                 Err(Failure::new(Exit::Conflict, message).hint("run the command again"))
             });
         checks.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await
@@ -200,7 +199,8 @@ impl<'a> Session<'a> {
     /// Records the source's epochs for a partition, before records of these epochs are appended.
     pub(super) async fn record_epochs(
         &self,
-        (topic, partition): (&TopicName, u32),
+        topic: &TopicName,
+        partition: u32,
         epochs: Vec<EpochStart>,
     ) -> Result<(), Failure> {
         let Some(session) = self.id else { return Ok(()) };

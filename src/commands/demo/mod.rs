@@ -70,32 +70,18 @@ pub(crate) struct DemoArgs {
     /// Use free ports instead of the default ones
     #[arg(long)]
     any_port: bool,
-    #[command(flatten)]
-    closed: DemoSecureFlag,
-    #[command(flatten)]
-    shown: OpenBrowserFlag,
+    /// Start a secured cluster, with TLS and authentication
+    #[arg(long)]
+    secure: bool,
+    /// Open the console in a browser
+    #[arg(long)]
+    open: bool,
     /// Storage engine of the nodes: segment or sled [default: segment]
     #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
     engine: Option<String>,
     /// How long the cluster may take to become healthy
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::parse)]
     ready_within: Duration,
-}
-
-/// The `--secure` flag, in its own struct to stay within the lint limit on bool fields.
-#[derive(Debug, Args)]
-struct DemoSecureFlag {
-    /// Start a secured cluster, with TLS and authentication
-    #[arg(long)]
-    secure: bool,
-}
-
-/// The `--open` flag, in its own struct to stay within the lint limit on bool fields.
-#[derive(Debug, Args)]
-struct OpenBrowserFlag {
-    /// Open the console in a browser
-    #[arg(long)]
-    open: bool,
 }
 
 /// Starts the cluster, prints its addresses, and stops it on Ctrl-C.
@@ -106,7 +92,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let ports = if args.any_port { Ports::Any } else { Ports::Usual };
     let plan = Plan::load_or_make(&args.data, args.nodes, ports)?;
-    if args.closed.secure {
+    if args.secure {
         close(&plan, &args.data)?;
     }
     let client = &client_of(&plan, &args.data, client.timeout())?;
@@ -187,7 +173,7 @@ async fn serve(
     output.waiting("starting the cluster", ready).await?;
     tell(plan, data, &pids, output)?;
     output.flush()?;
-    if args.shown.open {
+    if args.open {
         open_console(plan, data, output);
     }
     let mut deaths: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();

@@ -6,7 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::counted;
 use crate::commands::connection::named;
-use crate::commands::copy::access::ClusterStateKind;
+use crate::commands::copy::cluster_state::ClusterStateKind;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::partition::{CopyStepOutcome, PartitionCopy};
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
@@ -82,7 +82,8 @@ pub(super) async fn connect_source(
         }
     })?;
     if source.cluster_id() == target.cluster_id() {
-        let message = format!("--from {from} is the target cluster itself; specify the target with --server");
+        let message =
+            format!("--from {from} is the target cluster itself; specify the target with --server");
         return Err(Failure::new(Exit::Usage, message));
     }
     Ok(source)
@@ -177,7 +178,8 @@ impl<'a> Mirror<'a> {
         &self,
         topic: SourceTopic,
         logs: &[RemoteLog<'_>],
-        (target, adopt): (&TargetView, &[TopicName]),
+        target: &TargetView,
+        adopt: &[TopicName],
     ) -> Result<TopicPlan, Failure> {
         let _turn = self.planning.acquire().await;
         let planner = Planner {
@@ -215,7 +217,7 @@ impl<'a> Mirror<'a> {
         drop(turn);
         let (topic, partition) = copy.source().place();
         let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
-        self.progress().advance((topic.as_str(), number), copy.end(), &step);
+        self.progress().advance(topic.as_str(), number, copy.end(), &step);
         if let Some(missed) = &step.missed {
             self.output().warn(plan::gap(&copy.source().name(), missed.start, missed.end));
         }

@@ -9,7 +9,7 @@ use super::sync::{plan_access, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
-use crate::commands::copy::access::ClusterWideState;
+use crate::commands::copy::cluster_state::ClusterWideState;
 use crate::commands::copy::log::RemoteLog;
 use crate::commands::copy::offsets::{self, Offsets};
 use crate::commands::copy::partition::PartitionCopy;
@@ -91,7 +91,7 @@ fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Failure>
 }
 
 /// Records the error of a topic or partition, and prints it unless it repeats the previous one.
-fn report_topic(mirror: &Mirror<'_>, (name, partition): (&str, Option<usize>), failure: &Failure) {
+fn report_topic(mirror: &Mirror<'_>, name: &str, partition: Option<usize>, failure: &Failure) {
     let before = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
     if before.as_ref() != Some(&failure.message) {
         let hint = failure.hint.as_ref().filter(|_| failure.exit == Exit::Conflict);
@@ -170,7 +170,7 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
             };
             let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
             let logs = RemoteLog::all(mirror.source, &topic);
-            let plan = mirror.plan(topic, &logs, (&target, &adopt)).await?;
+            let plan = mirror.plan(topic, &logs, &target, &adopt).await?;
             let copies = mirror.begin(&plan, &logs).await?;
             (adopt, has_copied) = (Vec::new(), true);
             // Do not repeat the warnings of the previous plan.
@@ -195,7 +195,7 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
         let is_explained_later =
             is_deleted(&failure) || (was_copying && failure.exit == Exit::Conflict);
         if !is_explained_later || pause > UPKEEP_PAUSE {
-            report_topic(mirror, (&name, None), &failure);
+            report_topic(mirror, &name, None, &failure);
         }
         let before = observed.borrow().clone();
         drop(
@@ -276,11 +276,7 @@ async fn follow_partition(
                 // Report only repeated failures, because a leader election normally completes before the second
                 // attempt.
                 if backoff.is_some() {
-                    report_topic(
-                        mirror,
-                        (copy.source().place().0.as_str(), Some(number)),
-                        &failure,
-                    );
+                    report_topic(mirror, copy.source().place().0.as_str(), Some(number), &failure);
                 }
                 sleep(backoff.get_or_insert_default().next(None)).await;
             }

@@ -22,7 +22,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::stop::or_interrupt;
-use crate::commands::copy::access::ClusterStateKind;
+use crate::commands::copy::cluster_state::ClusterStateKind;
 use crate::commands::copy::remote::RemoteCluster;
 use crate::commands::copy::session::{Session, SessionArgs, Signal};
 use crate::commands::copy::source::TopicPattern;

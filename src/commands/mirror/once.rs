@@ -7,7 +7,7 @@ use super::sync::{due_commits, plan_access, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
-use crate::commands::copy::access::ClusterWideState;
+use crate::commands::copy::cluster_state::ClusterWideState;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets;
 use crate::commands::copy::partition::PartitionCopy;
@@ -126,7 +126,7 @@ async fn attempt(
     let topic = SourceTopic::of(mirror.source.cluster_id(), topic.clone())?;
     let (logs, target) =
         (RemoteLog::all(mirror.source, &topic), mirror.look_at_target(since).await?);
-    let plan = mirror.plan(topic, &logs, (&target, mirror.options.adopt)).await?;
+    let plan = mirror.plan(topic, &logs, &target, mirror.options.adopt).await?;
     let copies = mirror.begin(&plan, &logs).await?;
     mirror.print(&plan.lines)?;
     let partitions = copies.into_iter().zip(&plan.source.partitions);
@@ -161,7 +161,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     let plans = stream::iter(topics).map(|topic| async {
         let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
         let logs = RemoteLog::all(mirror.source, &topic);
-        let plan = mirror.plan(topic, &logs, (&target, mirror.options.adopt)).await?;
+        let plan = mirror.plan(topic, &logs, &target, mirror.options.adopt).await?;
         mirror.session.validate(&plan).await.map_err(|it| naming(plan.source.name.as_str(), it))?;
         Ok(plan)
     });

@@ -114,7 +114,8 @@ impl Progress {
     /// Records a copied page, after which the partition's copy ends at `end`.
     pub(super) fn advance(
         &mut self,
-        (name, partition): (&str, usize),
+        name: &str,
+        partition: usize,
         end: u64,
         step: &CopyStepOutcome,
     ) {
@@ -237,10 +238,14 @@ mod tests {
         progress.observe("t", &[ends(5), ends(0)], at(2));
         progress.observe("t", &[ends(9), ends(1)], at(3));
         assert_eq!(lag(&mut progress), (10, 9));
-        progress.advance(("t", 0), 9, &CopyStepOutcome::default());
+        progress.advance("t", 0, 9, &CopyStepOutcome::default());
         assert_eq!(lag(&mut progress), (1, 8));
-        progress.advance(("t", 1), 1, &CopyStepOutcome::default());
+        progress.advance("t", 1, 1, &CopyStepOutcome::default());
         progress.observe("t", &[ends(9), None], at(4));
-        assert_eq!(lag(&mut progress), (0, 7), "a poll with a leaderless partition does not reduce the lag");
+        assert_eq!(
+            lag(&mut progress),
+            (0, 7),
+            "a poll with a leaderless partition does not reduce the lag"
+        );
     }
 }

@@ -61,13 +61,16 @@ pub(super) async fn run(
     let target = RemoteCluster::connect(client).await?;
     let views = status::read(client, args.topics.as_ref()).await?;
     if views.is_empty() {
-        return Err(Failure::new(Exit::NotFound, "no matching topic is mirrored into this cluster"));
+        return Err(Failure::new(
+            Exit::NotFound,
+            "no matching topic is mirrored into this cluster",
+        ));
     }
     let is_stopped =
         views.iter().all(|view| !matches!(view.state.as_str(), "mirroring" | "failing"));
     let mut views = match &args.from {
         _ if args.force || views.iter().all(has_failed_over) => views,
-        Some(from) if is_stopped => catch_up(args, (from, &target), &views, output).await?,
+        Some(from) if is_stopped => catch_up(args, from, &target, &views, output).await?,
         Some(_) | None => {
             output.waiting("waiting for the mirror", await_mirror(args, &target)).await?
         }
@@ -160,7 +163,8 @@ async fn await_mirror(
 /// Copies the records that a stopped mirror has not copied, and checks that the source receives no new ones.
 async fn catch_up(
     args: &PromoteArgs,
-    (from, target): (&str, &RemoteCluster),
+    from: &str,
+    target: &RemoteCluster,
     views: &[MirrorView],
     output: &mut Output,
 ) -> Result<Vec<MirrorView>, Failure> {
@@ -210,6 +214,9 @@ async fn ends(cluster: &RemoteCluster, names: &BTreeSet<&str>) -> Result<HighWat
 }
 
 fn still_written() -> Failure {
-    Failure::new(Exit::Conflict, "the source is still receiving records, which would be missing from the copies")
-        .hint("stop its producers first")
+    Failure::new(
+        Exit::Conflict,
+        "the source is still receiving records, which would be missing from the copies",
+    )
+    .hint("stop its producers first")
 }

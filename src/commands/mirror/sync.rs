@@ -2,7 +2,7 @@
 
 use super::engine::{Mirror, TargetView};
 use crate::cli::failure::Failure;
-use crate::commands::copy::access::{ClusterWideState, ClusterWideStatePlan};
+use crate::commands::copy::cluster_state::{ClusterWideState, ClusterWideStatePlan};
 use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -59,5 +59,5 @@ pub(super) async fn plan_access(
     let wanted = ClusterWideState::read(mirror.source, parts).await?;
     let found = ClusterWideState::read(mirror.session.target(), parts).await?;
     let removable = if mirror.options.prune { &found } else { before };
-    Ok((ClusterWideStatePlan::new(&target.cluster, (&found, removable), &wanted)?, wanted))
+    Ok((ClusterWideStatePlan::new(&target.cluster, &found, removable, &wanted)?, wanted))
 }

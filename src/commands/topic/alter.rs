@@ -69,8 +69,8 @@ pub(super) async fn run(
             show_plan(moves, client, output).await?;
             return Ok(Exit::Done);
         }
-        confirm_fewer(&moves, sure, client, output).await?;
-        let topic = replicate(&name, (factor, wait), client, output).await?;
+        confirm_fewer(&moves, sure.yes, client, output).await?;
+        let topic = replicate(&name, factor, wait, client, output).await?;
         if changes.is_empty() {
             output.done(&topic, |topic| replicas(topic, factor))?;
             return Ok(Exit::Done);
@@ -95,7 +95,8 @@ pub(super) async fn run(
 /// Changes the replication factor, optionally waits for the moves, and returns the topic's current description.
 async fn replicate(
     name: &TopicName,
-    (factor, wait): (u32, bool),
+    factor: u32,
+    wait: bool,
     client: &Client,
     output: &Output,
 ) -> Result<TopicView, Failure> {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Returns a command that connects to `node` with the credentials in this file. Contexts are stored under `home`.
-fn command(node: &Node, (credentials, home): (&Path, &Path), line: &str) -> Command {
+fn command(node: &Node, credentials: &Path, home: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", &node.url(""), "--format", "json"]).args(line.split_whitespace());
     command.arg("--ca").arg(node.path.join("ca.crt")).arg("--credentials").arg(credentials);
@@ -18,7 +18,7 @@ fn command(node: &Node, (credentials, home): (&Path, &Path), line: &str) -> Comm
 }
 
 async fn as_admin(node: &Node, home: &Path, line: &str) -> Ran {
-    let ran = Ran::of(command(node, (&node.path.join("admin.password"), home), line)).await;
+    let ran = Ran::of(command(node, &node.path.join("admin.password"), home, line)).await;
     assert_eq!(ran.code, 0, "{line}: {ran:?}");
     ran
 }
@@ -60,12 +60,12 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
     ] {
         // Without new records, the backup would not have to read any.
         node.produce("more").await;
-        let ran = Ran::of(command(&node, (&credentials, dir.path()), &create)).await;
+        let ran = Ran::of(command(&node, &credentials, dir.path(), &create)).await;
         assert!(ran.code == 1 && ran.stderr.contains(omitted), "{omitted}: {ran:?}");
         assert_eq!(node.run(&format!("backup verify {place}")).await["snapshot"], good);
         allow(&node, &[then]).await;
     }
-    let ran = Ran::of(command(&node, (&credentials, dir.path()), &create)).await;
+    let ran = Ran::of(command(&node, &credentials, dir.path(), &create)).await;
     assert_eq!((ran.code, &ran.result["removed"][0]), (0, &good), "{ran:?}");
 
     // These permissions allow reading the cluster, and no more.
@@ -125,7 +125,7 @@ async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
     target.add_user("local").await;
     let (admin, line) =
         (target.path.join("admin.password"), "mirror --from source --include users,acls,quotas");
-    let mut mirror = command(&target, (&admin, home.path()), line);
+    let mut mirror = command(&target, &admin, home.path(), line);
     let mirror = Running(mirror.stdout(Stdio::null()).spawn().unwrap());
 
     let until_counts = async |expected: [usize; 3]| {

@@ -111,7 +111,10 @@ async fn a_lost_source_needs_a_forced_promotion() {
     target.refused("mirror promote --timeout 5s", 5, "--force").await;
 
     let forced = target.done("mirror promote --force").await;
-    assert!(forced.stderr.contains("t may be missing records that the source accepted"), "{forced:?}");
+    assert!(
+        forced.stderr.contains("t may be missing records that the source accepted"),
+        "{forced:?}"
+    );
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
     assert_eq!(mirror.until_ended().await, Some(0));
     let (status, _) = target.send("POST /v1/mirrors/promote", json!({"topics": ["none"]})).await;

@@ -88,7 +88,9 @@ impl ClusterWideState {
                     access.users = match remote.retry(|| client.export_credentials()).await {
                         Err(error) if error.code() == Some(404) => {
                             let message = "this cluster's version does not support exporting or importing users";
-                            return Err(Failure::new(Exit::Conflict, message).hint("upgrade the cluster"));
+                            return Err(
+                                Failure::new(Exit::Conflict, message).hint("upgrade the cluster")
+                            );
                         }
                         users => users?,
                     };
@@ -183,7 +185,8 @@ impl ClusterWideStatePlan {
     /// modified and keeps its ACLs, so that the command cannot lock itself out.
     pub(crate) fn new(
         target: &Inventory,
-        (found, removable): (&ClusterWideState, &ClusterWideState),
+        found: &ClusterWideState,
+        removable: &ClusterWideState,
         wanted: &ClusterWideState,
     ) -> Result<Self, Failure> {
         let (mut set, mut remove) = (wanted.differing_from(found), found.clone());
@@ -220,7 +223,9 @@ impl ClusterWideStatePlan {
             let name = part.name();
             if operation == "alter" && target.user.is_none() {
                 let message = format!("cannot copy {name}: the target cluster is unsecured");
-                return Err(Failure::new(Exit::Conflict, message).hint("start its nodes with --secure"));
+                return Err(
+                    Failure::new(Exit::Conflict, message).hint("start its nodes with --secure")
+                );
             }
             if target.denied.iter().any(|denied| denied == operation) {
                 let message = format!("not allowed: {operation} on the cluster, to copy {name}");

@@ -46,7 +46,8 @@ pub(super) struct FileCheckResult {
 /// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file is missing or has the
 /// wrong size.
 pub(super) fn open_topic<'a>(
-    (storage, listing): (&'a Storage, &Listing),
+    storage: &'a Storage,
+    listing: &Listing,
     snapshot: &'a Snapshot,
     name: &str,
 ) -> Result<(SourceTopic, Vec<SavedLog<'a>>), Failure> {

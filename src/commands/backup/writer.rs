@@ -181,8 +181,9 @@ impl<'a> BackupWriter<'a> {
             ));
         } else if (1..log_start).contains(&saved.next) && !work.is_compacted_only {
             let (first, last) = (saved.next, log_start - 1);
-            let warning =
-                format!("{name}: offsets {first} to {last} were removed before they were backed up");
+            let warning = format!(
+                "{name}: offsets {first} to {last} were removed before they were backed up"
+            );
             self.warnings.lock().push(warning);
         }
         let is_current = saved.compaction == Some(compaction) || planted!(BackupKeepsDeleted);
