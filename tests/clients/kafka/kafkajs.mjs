@@ -223,7 +223,14 @@ async function administration() {
   await admin.alterConfigs({ validateOnly: false, resources: [{ ...resource, configEntries }] })
   assert.deepEqual(await retention(), ['700000', false, 2])
   await admin.createPartitions({ topicPartitions: [{ topic: name, count: 3 }] })
-  const { partitions } = (await admin.fetchTopicMetadata({ topics: [name] })).topics[0]
+  const describe = async () => (await admin.fetchTopicMetadata({ topics: [name] })).topics[0].partitions
+  let partitions = await describe()
+  // A new partition has a leader before its last follower is in sync.
+  const end = Date.now() + DEADLINE
+  while (partitions.some(({ isr }) => isr.length < 3) && Date.now() < end) {
+    await sleep(100)
+    partitions = await describe()
+  }
   assert.deepEqual(partitions.map(({ replicas, isr }) => [replicas.length, isr.length]), [[3, 3], [3, 3], [3, 3]])
   const cluster = await admin.describeCluster()
   assert.equal(cluster.brokers.length, 3)

@@ -223,7 +223,13 @@ async function administration() {
   await admin.incrementalAlterConfigs({ resources: [{ ...resource, configs: [change] }] })
   assert.equal(await retention(), '800000')
   await admin.createPartitions({ topics: [{ name, count: 3 }] })
-  const metadata = await admin.metadata({ topics: [name], forceUpdate: true })
+  let metadata = await admin.metadata({ topics: [name], forceUpdate: true })
+  // A new partition has a leader before its last follower is in sync.
+  const end = Date.now() + DEADLINE
+  while (metadata.topics.get(name).partitions.some(({ isr }) => isr.length < 3) && Date.now() < end) {
+    await sleep(100)
+    metadata = await admin.metadata({ topics: [name], forceUpdate: true })
+  }
   assert.equal(metadata.brokers.size, 3)
   assert(metadata.brokers.has(metadata.controllerId))
   assert.deepEqual(metadata.topics.get(name).partitions.map(partition => partition.isr.length), [3, 3, 3])

@@ -448,7 +448,9 @@ public class Client extends Parts {
         var described = get(admin.describeTopics(List.of(topic)).allTopicNames()).get(topic);
         same(described.partitions().size(), 2);
         same(described.partitions().get(0).replicas().size(), 3);
-        same(described.partitions().get(0).isr().size(), 3);
+        // A new partition has a leader before its last follower is in sync.
+        until("all replicas are in sync", () -> get(admin.describeTopics(List.of(topic)).allTopicNames())
+                .get(topic).partitions().get(0).isr().size() == 3);
         Uuid id = described.topicId();
         require(!id.equals(Uuid.ZERO_UUID), "no id");
         same(get(admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).allTopicIds()).get(id).name(), topic);

@@ -100,7 +100,10 @@ func topics(ctx context.Context) {
 	parts.Equal("id", details.ID, created.ID)
 	for _, partition := range details.Partitions {
 		parts.Equal("replicas", len(partition.Replicas), 3)
-		parts.Equal("replicas in sync", len(partition.ISR), 3)
+		// A new partition has a leader before its last follower is in sync.
+		parts.Until(ctx, "all replicas are in sync", func() bool {
+			return len(parts.Must(admin.ListTopics(ctx, name))[name].Partitions[partition.Partition].ISR) == 3
+		})
 		parts.True("the leader is a replica", slices.Contains(partition.Replicas, partition.Leader))
 	}
 	parts.Check(parts.Must(admin.ValidateCreatePartitions(ctx, 2, name)).Error())
