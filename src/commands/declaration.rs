@@ -5,7 +5,7 @@
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
 //! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
 
-use super::copy::access::quota_owner;
+use super::copy::cluster_state::quota_owner;
 use super::copy::offsets::{self, Offsets};
 use super::copy::plan::{setting_changes, setting_lines};
 use super::copy::remote::RemoteCluster;
@@ -41,18 +41,11 @@ pub(crate) struct ApplyArgs {
     /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    #[command(flatten)]
-    prune: Prune,
-    #[command(flatten)]
-    sure: YesFlag,
-}
-
-/// The `--prune` flag.
-#[derive(Debug, Args)]
-struct Prune {
     /// Also remove broker settings, ACLs and quotas that are not in the file
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    sure: YesFlag,
 }
 
 /// The declared configuration of a cluster.
@@ -158,7 +151,7 @@ impl Declaration {
         Ok(found)
     }
 
-    /// Adds a topic. Fails if its settings are hidden.
+    /// Adds a topic. Fails if the user may not read its settings.
     pub(crate) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Failure> {
         let declared = TopicDeclaration {
             partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
@@ -169,7 +162,7 @@ impl Declaration {
         Ok(())
     }
 
-    /// Removes a topic and the offsets in it.
+    /// Removes a topic and its committed offsets.
     pub(crate) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
         self.offsets.retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
@@ -191,7 +184,7 @@ impl Declaration {
         }
     }
 
-    /// Reads the settings of all brokers, the users, the ACLs and the quotas.
+    /// Reads the cluster-wide broker settings, users, ACLs and quotas.
     pub(crate) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Failure> {
         let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
         self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
@@ -239,7 +232,7 @@ pub(crate) async fn apply(
 ) -> Result<Exit, Failure> {
     let wanted = read_file(&args.file)?;
     let found = Declaration::read(client, !wanted.offsets.is_empty()).await?;
-    let differences = compare(&found, &wanted, args.prune.prune)?;
+    let differences = compare(&found, &wanted, args.prune)?;
     if let (Some(question), false) = (fewer_replicas(&differences, &found), args.dry_run) {
         output.confirm(args.sure.yes, &question).await?;
     }
@@ -353,7 +346,9 @@ fn compare(
             Some(known) if known == user => {}
             Some(_) => add(format!("~ user {name}"), ApplyStep::User(name.clone(), user.clone())),
             None => add(
-                format!("! user {name} has no password: ottla user create {name}"),
+                format!(
+                    "! user {name} does not exist, and the file has no credentials: ottla user create {name}"
+                ),
                 ApplyStep::Nothing,
             ),
         }
@@ -411,7 +406,7 @@ fn compare_settings(
     let set = wanted.iter().filter(|(key, value)| found.get(*key) != Some(value));
     for (name, value) in set {
         let before = found.get(name).map_or("default", String::as_str);
-        let change = format!("~ setting {name} was {before}, becomes {value}");
+        let change = format!("~ setting {name}: from {before} to {value}");
         add(change, ApplyStep::Setting(name.clone(), Some(value.clone())));
     }
     for name in found.keys().filter(|name| prune && !wanted.contains_key(*name)) {
@@ -455,7 +450,7 @@ fn compare_topic(
     }
     let changes = setting_changes(&found.config, config);
     for change in setting_lines(name, &found.config, &changes) {
-        // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
+        // Every step carries all changes, because changing the minimum or maximum compaction lag alone may be invalid.
         add(change, ApplyStep::Configure(name.clone(), changes.clone()));
     }
 }
@@ -510,7 +505,7 @@ mod tests {
             changes(ORDERS, &wanted, false),
             [
                 "+ topic new: 1 partition, 1 replica",
-                "~ topic orders: retention.ms was default, becomes 5",
+                "~ topic orders: retention.ms from default to 5",
                 "~ group g: 1 offset",
             ]
         );
@@ -522,7 +517,7 @@ mod tests {
         let fewer = ORDERS.replace("partitions = 3", "partitions = 2");
         assert!(changes(ORDERS, &fewer, false)[0].starts_with("! topic orders has 3 partitions"));
         let setting = "[settings]\nlog-level = \"warn\"\n";
-        assert_eq!(changes("", setting, false), ["~ setting log-level was default, becomes warn"]);
+        assert_eq!(changes("", setting, false), ["~ setting log-level: from default to warn"]);
         assert_eq!(changes(setting, "", false), [""; 0], "unlisted settings are kept");
         assert_eq!(changes(setting, "", true), ["- setting log-level"]);
         let quota = "[topics]\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n";
