@@ -62,7 +62,7 @@ use std::collections::BTreeSet;
 
 use crate::index::Index;
 
-/// All checks, in the order in which they run.
+/// The checks that always reach a result, in the order in which they run.
 const CHECKS: &[fn(&Index) -> Found] = &[
     inconsistent_offsets::check,
     duplicate::check,
@@ -96,12 +96,10 @@ const CHECKS: &[fn(&Index) -> Found] = &[
     assignment_mismatch::check,
     generation_back::check,
     unfenced::check,
-    nonlinear_commit::check,
     commit_back::check,
     commit_too_far::check,
     undelivered::check,
     redelivered::check,
-    nonlinear_register::check,
     broken_promise::check,
 ];
 
@@ -111,7 +109,10 @@ pub fn check(index: &Index) -> Summary {
     for check in CHECKS {
         found.merge(check(index));
     }
-    Summary::of(index, found)
+    let mut undecided = Vec::new();
+    found.merge(nonlinear_commit::check(index, &mut undecided));
+    found.merge(nonlinear_register::check(index, &mut undecided));
+    Summary::of(index, found, &undecided)
 }
 
 /// Formats the possible states of a register as a comma-separated list.

@@ -8,7 +8,8 @@ use super::register::{Access, LinearizationResult, RegisterOperation, order};
 use crate::history::Key;
 use crate::index::{GroupBody, Index};
 
-pub(super) fn check(index: &Index) -> Found {
+/// Adds a description of each register that could not be decided to `undecided`.
+pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Found {
     let mut found = Found::default();
     let mut registers: BTreeMap<(u32, Key), Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.groups {
@@ -33,7 +34,11 @@ pub(super) fn check(index: &Index) -> Found {
         }
     }
     for ((group, key), operated) in registers {
-        if let LinearizationResult::None { op, states } = order(index, &[None], operated) {
+        let result = order(index, &[None], operated);
+        if result == LinearizationResult::Open {
+            undecided.push(format!("the commits of {} to key {key}", index.names.name(group)));
+        }
+        if let LinearizationResult::None { op, states } = result {
             found.add(index, Name::NonlinearCommit, Some(key), &Proof::ops(&[op]), || {
                 let group = index.names.name(group);
                 format!(
@@ -48,10 +53,13 @@ pub(super) fn check(index: &Index) -> Found {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
     use crate::history::Kind::{Info, Ok};
     use crate::history::{Committed, Operation};
     use crate::model::builder::{HistoryBuilder, X};
+
+    fn check(index: &crate::index::Index) -> super::Found {
+        super::check(index, &mut Vec::new())
+    }
 
     fn question(offset: Option<u64>) -> Operation {
         Operation::Committed(Committed { group: "g".into(), offsets: [(X, offset)].into() })

@@ -11,7 +11,8 @@ use crate::index::{Index, MetadataAct, MetadataBody};
 
 const PRESENT: State = Some(1);
 
-pub(super) fn check(index: &Index) -> Found {
+/// Adds a description of each register that could not be decided to `undecided`.
+pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Found {
     let mut found = Found::default();
     let mut registers: BTreeMap<u32, Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.metadata {
@@ -24,7 +25,11 @@ pub(super) fn check(index: &Index) -> Found {
         let mut initial: BTreeSet<State> = operated.iter().filter_map(expects).collect();
         initial.insert(None);
         let initial: Vec<State> = initial.into_iter().collect();
-        if let LinearizationResult::None { op, states } = order(index, &initial, operated) {
+        let result = order(index, &initial, operated);
+        if result == LinearizationResult::Open {
+            undecided.push(format!("the operations on {}", index.names.name(name)));
+        }
+        if let LinearizationResult::None { op, states } = result {
             found.add(index, Name::NonlinearRegister, None, &Proof::ops(&[op]), || {
                 let name = index.names.name(name);
                 format!(
@@ -60,10 +65,13 @@ fn access(index: &Index, act: &MetadataAct) -> Option<(u32, Access)> {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
     use crate::history::Kind::{Info, Ok};
     use crate::history::{Operation, Setting, Topic};
     use crate::model::builder::HistoryBuilder;
+
+    fn check(index: &crate::index::Index) -> super::Found {
+        super::check(index, &mut Vec::new())
+    }
 
     fn topic(exists: Option<bool>) -> Topic {
         Topic { topic: "t".into(), exists }
@@ -71,6 +79,14 @@ mod tests {
 
     fn setting(value: u64) -> Setting {
         Setting { topic: "t".into(), name: "retention.ms".into(), value: Some(value) }
+    }
+
+    #[test]
+    fn an_abandoned_search_makes_the_run_inconclusive() {
+        let write = |process: u32| Operation::SetConfig(setting(process.into()));
+        let invoked = (0..20).fold(HistoryBuilder::new(), |it, n| it.begin(n, write(n)));
+        let reasons = (0..20).fold(invoked, |it, n| it.end(n, Ok, write(n))).summary().reasons;
+        assert!(reasons.iter().any(|it| it.contains("too concurrent")), "{reasons:?}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! | anomalies | evidence | verdict |
 //! |---|---|---|
 //! | one that a correct system never exhibits | any | invalid |
-//! | only allowed ones, or none | a record was acknowledged, every injected and every required fault had an effect, every planned final read was made, and the history file is complete | valid |
+//! | only allowed ones, or none | a record was acknowledged, every injected and every required fault had an effect, every planned final read was made, every linearizability search finished, and the history file is complete | valid |
 //! | only allowed ones, or none | anything less | unknown, with the reasons |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,14 +101,20 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Builds the summary and decides the verdict from the anomalies in `found`.
-    pub(super) fn of(index: &Index, found: Found) -> Summary {
+    /// Builds the summary and decides the verdict from the anomalies in `found`. `undecided` describes the registers
+    /// whose linearizability search was abandoned.
+    pub(super) fn of(index: &Index, found: Found, undecided: &[String]) -> Summary {
         let header = &index.header;
         let (allowed, anomalies): (BTreeMap<_, _>, BTreeMap<_, _>) =
             found.counts.into_iter().partition(|(name, _)| name.is_allowed(header));
         let faults = coverage(index);
         let acknowledged = acknowledged(index);
-        let reasons = doubts(index, &faults, acknowledged);
+        let mut reasons = doubts(index, &faults, acknowledged);
+        reasons.extend(
+            undecided
+                .iter()
+                .map(|it| format!("{it} are too concurrent to check for linearizability")),
+        );
         let verdict = match (anomalies.is_empty(), reasons.is_empty()) {
             (false, _) => Verdict::Invalid,
             (true, true) => Verdict::Valid,
