@@ -28,6 +28,8 @@ const COORDINATORS_RETRY_AFTER: Duration = Duration::from_millis(500);
 const BROKERS_PATIENCE: Duration = Duration::from_secs(5);
 /// The polling interval while a change waits for responsive brokers.
 const BROKERS_LOOK: Duration = Duration::from_millis(50);
+/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
+const LEASE_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long a change waits for a reachable broker that is slow to apply it.
 const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -209,6 +211,7 @@ impl Cluster {
                 let why = self.metadata_lost(&self.image());
                 return Err(Error::new(ErrorKind::NotReady, why).into());
             }
+            sleep(LEASE_RETRY_DELAY).await;
         }
     }
 
