@@ -133,11 +133,12 @@ async fn round(
     let opened = Arc::<AtomicU64>::default();
     // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
     let mut opening = Vec::new();
-    for number in 0..OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0)) {
+    let tasks = OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0));
+    for number in 0..tasks {
         opening.push(in_background(open_over_and_over(
             Arc::clone(target),
             number,
-            Duration::from_secs(1) * u32::try_from(OPENED_AT_ONCE).unwrap_or(1) / connections,
+            Duration::from_secs(1) * u32::try_from(tasks).unwrap_or(1) / connections,
             args.handshakes,
             Arc::clone(&opened),
         )));
