@@ -88,7 +88,7 @@ fn append_cannot_overwrite_or_roll_back_committed_entries() {
         (append(6, id(4, 10), &[id(6, 11)], id(3, 7)), ""),
         // The sender has missed a leader change; the core responds with the newer term.
         (append(4, id(4, 10), &[id(4, 11)], id(9, 1)), ""),
-        (append(6, id(4, 8), &[id(6, 9)], id(4, 10)), "where T4-N"),
+        (append(6, id(4, 8), &[id(6, 9)], id(4, 10)), "conflicts with committed entry"),
         (append(6, id(5, 9), &[], id(4, 10)), "committed"),
         (append(6, id(4, 10), &[id(6, 11)], id(6, 3)), "committed"),
         (append(6, id(3, 12), &[], id(4, 10)), "committed"),
@@ -97,7 +97,7 @@ fn append_cannot_overwrite_or_roll_back_committed_entries() {
     ] {
         let why = why(guard().check_append(&append));
         assert_eq!(why.is_empty(), part.is_empty(), "{append}: {why}");
-        assert!(part.starts_with("where") || why.contains(part), "{append}: {why}");
+        assert!(why.contains(part), "{append}: {why}");
     }
     let mut candidate = append(6, id(4, 10), &[], id(4, 10));
     candidate.vote = Vote::new(6, 2);
