@@ -2,7 +2,7 @@
 //! changes, and pauses while its pages are not consumed.
 
 use super::delay::TaskDelay;
-use super::place::{Begin, Place};
+use super::position::{Begin, Place};
 use crate::leaders::MetadataCache;
 use crate::{Backoff, Client, Error, FetchAt};
 use protocol::TopicPartition;

@@ -19,14 +19,14 @@ mod delay;
 mod fetch_buffer;
 mod fetcher;
 mod membership;
-mod place;
+mod position;
 mod rebalance;
 mod record;
 
 pub use builder::ConsumerBuilder;
 pub use commits::{Commits, Committing};
 pub use delay::Delay;
-pub use place::{Begin, Place};
+pub use position::{Begin, Place};
 pub use rebalance::{OnRebalance, Rebalance};
 pub use record::Record;
 

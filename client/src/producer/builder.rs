@@ -1,8 +1,8 @@
 //! The builder of a producer, with its options.
 
 use super::Producer;
-use super::lane::SendSettings;
 use super::queue::Limits;
+use super::sender::SendSettings;
 use crate::Security;
 use crate::{Acks, Client, Error, address};
 use protocol::batch::Compression;

@@ -17,9 +17,9 @@
 
 mod builder;
 mod delivery;
-mod lane;
 mod queue;
 mod record;
+mod sender;
 mod topic;
 mod window;
 
@@ -32,11 +32,11 @@ use super::{Client, Error};
 use crate::tasks::Tasks;
 use futures::future::join_all;
 use jiff::Timestamp;
-use lane::{PartitionSender, SendSettings, Sender};
 use parking_lot::{Mutex, RwLock};
 use protocol::partitioner::Partitioner;
 use protocol::{PartitionId, TopicName};
 use queue::{Limits, Queue};
+use sender::{PartitionSender, SendSettings, Sender};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;

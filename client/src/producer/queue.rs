@@ -1,5 +1,5 @@
 //! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue, and the partition's
-//! [`Lane`](super::lane::PartitionSender) drains it.
+//! [`PartitionSender`](super::sender::PartitionSender) drains it.
 //!
 //! | the open batch | is closed |
 //! |---|---|

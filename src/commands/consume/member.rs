@@ -3,7 +3,7 @@
 //! The offsets of printed records are committed every second and on exit. The member then leaves the group, so that
 //! other members take over its partitions immediately. Records that could not be printed are not committed.
 
-use super::drained::DrainEndOffsets;
+use super::end_offsets::DrainEndOffsets;
 use super::{ConsumeArgs, OutputTemplate};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;

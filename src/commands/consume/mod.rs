@@ -1,7 +1,7 @@
 //! `ottla consume`: reads all partitions concurrently, each from its start position, without gaps or duplicates.
 //!
 //! ```text
-//!   tail (one per partition) ── pages ──> this module ── shape (formatting) ──> standard output
+//!   tail (one per partition) ── pages ──> this module ── template (formatting) ──> standard output
 //! ```
 //!
 //! With `--group`, the command reads only the partitions that the group assigns to it (see `member`).
@@ -9,10 +9,10 @@
 //! Records of different partitions are not ordered. A failed fetch is retried, on another broker if necessary, and the
 //! position advances only after a complete page has arrived.
 
-mod drained;
+mod end_offsets;
 mod member;
-mod shape;
 mod tail;
+mod template;
 
 use super::{group, topic};
 use crate::cli::clock;
@@ -29,9 +29,9 @@ use indicatif::ProgressBar;
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
 use server::coordinator::GroupName;
-use shape::OutputTemplate;
 use std::collections::BTreeSet;
 use tail::{Event, Page, PartitionTailer, ReadStopCondition};
+use template::OutputTemplate;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

@@ -1,7 +1,7 @@
 //! `ottla produce`: reads lines and sends them to a topic in batches.
 //!
 //! ```text
-//!   lines ── line ── keying ── gather ── closed batches ── lane (one per partition) ── broker
+//!   lines ── line ── input ── gather ── closed batches ── lane (one per partition) ── broker
 //! ```
 //!
 //! Invariants:
@@ -12,10 +12,10 @@
 
 mod gather;
 mod header;
-mod keying;
+mod input;
 mod lane;
 mod lines;
-mod tally;
+mod summary;
 
 use super::topic;
 use crate::cli::acks::AcksArg;
@@ -29,14 +29,14 @@ use clap::{Args, ValueEnum};
 use client::Client;
 use gather::{BatchAccumulator, Limits};
 use header::Header;
-use keying::{Input, KeySource, NullRules};
+use input::{Input, KeySource, NullRules};
 use lane::{PartitionSendQueues, SendOptions};
 use lines::Lines;
 use protocol::TopicName;
 use protocol::batch::Compression;
 use std::path::PathBuf;
 use std::time::Duration;
-use tally::Tally;
+use summary::Tally;
 use tokio::time::{Instant, sleep_until};
 
 /// Flags of `ottla produce`.
