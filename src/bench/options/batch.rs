@@ -2,6 +2,7 @@
 //!
 //! Sizes are in binary units: `64KiB`.
 
+pub(in crate::bench) use crate::cli::size::parse as size;
 use std::fmt;
 use std::str::FromStr;
 
@@ -31,7 +32,7 @@ impl FromStr for RequestSize {
         let batch = match text.parse() {
             Ok(records) => Some(Self::Records(records)),
             Err(_not_a_number) => {
-                in_units(text).and_then(|bytes| usize::try_from(bytes).ok()).map(Self::Bytes)
+                size(text).ok().and_then(|bytes| usize::try_from(bytes).ok()).map(Self::Bytes)
             }
         };
         match batch {
@@ -42,25 +43,6 @@ impl FromStr for RequestSize {
             }
         }
     }
-}
-
-/// Parses a size with a binary unit from a command-line option.
-pub(in crate::bench) fn size(text: &str) -> Result<u64, String> {
-    in_units(text).ok_or_else(|| format!("{text:?} is not a size, such as 512MiB or 4GiB"))
-}
-
-fn in_units(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit {
-        "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 impl fmt::Display for RequestSize {
