@@ -45,14 +45,15 @@
 
 mod activity;
 mod address;
+mod bootstrap;
 mod brokers;
 mod call;
 pub mod consumer;
 mod copies;
 mod error;
+mod group_admin;
 mod groups;
 mod leaders;
-mod operate;
 pub mod producer;
 mod security;
 mod tasks;
@@ -64,8 +65,8 @@ pub use brokers::{Handshake, MovePlan, MoveTo};
 pub use call::{Answer, Call};
 pub use consumer::Consumer;
 pub use error::{Error, ErrorBody, NoAnswer, Obstacle};
+pub use group_admin::{Reset, ResetTo};
 pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, NewMember, Share};
-pub use operate::{Reset, ResetTo};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
@@ -74,6 +75,7 @@ pub use topics::{Acks, AppendAt, AppendDone, Ends, FetchAt, Fetched, NewTopic};
 
 pub use users::{AccessDecision, AccessRule, OwnedQuota, UserWanted};
 
+use bootstrap::Bootstrap;
 use parking_lot::RwLock;
 use reqwest::Url;
 use std::sync::Arc;
@@ -164,6 +166,18 @@ impl Client {
             unverifiable,
             probe_timeout: ALIVE_WITHIN,
         })
+    }
+
+    /// Returns a builder for a producer that shares this client's connections, brokers and credentials. The builder
+    /// has its own timeouts.
+    pub fn producer(&self) -> producer::ProducerBuilder {
+        producer::ProducerBuilder::new(Bootstrap::shared(self))
+    }
+
+    /// Returns a builder for a consumer that shares this client's connections, brokers and credentials. The builder
+    /// has its own timeouts.
+    pub fn consumer(&self) -> consumer::ConsumerBuilder {
+        consumer::ConsumerBuilder::new(Bootstrap::shared(self))
     }
 
     /// Returns the client's credentials and trusted CA certificates.

@@ -2,9 +2,10 @@
 
 use super::rebalance::OnRebalance;
 use super::{Begin, Consumer, Options};
+use crate::Error;
 use crate::Security;
+use crate::bootstrap::Bootstrap;
 use crate::groups::NewMember;
-use crate::{Client, Error, address};
 use protocol::Assignor;
 use std::fmt;
 use std::time::Duration;
@@ -19,8 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A builder that configures and creates a [`Consumer`].
 pub struct ConsumerBuilder {
-    servers: Vec<String>,
-    security: Security,
+    bootstrap: Bootstrap,
     group: Option<String>,
     wish: NewMember,
     listener: Option<Box<dyn OnRebalance>>,
@@ -29,10 +29,9 @@ pub struct ConsumerBuilder {
 }
 
 impl ConsumerBuilder {
-    pub(super) fn new(servers: Vec<String>) -> Self {
+    pub(crate) fn new(bootstrap: Bootstrap) -> Self {
         Self {
-            servers,
-            security: Security::default(),
+            bootstrap,
             group: None,
             wish: NewMember { client_id: "ottla-client".to_owned(), ..NewMember::default() },
             listener: None,
@@ -40,6 +39,8 @@ impl ConsumerBuilder {
                 begin: Begin::default(),
                 records_max: RECORDS_MAX,
                 prefetch_bytes: PREFETCH_BYTES,
+                fetch_bytes: None,
+                retry_timeout: None,
                 auto_commit: Some(AUTO_COMMIT),
             },
             request_timeout: REQUEST_TIMEOUT,
@@ -50,7 +51,7 @@ impl ConsumerBuilder {
     /// authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
-        self.security = security;
+        self.bootstrap.security = Some(security);
         self
     }
 
@@ -168,6 +169,22 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets the number of bytes to request per fetch, instead of deriving it from
+    /// [`prefetch_bytes`](Self::prefetch_bytes). The consumer holds up to two responses per partition.
+    #[must_use]
+    pub const fn fetch_bytes(mut self, bytes: u64) -> Self {
+        self.options.fetch_bytes = Some(bytes);
+        self
+    }
+
+    /// Makes a partition fail with its last error once its fetches have kept failing for this long. By default,
+    /// transient errors are retried indefinitely.
+    #[must_use]
+    pub const fn retry_timeout(mut self, timeout: Duration) -> Self {
+        self.options.retry_timeout = Some(timeout);
+        self
+    }
+
     /// Sets the timeout of each call other than a fetch, including retries. The default is 30 s.
     #[must_use]
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
@@ -182,20 +199,17 @@ impl ConsumerBuilder {
     /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(self) -> Result<Consumer, Error> {
         self.check().map_err(|why| Error::Invalid(why.to_owned()))?;
-        self.servers
-            .iter()
-            .try_for_each(|server| address(server).map(drop))
-            .map_err(Error::Invalid)?;
-        let Self { servers, security, group, mut wish, listener, options, request_timeout } = self;
+        let Self { bootstrap, group, mut wish, listener, options, request_timeout } = self;
         wish.auto_offset_reset = Some(options.begin.as_str().to_owned());
-        let client = Client::secured(&servers, request_timeout, &security)?;
+        let client = bootstrap.into_client(request_timeout)?;
         Ok(Consumer::new(client, group, wish, listener, options))
     }
 
     fn check(&self) -> Result<(), &'static str> {
         let subscribes = self.wish.topics.is_some() || self.wish.topic_pattern.is_some();
-        if self.servers.is_empty() {
-            return Err("no server was given");
+        self.bootstrap.check()?;
+        if self.options.fetch_bytes == Some(0) {
+            return Err("fetch_bytes is 0, but must be at least 1");
         }
         if self.wish.topics.is_some() && self.wish.topic_pattern.is_some() {
             return Err("topics and pattern are mutually exclusive");
@@ -219,9 +233,9 @@ fn milliseconds(time: Duration) -> u64 {
 
 impl fmt::Debug for ConsumerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { servers, group, wish, options, .. } = self;
+        let Self { bootstrap, group, wish, options, .. } = self;
         f.debug_struct("ConsumerBuilder")
-            .field("servers", servers)
+            .field("servers", bootstrap)
             .field("group", group)
             .field("wish", wish)
             .field("options", options)
@@ -242,6 +256,7 @@ mod tests {
             (builder().topics(["t"]), "group"),
             (builder().group("g").topics(["t"]).pattern("t"), "pattern"),
             (builder().group("g").topics(["t"]).exclude("t"), "exclude"),
+            (builder().fetch_bytes(0), "fetch_bytes"),
             (builder().records_max(0), "records_max"),
             (Consumer::builder(Vec::<String>::new()), "server"),
         ] {

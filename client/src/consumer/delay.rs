@@ -35,6 +35,11 @@ impl Delays {
         TaskDelay { all: self.clone(), task }
     }
 
+    /// Returns the delay of every delayed task, by task ID.
+    pub(super) fn by_task(&self) -> BTreeMap<u64, Delay> {
+        self.0.lock().clone()
+    }
+
     /// Returns the delay that started first.
     pub(super) fn longest(&self) -> Option<Delay> {
         self.0.lock().values().min_by_key(|delay| delay.since).cloned()

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a partition's position is the offset of the next record to return to the application.
 
+use super::batch::{PartitionEvent, Polled};
 use super::fetcher::{FetcherEvent, FetcherEventKind, Page};
 use super::record::Record;
 use crate::Error;
@@ -43,19 +44,26 @@ pub(super) struct PartitionReadState {
     has_moved: bool,
     /// Decompressed records that have not been returned yet.
     records: VecDeque<Record>,
+    /// The batch that `records` came from, while any of them are left.
+    current: Option<RecordBatch>,
     page: Option<Page>,
+    /// The offset at which reading stops, if any.
+    end: Option<u64>,
+    /// Whether the fetcher has reached `end`, and that has not been reported yet.
+    is_finished: bool,
     failed: Option<Error>,
     /// Cancels the partition's fetcher when dropped.
     fetching: Option<DropGuard>,
 }
 
 impl FetchBuffer {
-    /// Starts reading a partition. Discards any earlier position and buffered records, but keeps the partition paused
-    /// if it was.
+    /// Starts reading a partition, up to `end` if given. Discards any earlier position and buffered records, but keeps
+    /// the partition paused if it was.
     pub(super) fn begin(
         &mut self,
         at: Arc<TopicPartition>,
         round: u64,
+        end: Option<u64>,
         fetching: Option<DropGuard>,
     ) {
         let flow = self.readings.get(&at).map_or(PartitionFlowState::Given, |reading| reading.flow);
@@ -65,7 +73,10 @@ impl FetchBuffer {
             flow,
             has_moved: false,
             records: VecDeque::new(),
+            current: None,
             page: None,
+            end,
+            is_finished: false,
             failed: None,
             fetching,
         };
@@ -110,6 +121,16 @@ impl FetchBuffer {
         self.readings.get(at)?.position
     }
 
+    /// Returns the offset at which the reading of a partition stops, if it has one.
+    pub(super) fn end_offset(&self, at: &TopicPartition) -> Option<u64> {
+        self.readings.get(at)?.end
+    }
+
+    /// Returns each partition with the ID of its current fetcher.
+    pub(super) fn fetchers(&self) -> impl Iterator<Item = (&Arc<TopicPartition>, u64)> {
+        self.readings.iter().map(|(at, reading)| (at, reading.round))
+    }
+
     /// Pauses or resumes a partition. Returns `false` if the partition is not assigned.
     pub(super) fn set_flow(&mut self, at: &TopicPartition, flow: PartitionFlowState) -> bool {
         let Some(reading) = self.readings.get_mut(at) else { return false };
@@ -136,6 +157,7 @@ impl FetchBuffer {
                 reading.position = Some(page.from);
                 reading.page = Some(page);
             }
+            FetcherEventKind::Finished => reading.is_finished = true,
             FetcherEventKind::Failed(error) => {
                 reading.failed = Some(error);
                 reading.fetching = None;
@@ -180,6 +202,27 @@ impl FetchBuffer {
         Ok(taken)
     }
 
+    /// Returns the next event of any partition. A page is drained before the next partition gets its turn.
+    pub(super) fn take_event(&mut self) -> Option<Polled> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        let poll = |(at, reading): (&Arc<TopicPartition>, &mut PartitionReadState)| {
+            reading.take_event().map(|event| (Arc::clone(at), event))
+        };
+        let polled = match &self.turn {
+            Some(turn) => {
+                let current = self.readings.get_mut(turn).filter(|reading| reading.page.is_some());
+                current.and_then(|reading| poll((turn, reading))).or_else(|| {
+                    let later = (Excluded(turn), Unbounded);
+                    self.readings.range_mut::<Arc<TopicPartition>, _>(later).find_map(poll)
+                })
+            }
+            None => None,
+        };
+        let (at, event) = polled.or_else(|| self.readings.iter_mut().find_map(poll))?;
+        self.turn = Some(Arc::clone(&at));
+        Some((at, event))
+    }
+
     /// Returns all partitions in round-robin order, starting after the one that returned records last.
     fn order(&self) -> Vec<Arc<TopicPartition>> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -191,6 +234,49 @@ impl FetchBuffer {
 }
 
 impl PartitionReadState {
+    /// Returns the next batch, or else the reason why the fetcher stopped.
+    fn take_event(&mut self) -> Option<PartitionEvent> {
+        if self.flow == PartitionFlowState::Held {
+            return None;
+        }
+        self.records.clear();
+        while let Some(batch) = self.current.take().or_else(|| self.next_batch()) {
+            let start = self.position.unwrap_or(0);
+            let end = self.clamp(u64::try_from(batch.next_offset()).unwrap_or(0));
+            if start < end {
+                self.position = Some(end);
+                self.has_moved = true;
+                return Some(PartitionEvent::Batch { batch, offsets: start..end });
+            }
+        }
+        if std::mem::take(&mut self.is_finished) {
+            return Some(PartitionEvent::End);
+        }
+        self.failed.take().map(PartitionEvent::Failed)
+    }
+
+    /// Removes the next batch from the page. If there is none, advances the position past the page and releases it.
+    fn next_batch(&mut self) -> Option<RecordBatch> {
+        if let Some(page) = &mut self.page {
+            if let Some(batch) = page.batches.pop_front() {
+                return Some(batch);
+            }
+            // A page may end with offsets that have no records.
+            let next = page.next;
+            self.position = Some(self.clamp(next));
+            self.page = None;
+        }
+        if self.is_finished {
+            self.position = self.position.max(self.end);
+        }
+        None
+    }
+
+    /// Limits an offset to the end offset.
+    fn clamp(&self, offset: u64) -> u64 {
+        self.end.map_or(offset, |end| offset.min(end))
+    }
+
     fn take(
         &mut self,
         at: &Arc<TopicPartition>,
@@ -202,18 +288,19 @@ impl PartitionReadState {
                 self.position = Some(record.offset + 1);
                 self.has_moved = true;
                 to.push(record);
+                if self.records.is_empty() {
+                    self.current = None;
+                }
                 continue;
             }
-            let Some(page) = &mut self.page else {
+            let Some(batch) = self.next_batch() else {
                 return self.failed.take().map_or(Ok(()), Err);
             };
-            if let Some(batch) = page.batches.pop_front() {
-                self.records = inflate(at, &batch, page.from)?;
-            } else {
-                // A page may end with offsets that have no records.
-                self.position = Some(page.next);
-                self.page = None;
+            self.records = inflate(at, &batch, self.position.unwrap_or(0))?;
+            if let Some(end) = self.end {
+                self.records.retain(|record| record.offset < end);
             }
+            self.current = (!self.records.is_empty()).then_some(batch);
         }
         Ok(())
     }
@@ -274,7 +361,7 @@ mod tests {
         fn new(partitions: u32) -> Self {
             let mut fetch_buffer = FetchBuffer::default();
             for partition in 0..partitions {
-                fetch_buffer.begin(at(partition), 0, None);
+                fetch_buffer.begin(at(partition), 0, None, None);
             }
             Self(fetch_buffer)
         }
@@ -331,7 +418,7 @@ mod tests {
     #[test]
     fn stale_fetch_results_are_ignored_after_a_seek() {
         let mut reader = Reader::new(1);
-        reader.0.begin(at(0), 1, None);
+        reader.0.begin(at(0), 1, None, None);
         reader.hear(0, 0, page(0, vec![batch(0, 1)], 1));
         assert_eq!(reader.take(9), []);
         reader.hear(0, 1, page(5, vec![batch(5, 1)], 6));

@@ -37,6 +37,8 @@ pub(super) enum FetcherEventKind {
     Begins(u64),
     /// A page with records.
     Page(Page),
+    /// All pages before the end offset were delivered, and the fetcher has stopped.
+    Finished,
     /// The partition cannot be read, and the fetcher has stopped.
     Failed(Error),
 }
@@ -62,6 +64,10 @@ pub(super) struct Fetcher {
     pub(super) at: Arc<TopicPartition>,
     pub(super) round: u64,
     pub(super) place: Place,
+    /// The offset at which fetching stops, if any.
+    pub(super) end: Option<u64>,
+    /// How long failing fetches are retried, or `None` for no limit.
+    pub(super) retry_timeout: Option<Duration>,
     pub(super) begin: Begin,
     pub(super) group: Option<String>,
     /// The number of bytes to request per fetch. It changes with the number of assigned partitions.
@@ -73,7 +79,7 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetches until a non-retriable error occurs or the consumer is dropped.
+    /// Fetches until the end offset is reached, a non-retriable error occurs, or the consumer is dropped.
     pub(super) async fn run(self) {
         if let Err(error) = self.read().await {
             self.tell(FetcherEventKind::Failed(error));
@@ -86,7 +92,7 @@ impl Fetcher {
             return Ok(());
         }
         let slots = Arc::new(Semaphore::new(1));
-        loop {
+        while self.end.is_none_or(|end| next < end) {
             let (batches, after) = match self.fetch(next).await {
                 Ok(fetched) => fetched,
                 Err(error) if error.is_out_of_range() && self.begin != Begin::Nowhere => {
@@ -109,6 +115,8 @@ impl Fetcher {
             }
             next = after;
         }
+        self.tell(FetcherEventKind::Finished);
+        Ok(())
     }
 
     /// Returns where to resume when the offset `next` is out of range.
@@ -143,10 +151,11 @@ impl Fetcher {
         }
     }
 
-    /// Fetches from offset `next`, retrying transient errors indefinitely. Returns the batches and the next offset to
-    /// fetch.
+    /// Fetches from offset `next`, retrying transient errors until the retry timeout. Returns the batches and the next
+    /// offset to fetch.
     async fn fetch(&self, next: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
         let mut backoff = Backoff::default();
+        let mut deadline = None;
         loop {
             let TopicPartition { topic, partition } = &*self.at;
             let leader = self.leaders.leader(topic, *partition);
@@ -170,9 +179,10 @@ impl Fetcher {
                 }
                 Err(error) => error,
             };
-            if !error.is_passing() {
+            if !error.is_passing() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(error);
             }
+            deadline = deadline.or_else(|| asked.checked_add(self.retry_timeout?));
             self.delay.failed(asked, &error);
             self.leaders.note(topic, *partition, None);
             tracing::debug!(partition = %self.at, %error, "retrying fetch");

@@ -11,8 +11,9 @@
 //!   a partition is returned once and in order, until the partition is reassigned to another member.
 //! - Automatic commits cover only records returned by an earlier call, which gives at-least-once delivery.
 //! - Prefetched data takes about [`ConsumerBuilder::prefetch_bytes`], with a minimum of two pages of `FETCH_BYTES_MIN`
-//!   per partition.
+//!   per partition, or else two pages of [`ConsumerBuilder::fetch_bytes`] per partition.
 
+mod batch;
 mod builder;
 mod commits;
 mod delay;
@@ -23,6 +24,7 @@ mod position;
 mod rebalance;
 mod record;
 
+pub use batch::PartitionEvent;
 pub use builder::ConsumerBuilder;
 pub use commits::{Commits, Committing};
 pub use delay::Delay;
@@ -33,6 +35,7 @@ pub use record::Record;
 use super::groups::{Commit, Committed, NewMember};
 use super::leaders::MetadataCache;
 use super::{Client, Error};
+use crate::bootstrap::Bootstrap;
 use crate::tasks::Tasks;
 use commits::{CommitTask, Member};
 use delay::Delays;
@@ -43,6 +46,7 @@ use membership::{Membership, MembershipEvent};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -63,6 +67,8 @@ struct Options {
     begin: Begin,
     records_max: usize,
     prefetch_bytes: u64,
+    fetch_bytes: Option<u64>,
+    retry_timeout: Option<Duration>,
     auto_commit: Option<Duration>,
 }
 
@@ -129,7 +135,7 @@ pub struct Consumer {
 impl Consumer {
     /// Returns a builder for a consumer. `servers` lists one or more brokers of the cluster as `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ConsumerBuilder {
-        ConsumerBuilder::new(servers.into_iter().map(Into::into).collect())
+        ConsumerBuilder::new(Bootstrap::servers(servers.into_iter().map(Into::into).collect()))
     }
 
     fn new(
@@ -168,7 +174,7 @@ impl Consumer {
             events: mpsc::unbounded_channel(),
             rounds: 0,
             delays,
-            page_bytes: Arc::new(AtomicU64::new(FETCH_BYTES_MAX)),
+            page_bytes: Arc::new(AtomicU64::new(options.fetch_bytes.unwrap_or(FETCH_BYTES_MAX))),
             member,
             commits,
             commit_due: Instant::now(),
@@ -195,7 +201,7 @@ impl Consumer {
         self.check_unsubscribed()?;
         self.fetch_buffer = FetchBuffer::default();
         for (at, place) in partitions {
-            self.begin(Arc::new(at), place);
+            self.begin(Arc::new(at), place, None);
         }
         Ok(())
     }
@@ -209,9 +215,23 @@ impl Consumer {
         let topic = TopicName::new(topic).map_err(|error| Error::Invalid(error.message))?;
         let partitions = self.leaders.partitions(&topic).await?;
         for partition in (0..partitions).map(PartitionId) {
-            self.begin(Arc::new(TopicPartition::new(topic.clone(), partition)), place);
+            self.begin(Arc::new(TopicPartition::new(topic.clone(), partition)), place, None);
         }
         Ok(partitions)
+    }
+
+    /// Adds a partition to the assignment, and reads only the records in `offsets`. Use `start..u64::MAX` to follow the
+    /// partition indefinitely.
+    ///
+    /// The range is complete when the [position](Self::position) reaches its end, which [`poll_batch`](Self::poll_batch)
+    /// reports as [`PartitionEvent::End`]. A [`seek`](Self::seek) keeps the end of the range.
+    ///
+    /// # Errors
+    /// Fails if the consumer has a subscription.
+    pub fn assign_range(&mut self, at: TopicPartition, offsets: Range<u64>) -> Result<(), Error> {
+        self.check_unsubscribed()?;
+        self.begin(Arc::new(at), Place::Offset(offsets.start), Some(offsets.end));
+        Ok(())
     }
 
     /// Returns the next records, at most [`ConsumerBuilder::records_max`] of them.
@@ -226,6 +246,22 @@ impl Consumer {
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
         let until = Instant::now().checked_add(timeout);
         self.gather(self.options.records_max, until).await
+    }
+
+    /// Returns the next event of any partition, or `None` if there is none within `timeout`.
+    ///
+    /// Unlike [`poll`](Self::poll), it leaves decoding to the application, which can borrow the records from their
+    /// batch, and it names the partition that an error belongs to. The position advances past the whole batch. This
+    /// method is cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the consumer cannot join or stay in its group.
+    pub async fn poll_batch(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<(Arc<TopicPartition>, PartitionEvent)>, Error> {
+        let until = Instant::now().checked_add(timeout);
+        self.wait_for(until, |buffer| Ok(buffer.take_event())).await
     }
 
     /// Returns the next record, waiting indefinitely for one to arrive.
@@ -254,10 +290,20 @@ impl Consumer {
     /// Returns the reason why the consumer is stalled, if it is: a partition has no leader, the group has no
     /// coordinator, or no broker responds.
     ///
-    /// The consumer retries indefinitely and resumes automatically. An application can use this method to apply its own
-    /// timeout.
+    /// Without a [retry timeout](ConsumerBuilder::retry_timeout), the consumer retries indefinitely and resumes
+    /// automatically. An application can use this method to apply its own timeout.
     pub fn delay(&self) -> Option<Delay> {
         self.delays.longest()
+    }
+
+    /// Returns the partitions that are stalled, each with the reason.
+    pub fn partition_delays(&self) -> Vec<(Arc<TopicPartition>, Delay)> {
+        let mut delays = self.delays.by_task();
+        if delays.is_empty() {
+            return Vec::new();
+        }
+        let fetchers = self.fetch_buffer.fetchers();
+        fetchers.filter_map(|(at, id)| Some((Arc::clone(at), delays.remove(&id)?))).collect()
     }
 
     /// Returns the partitions currently assigned to the consumer.
@@ -278,7 +324,8 @@ impl Consumer {
     pub fn seek(&mut self, at: &TopicPartition, place: Place) -> Result<(), Error> {
         let found = self.fetch_buffer.partitions().find(|known| ***known == *at).cloned();
         let at = found.ok_or_else(|| not_read(at))?;
-        self.begin(at, place);
+        let end = self.fetch_buffer.end_offset(&at);
+        self.begin(at, place, end);
         Ok(())
     }
 
@@ -383,15 +430,26 @@ impl Consumer {
         records_max: usize,
         until: Option<Instant>,
     ) -> Result<Vec<Record>, Error> {
+        let take = |buffer: &mut FetchBuffer| {
+            Ok(Some(buffer.take(records_max)?).filter(|records| !records.is_empty()))
+        };
+        Ok(self.wait_for(until, take).await?.unwrap_or_default())
+    }
+
+    /// Handles fetcher and membership events until `take` finds something in the buffer, or until the deadline.
+    async fn wait_for<T>(
+        &mut self,
+        until: Option<Instant>,
+        take: impl Fn(&mut FetchBuffer) -> Result<Option<T>, Error>,
+    ) -> Result<Option<T>, Error> {
         loop {
             while let Ok(event) = self.events.1.try_recv() {
                 self.fetch_buffer.hear(event);
             }
             self.hear_news().await?;
             self.auto_commit();
-            let taken = self.fetch_buffer.take(records_max)?;
-            if !taken.is_empty() {
-                return Ok(taken);
+            if let Some(taken) = take(&mut self.fetch_buffer)? {
+                return Ok(Some(taken));
             }
             let news = async {
                 match &mut self.news {
@@ -405,7 +463,7 @@ impl Consumer {
                 Some(event) = self.events.1.recv() => self.fetch_buffer.hear(event),
                 Some(news) = news => self.pending = Some(news),
                 () = due(commit_due) => {}
-                () = due(until) => return Ok(Vec::new()),
+                () = due(until) => return Ok(None),
             }
         }
     }
@@ -438,7 +496,7 @@ impl Consumer {
             match event {
                 Rebalance::Assigned(partitions) => {
                     for at in partitions {
-                        self.begin(at, Place::Committed);
+                        self.begin(at, Place::Committed, None);
                     }
                 }
                 Rebalance::Revoked(partitions) => self.give_up(&partitions).await,
@@ -486,8 +544,8 @@ impl Consumer {
         }
     }
 
-    /// Starts a fetcher that reads a partition from `place`.
-    fn begin(&mut self, at: Arc<TopicPartition>, place: Place) {
+    /// Starts a fetcher that reads a partition from `place`, up to `end` if given.
+    fn begin(&mut self, at: Arc<TopicPartition>, place: Place, end: Option<u64>) {
         self.rounds += 1;
         let fetcher = Fetcher {
             client: self.client.clone(),
@@ -495,6 +553,8 @@ impl Consumer {
             at: Arc::clone(&at),
             round: self.rounds,
             place,
+            end,
+            retry_timeout: self.options.retry_timeout,
             begin: self.options.begin,
             group: self.group.clone(),
             page_bytes: Arc::clone(&self.page_bytes),
@@ -506,12 +566,15 @@ impl Consumer {
         self.tasks.spawn(async move {
             until.run_until_cancelled(fetcher.run()).await;
         });
-        self.fetch_buffer.begin(at, self.rounds, Some(stop.drop_guard()));
+        self.fetch_buffer.begin(at, self.rounds, end, Some(stop.drop_guard()));
         self.share();
     }
 
     /// Divides the prefetch budget into two pages per partition: one in the buffer and one in flight.
     fn share(&self) {
+        if self.options.fetch_bytes.is_some() {
+            return;
+        }
         let pages = u64::try_from(self.fetch_buffer.partitions().count()).unwrap_or(u64::MAX);
         let bytes = self.options.prefetch_bytes / (2 * pages.max(1));
         self.page_bytes.store(bytes.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX), Ordering::Relaxed);

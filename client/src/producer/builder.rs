@@ -2,9 +2,11 @@
 
 use super::Producer;
 use super::queue::Limits;
-use super::sender::SendSettings;
+use super::sender::{SendSettings, TimeoutStart};
+use super::window::FailurePolicy;
 use crate::Security;
-use crate::{Acks, Client, Error, address};
+use crate::bootstrap::Bootstrap;
+use crate::{Acks, Error};
 use protocol::batch::Compression;
 use protocol::partitioner::{Murmur2, Partitioner};
 use std::fmt;
@@ -27,8 +29,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_mins(2);
 /// A builder that configures and creates a [`Producer`].
 #[derive(Clone)]
 pub struct ProducerBuilder {
-    servers: Vec<String>,
-    security: Security,
+    bootstrap: Bootstrap,
     partitioner: Arc<dyn Partitioner>,
     limits: Limits,
     buffer_bytes: usize,
@@ -38,12 +39,11 @@ pub struct ProducerBuilder {
 }
 
 impl ProducerBuilder {
-    pub(super) fn new(servers: Vec<String>) -> Self {
+    pub(crate) fn new(bootstrap: Bootstrap) -> Self {
         Self {
-            servers,
-            security: Security::default(),
+            bootstrap,
             partitioner: Arc::new(Murmur2),
-            limits: Limits { batch_bytes: BATCH_BYTES, linger: LINGER },
+            limits: Limits { batch_bytes: BATCH_BYTES, batch_records: u32::MAX, linger: LINGER },
             buffer_bytes: BUFFER_BYTES,
             in_flight: None,
             idempotent: true,
@@ -53,6 +53,8 @@ impl ProducerBuilder {
                 in_flight_max: IN_FLIGHT_MAX,
                 request_timeout: REQUEST_TIMEOUT,
                 delivery_timeout: DELIVERY_TIMEOUT,
+                timeout_start: TimeoutStart::FirstRecord,
+                on_failure: FailurePolicy::default(),
             },
         }
     }
@@ -61,7 +63,7 @@ impl ProducerBuilder {
     /// authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
-        self.security = security;
+        self.bootstrap.security = Some(security);
         self
     }
 
@@ -85,6 +87,13 @@ impl ProducerBuilder {
     #[must_use]
     pub const fn batch_bytes(mut self, bytes: usize) -> Self {
         self.limits.batch_bytes = bytes;
+        self
+    }
+
+    /// Sets the number of records at which a batch is sent. By default, only its size in bytes limits a batch.
+    #[must_use]
+    pub const fn batch_records(mut self, records: u32) -> Self {
+        self.limits.batch_records = records;
         self
     }
 
@@ -112,8 +121,26 @@ impl ProducerBuilder {
         self
     }
 
+    /// Makes a producer that is not idempotent retry a batch whose outcome is unknown, at the risk of appending it
+    /// twice. It is disabled by default, and has no effect on an idempotent producer.
+    #[must_use]
+    pub const fn retry_unknown(mut self, retry: bool) -> Self {
+        self.sending.on_failure.retry_unknown = retry;
+        self
+    }
+
+    /// Stops sending to a partition once one of its batches has failed, so that the partition receives a prefix of its
+    /// records, without gaps. All later records of that partition are [cancelled](super::SendError::is_cancelled). It
+    /// is disabled by default.
+    #[must_use]
+    pub const fn stop_on_error(mut self, stop: bool) -> Self {
+        self.sending.on_failure.stop = stop;
+        self
+    }
+
     /// Sets the maximum number of in-flight batches per partition. The default is 5. A producer that is not idempotent
-    /// is limited to 1, because retries could reorder its batches.
+    /// is limited to 1, because retries could reorder its batches. So is one that
+    /// [stops on an error](Self::stop_on_error).
     #[must_use]
     pub const fn in_flight(mut self, batches: usize) -> Self {
         self.in_flight = Some(batches);
@@ -121,6 +148,9 @@ impl ProducerBuilder {
     }
 
     /// Sets the acknowledgement level at which a record counts as sent. The default is `Acks::Quorum`.
+    ///
+    /// The other levels require `idempotent(false)`. With `Acks::None`, the offset of every record is
+    /// [`Sent::UNKNOWN_OFFSET`](super::Sent::UNKNOWN_OFFSET).
     #[must_use]
     pub const fn acks(mut self, acks: Acks) -> Self {
         self.sending.acks = acks;
@@ -138,6 +168,17 @@ impl ProducerBuilder {
     #[must_use]
     pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.sending.delivery_timeout = timeout;
+        self.sending.timeout_start = TimeoutStart::FirstRecord;
+        self
+    }
+
+    /// Replaces the [delivery timeout](Self::delivery_timeout) with a timeout that starts at a batch's first attempt.
+    ///
+    /// Records then wait in the buffer for as long as earlier batches make progress, which suits bulk loads.
+    #[must_use]
+    pub const fn retry_timeout(mut self, timeout: Duration) -> Self {
+        self.sending.delivery_timeout = timeout;
+        self.sending.timeout_start = TimeoutStart::FirstAttempt;
         self
     }
 
@@ -147,27 +188,17 @@ impl ProducerBuilder {
     /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(mut self) -> Result<Producer, Error> {
         self.sending.in_flight_max = self.check().map_err(Error::Invalid)?;
-        self.servers
-            .iter()
-            .try_for_each(|server| address(server).map(drop))
-            .map_err(Error::Invalid)?;
-        let client = Client::secured(&self.servers, self.sending.delivery_timeout, &self.security)?;
-        let room = Semaphore::new(self.buffer_bytes);
-        let buffer = (self.buffer_bytes, room);
-        Ok(Producer::new(
-            client,
-            self.partitioner,
-            self.limits,
-            buffer,
-            (self.sending, self.idempotent),
-        ))
+        let Self { bootstrap, partitioner, limits, buffer_bytes, idempotent, sending, .. } = self;
+        let client = bootstrap.into_client(sending.delivery_timeout)?;
+        Ok(Producer::new(client, partitioner, limits, buffer_bytes, sending, idempotent))
     }
 
     /// Validates the settings and returns the maximum number of in-flight batches.
     fn check(&self) -> Result<usize, String> {
         let Self { buffer_bytes, limits: Limits { batch_bytes, .. }, idempotent, .. } = *self;
-        if self.servers.is_empty() {
-            return Err("no server was given".to_owned());
+        self.bootstrap.check()?;
+        if self.limits.batch_records == 0 {
+            return Err("batch_records is 0, but must be at least 1".to_owned());
         }
         if batch_bytes > BATCH_BYTES_MAX {
             return Err(format!(
@@ -188,7 +219,7 @@ impl ProducerBuilder {
         }
         match acks {
             Acks::Quorum => {}
-            Acks::Leader if !idempotent => {}
+            Acks::Leader | Acks::None if !idempotent => {}
             Acks::Leader => {
                 return Err(
                     "acks leader requires idempotent(false), because records lost by a leader \
@@ -198,13 +229,17 @@ impl ProducerBuilder {
             }
             Acks::None => {
                 return Err(
-                    "acks none is not supported: a producer reports the offset of each record"
+                    "acks none requires idempotent(false), because a lost batch would leave a gap \
+                     in the sequence numbers"
                         .to_owned(),
                 );
             }
         }
-        let in_flight = self.in_flight.unwrap_or(if idempotent { IN_FLIGHT_MAX } else { 1 });
+        let stops = self.sending.on_failure.stop;
+        let in_flight =
+            self.in_flight.unwrap_or(if idempotent && !stops { IN_FLIGHT_MAX } else { 1 });
         match in_flight {
+            2.. if stops => Err(format!("in_flight {in_flight} must be 1 with stop_on_error")),
             2.. if !idempotent => Err(format!(
                 "in_flight {in_flight} requires an idempotent producer, because retries could reorder batches"
             )),
@@ -216,9 +251,9 @@ impl ProducerBuilder {
 
 impl fmt::Debug for ProducerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { servers, limits, buffer_bytes, in_flight, idempotent, sending, .. } = self;
+        let Self { bootstrap, limits, buffer_bytes, in_flight, idempotent, sending, .. } = self;
         f.debug_struct("ProducerBuilder")
-            .field("servers", servers)
+            .field("servers", bootstrap)
             .field("limits", limits)
             .field("buffer_bytes", buffer_bytes)
             .field("in_flight", in_flight)
@@ -248,6 +283,8 @@ mod tests {
             (refused(|b| b.acks(Acks::Leader)), "idempotent"),
             (refused(|b| b.acks(Acks::None)), "acks none"),
             (refused(|b| b.in_flight(2).idempotent(false)), "idempotent"),
+            (refused(|b| b.in_flight(2).stop_on_error(true)), "stop_on_error"),
+            (refused(|b| b.batch_records(0)), "batch_records"),
             (refused(|b| b.in_flight(6)), "1 to 5"),
             (refused(|b| b.in_flight(0)), "1 to 5"),
         ] {

@@ -15,8 +15,13 @@ use tokio::sync::oneshot;
 pub struct Sent {
     /// The partition that the record was appended to.
     pub partition: PartitionId,
-    /// The record's offset in that partition.
+    /// The record's offset in that partition, or [`Sent::UNKNOWN_OFFSET`].
     pub offset: u64,
+}
+
+impl Sent {
+    /// The offset of a record that was sent with [`Acks::None`](crate::Acks::None), for which brokers report none.
+    pub const UNKNOWN_OFFSET: u64 = u64::MAX;
 }
 
 /// The error for a record that was not acknowledged.
@@ -26,6 +31,15 @@ pub struct SendError {
     pub outcome: WriteOutcome,
     /// Why the last attempt failed.
     pub error: Error,
+}
+
+impl SendError {
+    /// Returns whether the producer gave up the record without sending it: the producer was closed, the record was
+    /// [discarded](super::TopicWriter::discard_open_batches), or its partition had
+    /// [stopped](super::ProducerBuilder::stop_on_error).
+    pub fn is_cancelled(&self) -> bool {
+        self.outcome == WriteOutcome::NotAppended && self.error == Error::Closed
+    }
 }
 
 impl fmt::Display for SendError {
@@ -73,6 +87,14 @@ impl Delivery {
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
+
+    /// Returns whether the record is the first of its batch.
+    ///
+    /// The partition's following records share its outcome, up to the next record that starts a batch. An application
+    /// can therefore keep one `Delivery` per batch instead of one per record.
+    pub fn starts_batch(&self) -> bool {
+        self.place == 0
+    }
 }
 
 impl Future for Delivery {
@@ -87,7 +109,8 @@ impl Future for Delivery {
                 return Poll::Ready(Err(SendError { outcome, error }));
             }
         };
-        let offset = base_offset + u64::from(self.place);
+        // Saturation preserves `Sent::UNKNOWN_OFFSET`.
+        let offset = base_offset.saturating_add(u64::from(self.place));
         Poll::Ready(Ok(Sent { partition: self.partition, offset }))
     }
 }

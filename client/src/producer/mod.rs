@@ -8,11 +8,11 @@
 //!
 //! Invariants:
 //! - Unacknowledged records take at most [`ProducerBuilder::buffer_bytes`] in total. When the buffer is full, `send`
-//!   waits.
+//!   waits. A [`TopicWriter`] also accepts a larger record, which then has the buffer to itself.
 //! - The records of a partition are appended in the order in which they were passed to the producer, except that failed
 //!   records are missing.
 //! - With idempotence, a record is appended at most once, regardless of retries. Without it, a record that may have
-//!   been appended is not retried.
+//!   been appended is retried only with [`ProducerBuilder::retry_unknown`].
 //! - Every failure reports the outcome of the record: not appended, or unknown.
 
 mod builder;
@@ -22,13 +22,16 @@ mod record;
 mod sender;
 mod topic;
 mod window;
+mod writer;
 
 pub use builder::{IN_FLIGHT_MAX, ProducerBuilder};
 pub use delivery::{Delivery, SendError, Sent};
 pub use record::NewRecord;
+pub use writer::TopicWriter;
 
 use super::leaders::{KNOWN_FOR, MetadataCache};
 use super::{Client, Error};
+use crate::bootstrap::Bootstrap;
 use crate::tasks::Tasks;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -101,15 +104,16 @@ struct Inner {
 impl Producer {
     /// Returns a builder for a producer. `servers` lists one or more brokers of the cluster as `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ProducerBuilder {
-        ProducerBuilder::new(servers.into_iter().map(Into::into).collect())
+        ProducerBuilder::new(Bootstrap::servers(servers.into_iter().map(Into::into).collect()))
     }
 
     fn new(
         client: Client,
         partitioner: Arc<dyn Partitioner>,
         limits: Limits,
-        (buffer_bytes, room): (usize, Semaphore),
-        (sending, idempotent): (SendSettings, bool),
+        buffer_bytes: usize,
+        sending: SendSettings,
+        idempotent: bool,
     ) -> Self {
         let leaders = MetadataCache::new(client.clone());
         let sender = Arc::new(Sender { client, leaders, sending, failed: Mutex::default() });
@@ -118,7 +122,7 @@ impl Producer {
             partitioner,
             limits,
             buffer_bytes,
-            room: Arc::new(room),
+            room: Arc::new(Semaphore::new(buffer_bytes)),
             topics: RwLock::default(),
             idempotent,
             identity: OnceCell::new(),
@@ -157,6 +161,14 @@ impl Producer {
         let queue = topic.queue(partition, || self.open(&topic.name, partition));
         let now = record.timestamp.unwrap_or_else(|| Timestamp::now().as_millisecond());
         Ok(queue.push(&record, now, room))
+    }
+
+    /// Returns a writer for loading many records into one topic.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist or cannot be looked up, or if no producer ID can be allocated.
+    pub async fn writer(&self, topic: &str) -> Result<TopicWriter, Error> {
+        Ok(TopicWriter::new(self.clone(), self.topic(topic).await?))
     }
 
     /// Sends all buffered records without waiting for the linger period, and waits until each of them is acknowledged

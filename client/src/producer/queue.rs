@@ -3,14 +3,15 @@
 //!
 //! | the open batch | is closed |
 //! |---|---|
-//! | reaches `batch_bytes`, or the next record would exceed it | immediately |
-//! | is as old as `linger` | when the in-flight window has capacity |
+//! | reaches `batch_records` or `batch_bytes`, or the next record would exceed `batch_bytes` | immediately |
+//! | is as old as `linger`, and the queue is not corked | when the in-flight window has capacity |
 //! | is flushed | when the in-flight window has capacity |
 //!
 //! Batches keep growing while the window is full, so a slow cluster receives fewer, larger requests.
 
 use super::delivery::{Delivery, Outcome, OutcomeFuture, fate};
 use super::record::NewRecord;
+use crate::Error;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::PartitionId;
 use protocol::batch::BatchBuilder;
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 pub(super) struct Limits {
     /// The batch size in bytes, before compression. A single record may exceed it.
     pub(super) batch_bytes: usize,
+    /// The maximum number of records in a batch.
+    pub(super) batch_records: u32,
     /// How long a batch waits for more records after its first one.
     pub(super) linger: Duration,
 }
@@ -59,6 +62,10 @@ struct BatchQueueState {
     full: VecDeque<Batch>,
     /// Whether the open batch was flushed and skips its linger period.
     flushed: bool,
+    /// The number of corked writers that keep the open batch from being closed by its linger period.
+    corks: usize,
+    /// Whether all batches are cancelled instead of being sent.
+    stopped: bool,
     next_number: u64,
     /// The outcome futures of all incomplete batches, by batch number.
     fates: BTreeMap<u64, OutcomeFuture>,
@@ -106,8 +113,9 @@ impl Queue {
         let batch = gathered.open.insert(batch);
         let place = batch.records.record_count();
         batch.records.push(timestamp, record.key, record.value, record.headers.iter().copied());
-        let (number, is_full) =
-            (batch.number, batch.records.len_bytes() >= self.limits.batch_bytes);
+        let number = batch.number;
+        let is_full = batch.records.len_bytes() >= self.limits.batch_bytes
+            || batch.records.record_count() >= self.limits.batch_records;
         let fate =
             gathered.fates.get(&number).expect("a queued batch has an outcome future").clone();
         if is_full {
@@ -124,12 +132,9 @@ impl Queue {
     /// Removes and returns the next batch that is ready to be sent.
     pub(super) fn take(&self, now: Instant) -> Option<Batch> {
         let mut gathered = self.gathered();
-        if gathered.full.is_empty() {
-            let linger = if gathered.flushed { Duration::ZERO } else { self.limits.linger };
-            let is_due = gathered.open.as_ref().is_some_and(|open| open.since + linger <= now);
-            if is_due {
-                gathered.close();
-            }
+        if gathered.full.is_empty() && gathered.open_due(self.limits).is_some_and(|due| due <= now)
+        {
+            gathered.close();
         }
         gathered.full.pop_front()
     }
@@ -137,12 +142,7 @@ impl Queue {
     /// Returns when [`Queue::take`] will next return a batch.
     pub(super) fn due(&self) -> Option<Instant> {
         let gathered = self.gathered();
-        match (gathered.full.front(), &gathered.open) {
-            (Some(full), _) => Some(full.since),
-            (None, Some(open)) if gathered.flushed => Some(open.since),
-            (None, Some(open)) => Some(open.since + self.limits.linger),
-            (None, None) => None,
-        }
+        gathered.full.front().map(|full| full.since).or_else(|| gathered.open_due(self.limits))
     }
 
     /// Returns the creation time of the oldest batch.
@@ -167,12 +167,45 @@ impl Queue {
 
     /// Ends the linger period of the open batch, and returns the outcome futures of all incomplete batches.
     pub(super) fn flush(&self) -> Vec<OutcomeFuture> {
-        let mut gathered = self.gathered();
-        gathered.flushed = gathered.open.is_some();
-        let fates = gathered.fates.values().cloned().collect();
-        drop(gathered);
+        self.end_linger();
+        self.gathered().fates.values().cloned().collect()
+    }
+
+    /// Ends the linger period of the open batch, even if the queue is corked.
+    pub(super) fn end_linger(&self) {
+        let mut state = self.gathered();
+        if state.open.is_some() && !state.flushed {
+            state.flushed = true;
+            drop(state);
+            self.changed.notify_one();
+        }
+    }
+
+    /// Keeps the open batch open beyond its linger period, until the matching [`Queue::uncork`].
+    pub(super) fn cork(&self) {
+        self.gathered().corks += 1;
+    }
+
+    /// Undoes one [`Queue::cork`].
+    pub(super) fn uncork(&self) {
+        self.gathered().corks -= 1;
         self.changed.notify_one();
-        fates
+    }
+
+    /// Cancels the open batch.
+    pub(super) fn cancel_open(&self) {
+        let mut state = self.gathered();
+        state.flushed = false;
+        if let Some(batch) = state.open.take() {
+            state.cancel(batch);
+        }
+    }
+
+    /// Cancels all queued batches, and all batches that are started later.
+    pub(super) fn stop(&self) {
+        let mut state = self.gathered();
+        state.stopped = true;
+        state.close();
     }
 
     fn gathered(&self) -> MutexGuard<'_, BatchQueueState> {
@@ -181,6 +214,21 @@ impl Queue {
 }
 
 impl BatchQueueState {
+    /// Returns when the open batch stops waiting for more records.
+    fn open_due(&self, limits: Limits) -> Option<Instant> {
+        let since = self.open.as_ref()?.since;
+        if self.flushed {
+            return Some(since);
+        }
+        since.checked_add(limits.linger).filter(|_| self.corks == 0)
+    }
+
+    /// Fails a batch that was never sent, and frees its buffer space.
+    fn cancel(&mut self, batch: Batch) {
+        batch.tell.send(Err(Error::Closed.into())).ok();
+        self.fates.remove(&batch.number);
+    }
+
     /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the batch.
     fn close_unless_fits(&mut self, bytes: usize, limits: Limits) -> bool {
         let is_full = |open: &Batch| open.records.len_bytes() + bytes > limits.batch_bytes;
@@ -194,6 +242,11 @@ impl BatchQueueState {
     fn close(&mut self) {
         self.full.extend(self.open.take());
         self.flushed = false;
+        while self.stopped
+            && let Some(batch) = self.full.pop_front()
+        {
+            self.cancel(batch);
+        }
     }
 }
 
@@ -203,7 +256,8 @@ mod tests {
     use std::sync::Arc;
     use tokio::sync::Semaphore;
 
-    const LIMITS: Limits = Limits { batch_bytes: 1000, linger: Duration::from_millis(10) };
+    const LIMITS: Limits =
+        Limits { batch_bytes: 1000, batch_records: 100, linger: Duration::from_millis(10) };
 
     struct Pushing {
         queue: Queue,
@@ -264,6 +318,20 @@ mod tests {
         assert_eq!(pushing.queue.flush().len(), 2, "the first batch has no outcome yet");
         pushing.queue.told(0);
         assert_eq!(pushing.queue.flush().len(), 1);
+    }
+
+    #[test]
+    fn a_corked_batch_outlasts_its_linger_period_unless_it_is_flushed() {
+        let pushing = Pushing::new();
+        let later = Instant::now() + Duration::from_hours(1);
+        pushing.queue.cork();
+        pushing.push(1);
+        assert!(pushing.queue.due().is_none() && pushing.queue.take(later).is_none());
+        pushing.queue.end_linger();
+        assert!(pushing.queue.take(later).is_some());
+        pushing.push(1);
+        pushing.queue.uncork();
+        assert!(pushing.queue.take(later).is_some());
     }
 
     #[test]

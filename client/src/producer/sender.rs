@@ -1,9 +1,9 @@
 //! The task that sends one partition's batches to its leader. It moves batches from the queue into the in-flight
 //! window, sends the requests, and reports their outcomes.
 
-use super::delivery::SendError;
+use super::delivery::{SendError, Sent};
 use super::queue::{Batch, Queue};
-use super::window::{AppendAttempt, BatchResult, Session, Window};
+use super::window::{AppendAttempt, BatchResult, FailurePolicy, Session, Window};
 use crate::leaders::MetadataCache;
 use crate::{Acks, AppendAt, Client, Error};
 use futures::StreamExt as _;
@@ -27,8 +27,28 @@ pub(super) struct SendSettings {
     pub(super) in_flight_max: usize,
     /// The timeout of a single request.
     pub(super) request_timeout: Duration,
-    /// How long a batch may take, from its first record to its acknowledgement.
+    /// How long a batch may take, from `timeout_start` to its acknowledgement.
     pub(super) delivery_timeout: Duration,
+    /// The event that starts a batch's delivery timeout.
+    pub(super) timeout_start: TimeoutStart,
+    /// How failed attempts are handled.
+    pub(super) on_failure: FailurePolicy,
+}
+
+/// The event that starts a batch's delivery timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimeoutStart {
+    /// The batch receives its first record.
+    FirstRecord,
+    /// The batch is sent for the first time. Queued batches do not expire.
+    FirstAttempt,
+}
+
+impl SendSettings {
+    /// Returns how long a batch may stay queued, or `None` if there is no limit.
+    fn queue_timeout(&self) -> Option<Duration> {
+        (self.timeout_start == TimeoutStart::FirstRecord).then_some(self.delivery_timeout)
+    }
 }
 
 /// The state shared by all partition tasks of a producer.
@@ -57,7 +77,8 @@ type BatchCompletion = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphoreP
 impl PartitionSender {
     /// Sends batches until the future is dropped.
     pub(super) async fn run(self) {
-        let mut window = Window::new(self.sender.sending.in_flight_max, self.session);
+        let SendSettings { in_flight_max, on_failure, .. } = self.sender.sending;
+        let mut window = Window::new(in_flight_max, on_failure, self.session);
         let mut requests = FuturesUnordered::new();
         loop {
             let now = Instant::now();
@@ -90,7 +111,11 @@ impl PartitionSender {
         let sending = &self.sender.sending;
         let Batch { number, records, since, tell, room } = batch;
         let built = records.finish(sending.compression);
-        window.admit(number, built, since + sending.delivery_timeout, (tell, room))
+        let start = match sending.timeout_start {
+            TimeoutStart::FirstRecord => since,
+            TimeoutStart::FirstAttempt => Instant::now(),
+        };
+        window.admit(number, built, start + sending.delivery_timeout, (tell, room))
     }
 
     async fn request(&self, attempt: AppendAttempt) -> (u64, Result<u64, Error>) {
@@ -111,8 +136,9 @@ impl PartitionSender {
             leaders.note(&self.topic, self.partition, leader);
         }
         let answer = answer.and_then(|appended| {
-            let told = appended.base_offset;
-            told.ok_or_else(|| Error::Unreadable("the append response has no offset".to_owned()))
+            let unreported = (sending.acks == Acks::None).then_some(Sent::UNKNOWN_OFFSET);
+            let offset = appended.base_offset.or(unreported);
+            offset.ok_or_else(|| Error::Unreadable("the append response has no offset".to_owned()))
         });
         (number, answer)
     }
@@ -122,14 +148,15 @@ impl PartitionSender {
         let queued = if window.has_room() {
             self.queue.due()
         } else {
-            self.queue.oldest().map(|since| since + self.sender.sending.delivery_timeout)
+            let timeout = self.sender.sending.queue_timeout();
+            self.queue.oldest().zip(timeout).map(|(since, timeout)| since + timeout)
         };
         [queued, window.due()].into_iter().flatten().min()
     }
 
     /// Fails the batches whose delivery timeout expired while they were still queued.
     fn give_up(&self, now: Instant) {
-        let timeout = self.sender.sending.delivery_timeout;
+        let Some(timeout) = self.sender.sending.queue_timeout() else { return };
         let Some(than) = now.checked_sub(timeout) else { return };
         while let Some(batch) = self.queue.take_older(than) {
             let (topic, partition) = (&self.topic, self.partition);
@@ -147,6 +174,9 @@ impl PartitionSender {
         if let Err(error) = &outcome {
             let mut failed = self.sender.failed.lock();
             failed.get_or_insert_with(|| error.clone());
+        }
+        if outcome.is_err() && self.sender.sending.on_failure.stop {
+            self.queue.stop();
         }
         // The queue holds an outcome future for each batch, so the receiver is still alive.
         tell.send(outcome).ok();

@@ -17,18 +17,19 @@ pub(super) struct Topic {
     /// The time of the metadata lookup.
     pub(super) found: Instant,
     /// The number of partitions.
-    partitions: u32,
+    pub(super) partitions: u32,
     /// The counter of the sticky partitioner, which sends each batch of keyless records to the next partition.
     turn: AtomicU32,
-    queues: Mutex<Vec<Option<Arc<Queue>>>>,
+    /// Shared with the earlier and later states of this topic, so that a partition never has two queues.
+    queues: Arc<Mutex<Vec<Option<Arc<Queue>>>>>,
 }
 
 impl Topic {
     /// Creates the state of a topic with at least one partition, keeping the queues of the previous state, `before`.
     pub(super) fn new(name: TopicName, partitions: u32, before: Option<&Self>) -> Self {
-        let queues = before.map(|before| before.queues().clone()).unwrap_or_default();
+        let queues = before.map(|before| Arc::clone(&before.queues)).unwrap_or_default();
         let turn = AtomicU32::new(rand::random_range(0..partitions.max(1)));
-        Self { name, found: Instant::now(), partitions, turn, queues: Mutex::new(queues) }
+        Self { name, found: Instant::now(), partitions, turn, queues }
     }
 
     /// Chooses the partition for a record.
@@ -114,7 +115,7 @@ mod tests {
         assert_eq!(choose(&keyed.clone().partition(PartitionId(1))), Ok(1));
         let first = choose(&NewRecord::to("t")).unwrap();
         assert_eq!(choose(&NewRecord::to("t")), Ok(first), "no batch was closed there");
-        let limits = Limits { batch_bytes: 1000, linger: Duration::ZERO };
+        let limits = Limits { batch_bytes: 1000, batch_records: 100, linger: Duration::ZERO };
         let queue = |partition| Arc::new(Queue::new(partition, limits));
         topic.queue(PartitionId(first), || queue(PartitionId(first)));
         let next = (first + 1) % 3;

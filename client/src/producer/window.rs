@@ -9,9 +9,9 @@
 //! | appended | complete the batch |
 //! | not appended, retriable | retry |
 //! | unknown, with a sequence number | retry with the same sequence number |
-//! | unknown, without a sequence number | fail with an unknown outcome |
+//! | unknown, without a sequence number | fail with an unknown outcome, or retry if [`FailurePolicy::retry_unknown`] |
 //! | sequence gap, while other batches precede it or are in flight | retry |
-//! | sequence gap that no other batch explains | start a new epoch for this batch and all later ones |
+//! | sequence gap that no other batch explains | start a new epoch for this batch and all later ones, or fail if [`FailurePolicy::stop`] |
 //! | any other rejection, or delivery timeout | fail; the outcome is unknown if that of any attempt was |
 //!
 //! Invariants:
@@ -25,6 +25,16 @@ use protocol::WriteOutcome;
 use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
 use tokio::time::Instant;
+
+/// The options that change how a failed attempt is handled.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FailurePolicy {
+    /// Whether a batch without a sequence number is retried although it may have been appended.
+    pub(super) retry_unknown: bool,
+    /// Whether a partition receives no more batches after one has failed. A sequence gap can then only mean that
+    /// acknowledged records were lost, so it fails the batch.
+    pub(super) stop: bool,
+}
 
 /// A producer's identity at a partition, and its next sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +110,7 @@ pub(super) struct BatchResult<T> {
 #[derive(Debug)]
 pub(super) struct Window<T> {
     size: usize,
+    policy: FailurePolicy,
     session: Option<Session>,
     flights: VecDeque<InFlightBatch<T>>,
     /// Whether a batch of this epoch failed with an unknown outcome, and may therefore still reach the partition.
@@ -108,8 +119,8 @@ pub(super) struct Window<T> {
 
 impl<T> Window<T> {
     /// Creates a window for at most `size` batches. Batches get sequence numbers if there is a session.
-    pub(super) const fn new(size: usize, session: Option<Session>) -> Self {
-        Self { size, session, flights: VecDeque::new(), doubtful: false }
+    pub(super) const fn new(size: usize, policy: FailurePolicy, session: Option<Session>) -> Self {
+        Self { size, policy, session, flights: VecDeque::new(), doubtful: false }
     }
 
     /// Returns whether another batch may be sent now.
@@ -200,13 +211,14 @@ impl<T> Window<T> {
         };
         let is_gap = error.expected_sequence().is_some();
         let flight = self.flights.get_mut(at)?;
-        if is_gap && self.session.is_some() {
+        if is_gap && self.session.is_some() && !self.policy.stop {
             flight.state = State::Waiting(now + flight.backoff.next(None), error.clone());
             let alone = self.flights.iter().all(|flight| flight.state != State::UnderWay);
             return if at == 0 && alone { self.begin_epoch(error, now) } else { None };
         }
         flight.doubtful |= error.outcome() == WriteOutcome::Unknown;
-        if error.worth_repeating() || (self.session.is_some() && error.may_have_worked()) {
+        let retries_unknown = self.session.is_some() || self.policy.retry_unknown;
+        if error.worth_repeating() || (retries_unknown && error.may_have_worked()) {
             let pause = flight.backoff.next(error.retry_after());
             flight.state = State::Waiting(now + pause, error);
             return None;
@@ -288,7 +300,10 @@ mod tests {
 
     impl Flying {
         fn new(session: Option<Session>) -> Self {
-            Self { window: Window::new(SIZE, session), now: Instant::now() }
+            Self {
+                window: Window::new(SIZE, FailurePolicy::default(), session),
+                now: Instant::now(),
+            }
         }
 
         /// Creates a window whose session already has an acknowledged batch.
@@ -378,6 +393,24 @@ mod tests {
         assert!(flying.again().is_some());
         let told = flying.answer(0, Err(lost()));
         assert_eq!(told, Some(Err((WriteOutcome::Unknown, lost()))));
+    }
+
+    #[test]
+    fn retry_unknown_resends_a_batch_without_a_sequence_number() {
+        let mut flying = Flying::new(None);
+        flying.window.policy.retry_unknown = true;
+        flying.admit(0, 1);
+        assert_eq!(flying.answer(0, Err(lost())), None);
+        assert_eq!(flying.again(), Some((0, -1, -1)));
+        assert_eq!(flying.answer(0, Ok(4)), Some(Ok(4)));
+    }
+
+    #[test]
+    fn a_sequence_gap_fails_the_batch_of_a_producer_that_stops_on_errors() {
+        let mut flying = Flying::known();
+        flying.window.policy.stop = true;
+        flying.admit(0, 1);
+        assert_eq!(flying.answer(0, Err(gap())), Some(Err((WriteOutcome::NotAppended, gap()))));
     }
 
     #[test]

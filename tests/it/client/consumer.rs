@@ -1,7 +1,7 @@
 //! The client library's consumer with manually assigned partitions, against in-process clusters.
 
 use crate::http::cluster::{Cluster, DEADLINE, eventually};
-use client::consumer::{Begin, ConsumerBuilder, Place, Record};
+use client::consumer::{Begin, ConsumerBuilder, PartitionEvent, Place, Record};
 use client::{Commit, Consumer, Error};
 use futures::StreamExt as _;
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -176,5 +176,26 @@ async fn large_topics_are_consumed_fully_and_in_order_with_a_small_buffer() {
     }
     numbers.sort_unstable();
     assert_eq!(numbers, (0..3000).collect::<Vec<_>>());
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_is_read_exactly_by_records_and_by_batches() {
+    let cluster = with_values(1, &["a", "b", "c", "d", "e"]).await;
+    let mut consumer = builder(&cluster).records_max(1).build().unwrap();
+    consumer.assign_range(at(0), 1..4).unwrap();
+    assert_eq!(texts(&take(&mut consumer, 1).await), ["b"]);
+    let (_, rest) = consumer.poll_batch(DEADLINE).await.unwrap().unwrap();
+    assert!(
+        matches!(&rest, PartitionEvent::Batch { offsets, .. } if *offsets == (2..4)),
+        "{rest:?}"
+    );
+    let (partition, end) = consumer.poll_batch(DEADLINE).await.unwrap().unwrap();
+    assert!(*partition == at(0) && matches!(end, PartitionEvent::End), "{end:?}");
+
+    consumer.seek(&at(0), Place::Earliest).unwrap();
+    assert_eq!(texts(&take(&mut consumer, 4).await), ["a", "b", "c", "d"]);
+    assert_eq!(consumer.poll(Duration::ZERO).await.unwrap(), []);
+    assert_eq!(consumer.position(&at(0)), Some(4));
     cluster.stop().await;
 }

@@ -191,3 +191,30 @@ async fn a_non_idempotent_producer_can_use_leader_acks() {
     assert_eq!(producer.send("t", "k", "v").await.unwrap().await.unwrap().offset, 0);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_neither_stalls_on_a_full_buffer_nor_changes_its_partition_count() {
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    let client = client::Client::new(&[cluster.address(0).to_string()], NEVER);
+    let builder = client.producer().linger(NEVER).batch_bytes(2000).buffer_bytes(2000);
+    let producer = builder.build().unwrap();
+    let mut writer = producer.writer("t").await.unwrap();
+    client.grow(&protocol::TopicName::new("t").unwrap(), 4).await.unwrap();
+    writer.cork();
+    for bytes in [800, 800, 800, 5000, 10] {
+        let value = "v".repeat(bytes);
+        let record = NewRecord::to("t").value(&value);
+        let sent = timeout(crate::http::cluster::DEADLINE, writer.send(&record)).await.unwrap();
+        assert_eq!(sent.unwrap().partition(), PartitionId(0));
+    }
+    producer.flush().await.unwrap();
+    let discarded = writer.send(&NewRecord::to("t").value("v")).await.unwrap();
+    writer.discard_open_batches();
+    assert!(discarded.await.unwrap_err().is_cancelled());
+    let misdirected = writer.send(&NewRecord::to("other")).await.unwrap_err();
+    assert!(matches!(misdirected.error, Error::Invalid(_)), "{misdirected}");
+    producer.close().await.unwrap();
+    assert_eq!(records(&cluster, "t", 0).await.len(), 5);
+    cluster.stop().await;
+}
