@@ -231,12 +231,7 @@ impl Cli {
     }
 }
 
-async fn run(
-    command: Command,
-    client: &Client,
-    servers: &[String],
-    output: &mut Output,
-) -> Result<Exit, Failure> {
+async fn run(command: Command, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     match command {
         Command::Tour => Box::pin(commands::tour::run(output)).await,
         Command::Demo(args) => commands::demo::run(args, client, output).await,
@@ -245,7 +240,7 @@ async fn run(
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
         Command::Produce(args) => commands::produce::run(args, client, output).await,
-        Command::Consume(args) => commands::consume::run(args, client, servers, output).await,
+        Command::Consume(args) => commands::consume::run(args, client, output).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
         }
@@ -296,7 +291,7 @@ impl GlobalArgs {
         }
         let connection = self.connection.resolved()?;
         let client = connection.client(self.timeout)?;
-        Box::pin(run(command, &client, &connection.server, output)).await
+        Box::pin(run(command, &client, output)).await
     }
 
     fn output(&self) -> Output {

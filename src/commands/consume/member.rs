@@ -12,7 +12,7 @@ use crate::cli::position::Position;
 use crate::cli::record::RecordAsJson;
 use crate::commands::topic;
 use client::consumer::{Begin, Delay, Place, Record};
-use client::{Client, Consumer, Security};
+use client::{Client, Consumer};
 use protocol::TopicPartition;
 use server::coordinator::GroupName;
 use std::collections::BTreeMap;
@@ -33,7 +33,6 @@ const POLL: Duration = Duration::from_millis(200);
 pub(super) async fn run(
     args: ConsumeArgs,
     group: &GroupName,
-    servers: &[String],
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
@@ -47,8 +46,7 @@ pub(super) async fn run(
     let stop = stopped()?;
     tokio::pin!(stop);
     let mut left = args.num.unwrap_or(u64::MAX);
-    let mut consumer =
-        consumer(&args, begin, group, (servers, client.security()), client.timeout())?;
+    let mut consumer = consumer(&args, begin, group, client)?;
     let shape = args.shape.unwrap_or_default();
     // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
     let patience = args.no_follow.then(|| client.timeout());
@@ -124,18 +122,17 @@ fn consumer(
     args: &ConsumeArgs,
     begin: Begin,
     group: &GroupName,
-    (servers, security): (&[String], &Security),
-    timeout: Duration,
+    client: &Client,
 ) -> Result<Consumer, Failure> {
     let wanted = args.num.and_then(|num| usize::try_from(num).ok()).unwrap_or(RECORDS_MAX);
-    let builder = Consumer::builder(servers.to_vec())
-        .security(security.clone())
+    let builder = client
+        .consumer()
         .group(group.as_str())
         .client_id("ottla-consume")
         .begin(begin)
         .auto_commit(COMMIT_EVERY)
         .records_max(wanted.clamp(1, RECORDS_MAX))
-        .request_timeout(timeout);
+        .request_timeout(client.timeout());
     let builder = match (&args.topic, &args.topic_pattern) {
         (Some(topic), _) => builder.topics([topic.as_str()]),
         (None, Some(pattern)) => match &args.exclude {

@@ -1,20 +1,21 @@
 //! `ottla produce`: reads lines and sends them to a topic in batches.
 //!
 //! ```text
-//!   lines ── line ── input ── gather ── closed batches ── lane (one per partition) ── broker
+//!   lines ── input (parsing) ── the client's producer ── broker
+//!                                   └── deliveries ── pending ── summary
 //! ```
 //!
 //! Invariants:
 //! - Each partition has at most one batch in flight, so lines keep their order within a partition.
-//! - Unacknowledged batches total at most [`lane::UNDER_WAY_BYTES_MAX`] bytes.
+//! - After a batch has failed, nothing more is sent to its partition.
+//! - Unacknowledged records total at most [`BUFFER_BYTES`], unless a single record is larger.
 //! - The command is an idempotent producer: a batch with an unknown outcome is retried and stored only once. With
 //!   `--acks leader` or `none` it is not idempotent, and retries such a batch only with `--retry-unknown`.
 
-mod gather;
 mod header;
 mod input;
-mod lane;
 mod lines;
+mod pending;
 mod summary;
 
 use super::topic;
@@ -23,21 +24,24 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice};
+use crate::cli::record::{self, ParsedRecord};
 use crate::cli::stop::interrupt;
-use crate::cli::{clock, escapes, record};
+use crate::cli::{clock, escapes};
 use clap::{Args, ValueEnum};
 use client::Client;
-use gather::{BatchAccumulator, Limits};
+use client::producer::{NewRecord, TopicWriter};
 use header::Header;
 use input::{Input, KeySource, NullRules};
-use lane::{PartitionSendQueues, SendOptions};
 use lines::Lines;
-use protocol::TopicName;
+use pending::PendingBatches;
 use protocol::batch::Compression;
+use protocol::{PartitionId, TopicName};
 use std::path::PathBuf;
 use std::time::Duration;
 use summary::Tally;
-use tokio::time::{Instant, sleep_until};
+
+/// The maximum total size of unacknowledged records. Reading pauses at this limit.
+const BUFFER_BYTES: usize = 32 * 1024 * 1024;
 
 /// Flags of `ottla produce`.
 #[derive(Debug, Args)]
@@ -162,7 +166,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let input = input(args.input, args.keying, args.nulls)?;
     let lines = Lines::open(args.file.as_deref()).await?;
-    let brokers = client.discover().await?;
+    client.discover().await?;
     let topic = topic::found(client, &args.topic).await?;
     let count = u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
     let fixed = args.partition.and_then(PartitionChoice::one);
@@ -170,30 +174,35 @@ pub(crate) async fn run(
         let message = format!("topic {} has no partition {partition}: it has {count}", topic.name);
         return Err(Failure::new(Exit::NotFound, message));
     }
-    let limits = Limits {
-        records_max: args.batching.batch_records,
-        bytes_max: args.batching.batch_bytes.try_into().expect("a u32 fits in a usize"),
-        linger: Duration::from_millis(args.batching.linger_ms),
-    };
-    let start = fixed.unwrap_or_else(|| rand::random_range(0..count));
-    let producer = match args.acks {
-        AcksArg::Quorum => Some(client.new_producer().await?),
-        AcksArg::Leader | AcksArg::None => None,
-    };
-    let sending = SendOptions {
-        producer,
-        client: client.clone(),
-        topic: args.topic,
-        compression: args.compression,
-        acks: args.acks.acks(),
-        retry_unknown: args.retry_unknown,
-    };
+    let is_idempotent = args.acks == AcksArg::Quorum;
+    let batch_bytes = usize::try_from(args.batching.batch_bytes).expect("a u32 fits in a usize");
+    let producer = client
+        .producer()
+        .acks(args.acks.acks())
+        .idempotent(is_idempotent)
+        .retry_unknown(args.retry_unknown)
+        .stop_on_error(true)
+        .compression(args.compression)
+        .batch_records(args.batching.batch_records)
+        .batch_bytes(batch_bytes.min(BUFFER_BYTES))
+        .linger(Duration::from_millis(args.batching.linger_ms))
+        .buffer_bytes(BUFFER_BYTES)
+        .request_timeout(client.timeout())
+        .retry_timeout(client.timeout())
+        .build()?;
+    let writer = producer.writer(args.topic.as_str()).await?;
     let producing = ProduceRunState {
         tally: Tally::new(lines.bytes(), output),
         lines,
         input,
-        gather: BatchAccumulator::new(count, fixed, start, limits, args.headers),
-        lanes: PartitionSendQueues::new(sending, lane::leaders(&topic, &brokers)),
+        destination: Destination {
+            topic: args.topic,
+            partitions: writer.partitions(),
+            fixed,
+            headers: args.headers,
+        },
+        writer,
+        pending: PendingBatches::new(is_idempotent),
     };
     let (tally, result) = producing.run().await;
     tally.tell(output)?;
@@ -226,9 +235,43 @@ fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, 
 struct ProduceRunState {
     lines: Lines,
     input: Input,
-    gather: BatchAccumulator,
-    lanes: PartitionSendQueues,
+    destination: Destination,
+    writer: TopicWriter,
+    pending: PendingBatches,
     tally: Tally,
+}
+
+/// The topic that records go to, and the flags that apply to every record.
+struct Destination {
+    topic: TopicName,
+    partitions: u32,
+    /// The partition for all records, if `--partition` was given.
+    fixed: Option<u32>,
+    headers: Vec<Header>,
+}
+
+impl Destination {
+    /// Returns the record to send for a parsed line. `now` is the timestamp for a line that has none.
+    fn record<'a>(&'a self, line: &'a ParsedRecord<'_>, now: i64) -> NewRecord<'a> {
+        // Records without a key that came from the same partition stay together, so that they keep their order.
+        let source = line.partition.filter(|_| line.key.is_none());
+        let partition = self.fixed.or(source.map(|partition| partition % self.partitions));
+        let mut headers = Vec::new();
+        for (name, value) in &line.headers {
+            headers.push((name.as_ref(), value.as_deref()));
+        }
+        for header in &self.headers {
+            headers.push((header.name.as_str(), Some(header.value.as_bytes())));
+        }
+        NewRecord {
+            topic: self.topic.as_str(),
+            partition: partition.map(PartitionId),
+            timestamp: Some(line.timestamp.unwrap_or(now)),
+            key: line.key.as_deref(),
+            value: line.value.as_deref(),
+            headers,
+        }
+    }
 }
 
 /// The reason why reading stopped.
@@ -246,19 +289,16 @@ impl ProduceRunState {
     async fn run(mut self) -> (Tally, Result<Exit, Failure>) {
         let mut stop = self.read().await;
         if matches!(stop, InputStopReason::Failed(_)) {
-            self.tally.unsent(self.gather.open_records());
+            self.writer.discard_open_batches();
         } else {
             // Send the lines that were read before Ctrl-C too, because they have been consumed from their source.
-            for closed in self.gather.close_all() {
-                self.lanes.submit(closed).await;
-            }
+            self.writer.send_open_batches();
         }
-        self.lanes.close();
         let interrupted = interrupt();
         tokio::pin!(interrupted);
         loop {
             tokio::select! {
-                report = self.lanes.report() => match report {
+                report = self.pending.next() => match report {
                     Some(report) => {
                         if let Err(failure) = self.tally.take(report) {
                             stop = stop.and_failed(failure);
@@ -285,18 +325,12 @@ impl ProduceRunState {
         let interrupted = interrupt();
         tokio::pin!(interrupted);
         loop {
-            let due = self.gather.due();
             tokio::select! {
                 biased;
                 () = &mut interrupted => return InputStopReason::Interrupted,
-                Some(report) = self.lanes.report() => {
+                Some(report) = self.pending.next() => {
                     if let Err(failure) = self.tally.take(report) {
                         return InputStopReason::Failed(failure);
-                    }
-                }
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    for closed in self.gather.close_due(Instant::now()) {
-                        self.lanes.submit(closed).await;
                     }
                 }
                 more = self.lines.fill() => match more {
@@ -314,7 +348,8 @@ impl ProduceRunState {
     /// Processes all buffered lines. At the end of the input, this includes a final line without a line ending.
     async fn take(&mut self, more: bool) -> Result<(), Failure> {
         let now = clock::now_ms();
-        let opened = Instant::now();
+        // Lines that were read together share batches, however short the linger period is.
+        self.writer.cork();
         loop {
             let (number, line) = match self.lines.next() {
                 Some(line) => line,
@@ -335,11 +370,12 @@ impl ProduceRunState {
             else {
                 continue;
             };
-            let closed = self.gather.push(&gather::ParsedInputLine { number, now, opened, record });
-            for closed in closed {
-                self.lanes.submit(closed).await;
-            }
+            let record = self.destination.record(&record, now);
+            let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+            let delivery = self.writer.send(&record).await?;
+            self.pending.add(delivery, number, bytes.try_into().expect("a usize fits in a u64"));
         }
+        self.writer.uncork();
         self.tally.read(self.lines.position());
         Ok(())
     }
@@ -353,6 +389,31 @@ impl InputStopReason {
             // Drop the hint that all earlier lines were sent, which is no longer true.
             Self::Unreadable(first) => Self::Failed(Failure { hint: None, ..first }.and(failure)),
             Self::Failed(first) => Self::Failed(first.and(failure)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_partition_flag_wins_and_only_keyless_records_follow_their_source_partition() {
+        for (fixed, key, source, expected) in [
+            (None, None, Some(5), Some(2)),
+            (None, None, Some(1), Some(1)),
+            (None, None, None, None),
+            (None, Some(&b"key"[..]), Some(5), None),
+            (Some(0), Some(b"key"), Some(5), Some(0)),
+        ] {
+            let topic = TopicName::new("t").unwrap();
+            let destination = Destination { topic, partitions: 3, fixed, headers: Vec::new() };
+            let line = ParsedRecord {
+                key: key.map(Into::into),
+                partition: source,
+                ..ParsedRecord::default()
+            };
+            assert_eq!(destination.record(&line, 0).partition, expected.map(PartitionId));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The progress display and final summary of `ottla produce`.
 
-use super::lane::BatchSendOutcome;
+use super::pending::BatchSendOutcome;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Count, Size, rate, whole_rate};
@@ -71,7 +71,7 @@ impl Tally {
     }
 
     /// Counts records that were read but not sent because of an earlier failure.
-    pub(super) fn unsent(&mut self, records: u64) {
+    fn unsent(&mut self, records: u64) {
         self.unsent += records;
     }
 

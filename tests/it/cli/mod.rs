@@ -3,6 +3,7 @@
 pub mod bench;
 pub mod cluster;
 pub mod config;
+pub mod delivery;
 pub mod groups;
 pub mod log;
 pub mod records;
