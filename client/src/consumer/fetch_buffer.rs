@@ -296,7 +296,15 @@ impl PartitionReadState {
             let Some(batch) = self.next_batch() else {
                 return self.failed.take().map_or(Ok(()), Err);
             };
-            self.records = inflate(at, &batch, self.position.unwrap_or(0))?;
+            self.records = match (inflate(at, &batch, self.position.unwrap_or(0)), &mut self.page) {
+                (Ok(records), _) => records,
+                // Keep the batch for a call that can return the error, so that no later record overtakes the error.
+                (Err(_), Some(page)) if !to.is_empty() => {
+                    page.batches.push_front(batch);
+                    return Ok(());
+                }
+                (Err(error), _) => return Err(error),
+            };
             if let Some(end) = self.end {
                 self.records.retain(|record| record.offset < end);
             }
@@ -423,6 +431,19 @@ mod tests {
         assert_eq!(reader.take(9), []);
         reader.hear(0, 1, page(5, vec![batch(5, 1)], 6));
         assert_eq!(reader.take(9), [(0, 5)]);
+    }
+
+    #[test]
+    fn an_undecodable_batch_is_reported_before_later_records() {
+        let mut damaged = batch(2, 2).into_bytes().to_vec();
+        // The compressed records start after the batch header of 61 bytes.
+        damaged[61..].fill(0xff);
+        let damaged = RecordBatch::stored(damaged.into()).unwrap();
+        let mut reader = Reader::new(1);
+        reader.hear(0, 0, page(0, vec![batch(0, 2), damaged, batch(4, 1)], 5));
+        assert_eq!(reader.take(9), [(0, 0), (0, 1)]);
+        assert!(matches!(reader.0.take(9), Err(Error::Unreadable(_))));
+        assert_eq!(reader.take(9), [(0, 4)]);
     }
 
     #[test]
