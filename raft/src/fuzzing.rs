@@ -4,7 +4,7 @@ use crate::adapter::codec::{
     SnapshotMarker, decode_append, decode_reply, encode_append, encode_reply,
 };
 use crate::adapter::config::{Membership, Types, Vote};
-use crate::quiescence::QuiescenceClaim;
+use crate::liveness::claims::QuiescenceClaim;
 use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,

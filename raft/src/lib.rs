@@ -6,37 +6,25 @@
 //!     │     ├── Role ── Following → Electing → Taking → Leading
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
 //!     │     └── Machine ── the upper layer's state machine, which applies committed commands
-//!     ├── merge ── concurrent small batches share one entry
-//!     ├── quiescence ── idle groups share one message instead of sending heartbeats
+//!     ├── group ── proposals, merging of small batches, membership changes, supervision
+//!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── offline ── access to a group's log while the group is closed
 //!     ├── adapter ── openraft's traits over `storage::Log`
 //!     └── transport ── framed TCP, one connection per lane and pair of nodes
 //! ```
 
 mod adapter;
-mod announcer;
 mod counters;
-mod election_queue;
-mod election_timeout;
-mod failover;
 mod followers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod group;
-mod heartbeat;
-mod loss;
+mod liveness;
 mod machine;
 mod member;
-mod membership;
-mod merge;
 mod node;
 mod offline;
-mod outcome;
-mod proposal;
-mod purge;
-mod quiescence;
 mod role;
-mod supervisor;
 mod throttle;
 mod timing;
 pub mod transport;
@@ -45,14 +33,15 @@ mod watermark;
 pub use adapter::ticket::{ProposalObserver, Timeline};
 pub use counters::GroupCounters;
 pub use followers::{FollowerObserver, StoredBy};
-pub use group::{Group, GroupHealth, GroupSpec, ReplicaProgress};
+pub use group::handle::{Group, GroupSpec, ReplicaProgress};
+pub use group::membership::{Membership, Step};
+pub use group::outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
+pub use group::proposal::{Ordered, Payload, Proposal, ProposalProgress};
+pub use group::state::GroupHealth;
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
-pub use membership::{Membership, Step};
 pub use node::{Node, NodeOptions};
 pub use offline::{LastVote, members_in, take_over, vote_in};
-pub use outcome::{Acks, Appended, NotAppended, Outcome, ReadRefused};
-pub use proposal::{Ordered, Payload, Proposal, ProposalProgress};
 pub use role::Role;
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,

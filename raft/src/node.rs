@@ -6,18 +6,18 @@ use crate::adapter::log_store::{LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
 use crate::adapter::replica::Replica;
-use crate::adapter::service::{refuse, serve};
-use crate::announcer::{self, LeadershipChangeLogger};
 use crate::counters::{GroupCounters, RaftCounters};
-use crate::failover;
-use crate::group::Inner as GroupInner;
-use crate::heartbeat::{self, Heartbeat};
-use crate::loss::LostEntries;
-use crate::merge::Merger;
+use crate::group::announcer::{self, LeadershipChangeLogger};
+use crate::group::budget::ProposalBudget;
+use crate::group::loss::LostEntries;
+use crate::group::service::{refuse, serve};
+use crate::group::state::Inner as GroupInner;
+use crate::group::supervisor::{START_AFTER, supervise};
+use crate::liveness::heartbeat::Heartbeat;
+use crate::liveness::quiescence::Quiescence;
+use crate::liveness::replica::ReplicaLiveness;
+use crate::liveness::{claims, failover, ticker};
 use crate::offline::{found, take_over};
-use crate::proposal::ProposalBudget;
-use crate::quiescence::{self, Quiescence};
-use crate::supervisor::{START_AFTER, supervise};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
@@ -139,6 +139,16 @@ impl GroupRegistry {
     fn groups(&self) -> Vec<Group> {
         self.groups.read().expect(UNPOISONED).values().cloned().collect()
     }
+
+    fn liveness(&self, id: GroupId) -> Option<Arc<ReplicaLiveness>> {
+        let groups = self.groups.read().expect(UNPOISONED);
+        groups.get(&id).map(|group| Arc::clone(&group.inner.liveness))
+    }
+
+    fn liveness_of_all(&self) -> Vec<Arc<ReplicaLiveness>> {
+        let groups = self.groups.read().expect(UNPOISONED);
+        groups.values().map(|group| Arc::clone(&group.inner.liveness)).collect()
+    }
 }
 
 impl Handler for GroupRegistry {
@@ -160,7 +170,7 @@ impl Handler for GroupRegistry {
         }
         async move {
             if request.kind == Kind::CLAIMS {
-                return quiescence::answer(request.from, &request.body, |id| self.group(id));
+                return claims::answer(request.from, &request.body, |id| self.liveness(id));
             }
             let Some(kind) = Kind::of(request.kind) else {
                 return Ok(refuse(format!("unknown request {}", request.kind)));
@@ -229,17 +239,18 @@ impl Node {
             }),
         };
         let registry = Arc::clone(&node.inner.registry);
-        node.inner.tasks.spawn(heartbeat::run(
-            move || registry.groups(),
+        node.inner.tasks.spawn(ticker::run(
+            move || registry.liveness_of_all(),
             node.inner.options.timing,
             Arc::clone(&node.inner.tally),
-            (node.inner.transport.clone(), node.inner.tasks.clone()),
+            node.inner.transport.clone(),
+            node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
         let registry = Arc::clone(&node.inner.registry);
         node.inner.tasks.spawn(failover::watch(
             node.inner.transport.peer_events(),
-            move || registry.groups(),
+            move || registry.liveness_of_all(),
             node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
@@ -293,7 +304,7 @@ impl Node {
     }
 
     async fn start_group(&self, spec: GroupSpec, machine: Box<dyn Machine>) -> io::Result<Group> {
-        let Inner { options, transport, registry, room, tasks, closing, .. } = &*self.inner;
+        let Inner { options, transport, registry, tasks, .. } = &*self.inner;
         let (store, id, flush, roll) = (options.store.clone(), spec.id, spec.flush, spec.roll);
         let name = spec.name.clone();
         let member = Member { node: options.id, incarnation: spec.incarnation };
@@ -327,41 +338,65 @@ impl Node {
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine)
             .await
             .map_err(io::Error::other)?;
+        let group = self.new_group(&spec, RaftHandle::new(raft), replica, loss, is_new);
+        registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
+        tasks.spawn(supervise(Arc::clone(&group.inner), spec.voters, is_new));
+        Ok(group)
+    }
+
+    /// Creates the handle of a group whose core has started.
+    fn new_group(
+        &self,
+        spec: &GroupSpec,
+        raft: RaftHandle,
+        replica: Arc<Replica>,
+        loss: LostEntries,
+        is_new: bool,
+    ) -> Group {
+        let Inner { options, room, tally, announcer, paces, tasks, closing, .. } = &*self.inner;
+        let member = Member { node: options.id, incarnation: spec.incarnation };
         let is_preferred = spec.voters.first() == Some(&options.id);
         let heartbeat = if is_new && !is_preferred {
             Heartbeat::waiting(START_AFTER)
         } else {
             Heartbeat::default()
         };
-        let group = Group {
-            inner: Arc::new(GroupInner {
-                id,
-                name: spec.name,
-                is_preferred,
-                node: options.id,
-                member,
-                timing: options.timing,
-                log: replica.log.clone(),
-                raft: RaftHandle::new(raft),
-                replica,
-                role: watch::Sender::new(Role::Following { term: Term::ZERO, leader: None }),
-                broken: Mutex::default(),
-                room: room.clone(),
-                turns: Arc::default(),
-                merger: Merger::default(),
-                heartbeat,
-                quiescence: Quiescence::default(),
-                loss,
-                tally: Arc::clone(&self.inner.tally),
-                announcer: Arc::clone(&self.inner.announcer),
-                paces: Arc::clone(&self.inner.paces),
-                tasks: tasks.clone(),
-                closing: closing.child_token(),
-            }),
-        };
-        registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
-        tasks.spawn(supervise(group.clone(), spec.voters, is_new));
-        Ok(group)
+        let role = watch::Sender::new(Role::Following { term: Term::ZERO, leader: None });
+        let closing = closing.child_token();
+        let liveness = Arc::new(ReplicaLiveness {
+            id: spec.id,
+            member,
+            is_preferred,
+            timing: options.timing,
+            raft: raft.clone(),
+            replica: Arc::clone(&replica),
+            role: role.subscribe(),
+            heartbeat,
+            quiescence: Quiescence::default(),
+            counters: Arc::clone(tally),
+            closing: closing.clone(),
+        });
+        Group::new(GroupInner {
+            id: spec.id,
+            name: spec.name.clone(),
+            node: options.id,
+            member,
+            timing: options.timing,
+            log: replica.log.clone(),
+            raft,
+            replica,
+            role,
+            broken: Mutex::default(),
+            room: room.clone(),
+            turns: Arc::default(),
+            liveness,
+            loss,
+            tally: Arc::clone(tally),
+            announcer: Arc::clone(announcer),
+            paces: Arc::clone(paces),
+            tasks: tasks.clone(),
+            closing,
+        })
     }
 
     /// Returns the group `id` if it is open on this node.

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The Raft timing parameters, with `heartbeat < election_min < election_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// The interval between a node's heartbeat rounds. Its groups are spread over the rounds; see `heartbeat`.
+    /// The interval between a node's heartbeat rounds. Its groups are spread over the rounds; see `liveness::ticker`.
     pub heartbeat: Duration,
     /// The minimum time without leader contact before a follower starts an election.
     pub election_min: Duration,

@@ -47,7 +47,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::quiescence`].
+    /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::liveness::claims`].
     pub(crate) const CLAIMS: u8 = 6;
 
     pub(crate) fn byte(self) -> u8 {

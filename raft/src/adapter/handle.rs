@@ -18,6 +18,7 @@ use std::task::{Context, Poll, ready};
 use tokio::task::{JoinError, coop};
 
 /// A handle to a running or stopped Raft core.
+#[derive(Clone)]
 pub(crate) struct RaftHandle(Arc<Raft>);
 
 impl RaftHandle {

@@ -11,14 +11,11 @@
 //!   checkpoint  machine state at a segment boundary; also used as the snapshot
 //!   codec       zero-copy AppendEntries; all other messages use storage::codec
 //!   network     RaftNetworkV2    over Transport
-//!   guard       validation of peer messages before they reach the core
-//!   service     the receiving end of network
 //! ```
 
 pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod config;
-pub(crate) mod guard;
 pub(crate) mod handle;
 #[cfg(test)]
 mod handle_tests;
@@ -26,7 +23,6 @@ pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod replica;
-pub(crate) mod service;
 #[cfg(test)]
 mod tests;
 pub(crate) mod ticket;

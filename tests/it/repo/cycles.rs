@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 /// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`] are allowed.
 const ALLOWED: &[(&str, &str)] = &[
     ("protocol/src/batch/record_batch", "a batch, its header and its builder are one format"),
-    ("raft/src/group", "a group's proposals, heartbeats and supervision share one state"),
     ("storage/src/backing", "the logs and their commit thread share the backing storage"),
 ];
-const ALLOWED_MAX: usize = 3;
+const ALLOWED_MAX: usize = 2;
 
 /// A module path, as its segments from the crate root.
 type Module = Vec<String>;

@@ -1,13 +1,12 @@
-//! The receiving end of `network`: handles a peer's request to one group and encodes the reply.
+//! The receiving end of `adapter::network`: handles a peer's request to one group and encodes the reply.
 
+use super::guard::MessageValidator;
+use super::state::Inner;
 use crate::NodeId;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::Types;
-use crate::adapter::guard::MessageValidator;
 use crate::adapter::log_store::blocking;
 use crate::adapter::network::{catch_up_bytes, is_records};
-use crate::group::Inner;
-use crate::quiescence::vouches_for_leader;
 use crate::transport::{Answer, Breach};
 use bytes::Bytes;
 use openraft::raft::{
@@ -62,7 +61,7 @@ pub(crate) async fn serve(
                 return removed();
             }
             told(group, guard.check_vote(&request.vote))?;
-            if !request.leadership_transfer && vouches_for_leader(group) {
+            if !request.leadership_transfer && group.liveness.vouches_for_leader() {
                 return Ok(refuse(HAS_LEADER));
             }
             reply(raft.call(|raft| async move { raft.vote(request).await }).await)
@@ -73,7 +72,7 @@ pub(crate) async fn serve(
                 return removed();
             }
             told(group, guard.check_vote(&request.vote))?;
-            if vouches_for_leader(group) {
+            if group.liveness.vouches_for_leader() {
                 return Ok(refuse(HAS_LEADER));
             }
             reply(raft.call(|raft| async move { raft.pre_vote(request).await }).await)
@@ -82,7 +81,10 @@ pub(crate) async fn serve(
             let request: TransferLeaderRequest<Types> = decoded(group, &body)?;
             told(group, guard.check_vote(request.from_leader()))?;
             if *request.to_node_id() == group.member.raft_id() {
-                group.heartbeat.ask_to_lead(Term::new(request.from_leader().leader_id().term));
+                group
+                    .liveness
+                    .heartbeat
+                    .ask_to_lead(Term::new(request.from_leader().leader_id().term));
             }
             reply(raft.call(|raft| async move { raft.handle_transfer_leader(request).await }).await)
         }
@@ -134,7 +136,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
             | AppendEntriesResponse::Conflict,
-        ) => group.heartbeat.hear(),
+        ) => group.liveness.heartbeat.hear(),
     }
     codec::encode_reply(answer.map_err(|error| error.to_string()), stored_within)
 }

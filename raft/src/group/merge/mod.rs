@@ -14,8 +14,8 @@
 
 mod linger;
 
-use crate::group::Inner;
-use crate::proposal::{ProposalProgress, propose_alone, propose_once};
+use super::proposal::{ProposalProgress, propose_alone, propose_once};
+use super::state::Inner;
 use crate::{Acks, Appended, Outcome, Payload, Proposal};
 use linger::Linger;
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
@@ -110,9 +110,9 @@ impl Merger {
 
 impl OpenMerge {
     /// Opens a merge. A separate task proposes it, because any of its proposers may be cancelled.
-    fn new(group: &Arc<Inner>) -> Self {
+    fn new(group: &Arc<Inner>, merger: &Arc<Merger>) -> Self {
         let (closed, merge) = oneshot::channel();
-        group.tasks.spawn(run(Arc::clone(group), merge));
+        group.tasks.spawn(run(Arc::clone(group), Arc::clone(merger), merge));
         Self { merge: Merge::default(), closed }
     }
 
@@ -152,8 +152,13 @@ impl<'a> MergeableProposal<'a> {
     }
 
     /// Proposes the batch and returns its outcome by the deadline.
-    pub(crate) async fn propose(self, group: &Arc<Inner>, progress: &ProposalProgress) -> Outcome {
-        let _under_way = match self.join(group, progress) {
+    pub(crate) async fn propose(
+        self,
+        group: &Arc<Inner>,
+        merger: &Arc<Merger>,
+        progress: &ProposalProgress,
+    ) -> Outcome {
+        let _under_way = match self.join(group, merger, progress) {
             MergeDecision::Alone(permit) => Some(permit),
             MergeDecision::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
@@ -168,10 +173,15 @@ impl<'a> MergeableProposal<'a> {
     }
 
     /// Adds the batch to the open merge, unless nothing is in flight.
-    fn join<'g>(&self, group: &'g Arc<Inner>, progress: &ProposalProgress) -> MergeDecision<'g> {
-        let State { open, awaited, .. } = &mut *group.merger.state();
+    fn join<'g>(
+        &self,
+        group: &Arc<Inner>,
+        merger: &'g Arc<Merger>,
+        progress: &ProposalProgress,
+    ) -> MergeDecision<'g> {
+        let State { open, awaited, .. } = &mut *merger.state();
         if open.is_none()
-            && let Ok(permit) = group.merger.under_way.try_acquire()
+            && let Ok(permit) = merger.under_way.try_acquire()
         {
             return MergeDecision::Alone(permit);
         }
@@ -183,7 +193,7 @@ impl<'a> MergeableProposal<'a> {
         if let Some(full) = open.take_if(|open| open.merge.records.len_bytes() > room) {
             full.close();
         }
-        let OpenMerge { merge, .. } = open.get_or_insert_with(|| OpenMerge::new(group));
+        let OpenMerge { merge, .. } = open.get_or_insert_with(|| OpenMerge::new(group, merger));
         let delta = if planted!(MergedOffsets) { 0 } else { merge.records.record_count() };
         let (outcome, heard) = oneshot::channel();
         merge.records.merge(self.batch);
@@ -194,8 +204,7 @@ impl<'a> MergeableProposal<'a> {
 }
 
 /// Waits until the merge is due, proposes it, and sends the outcome to its proposers.
-async fn run(group: Arc<Inner>, mut closed: oneshot::Receiver<Merge>) {
-    let merger = &group.merger;
+async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiver<Merge>) {
     let (merge, under_way) = tokio::select! {
         biased;
         full = &mut closed => (full, None),

@@ -1,9 +1,9 @@
 //! The supervisor task of each group. It watches openraft's state, publishes the role, purges the log, bootstraps a new
 //! group, and detects when the core stops.
 
+use super::purge::purge_point;
+use super::state::Inner;
 use crate::adapter::config::Types;
-use crate::group::{Group, Inner};
-use crate::purge::purge_point;
 use crate::role::Event;
 use crate::{Member, NodeId, Role};
 use openraft::ServerState;
@@ -27,8 +27,7 @@ const FAR: Duration = Duration::from_hours(24);
 
 /// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group already has its initial
 /// membership.
-pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
-    let group = group.inner;
+pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bool) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
     let mut start_at = start(&group, &voters, is_new).await;
@@ -40,7 +39,7 @@ pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
         step(&group, event);
         let watermark = *watermarks.borrow_and_update();
         step(&group, Event::Applied { term: watermark.term });
-        group.loss.look(&group, watermark.applied);
+        group.loss.look(&group.log, &group.name, watermark.applied);
         let role = *group.role.borrow();
         let taking = matches!(role, Role::Taking { .. });
         first_election.take_if(|election| election.is_over(role));
@@ -146,10 +145,10 @@ fn step(group: &Inner, event: Event) {
     }
     let now = *group.role.borrow();
     // Any claims referred to the previous leader.
-    group.quiescence.end();
-    group.heartbeat.retract();
+    group.liveness.quiescence.end();
+    group.liveness.heartbeat.retract();
     if now.is_campaign() && !(before.is_campaign() && before.term() == now.term()) {
-        let asked = group.heartbeat.was_asked_to_lead(now.term());
+        let asked = group.liveness.heartbeat.was_asked_to_lead(now.term());
         let count = if asked { &group.tally.transfers } else { &group.tally.elections };
         count.add_one();
     }

@@ -1,33 +1,23 @@
 //! A handle to one Raft group on this node.
 
-use crate::adapter::handle::RaftHandle;
-use crate::adapter::log_store::blocking;
-use crate::adapter::replica::Replica;
-use crate::announcer::LeadershipChangeLogger;
-use crate::counters::RaftCounters;
-use crate::heartbeat::{Heartbeat, beat, wake};
-use crate::loss::LostEntries;
-use crate::merge::Merger;
-use crate::proposal::{
-    Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
-    propose_sequence,
+use super::merge::{MergeableProposal, Merger};
+use super::proposal::{
+    Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_sequence,
 };
-use crate::quiescence::Quiescence;
-use crate::throttle::CatchUpRateLimiters;
-use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Timing, Watermark};
+use super::state::{GroupHealth, Inner};
+use crate::adapter::log_store::blocking;
+use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Watermark};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{Instant as _, ReadPolicy, ServerState};
+use openraft::{Instant as _, ReadPolicy};
 use protocol::batch::RecordBatch;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Term, planted};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// The maximum number of entries by which an in-sync follower may lag.
 const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
@@ -77,104 +67,18 @@ pub struct ReplicaProgress {
     pub in_sync: bool,
 }
 
-/// The health of a group on this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupHealth {
-    /// The group is running.
-    Running,
-    /// The group has stopped for the given reason. The process keeps running for its other groups.
-    Broken(String),
-}
-
 /// A handle to a Raft group. Clones refer to the same group.
 #[derive(Clone)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
-}
-
-/// The state shared by all handles to a group.
-pub(crate) struct Inner {
-    pub(crate) id: GroupId,
-    pub(crate) name: String,
-    /// Whether this node is its preferred leader.
-    pub(crate) is_preferred: bool,
-    pub(crate) node: NodeId,
-    /// The identity of this replica in the group.
-    pub(crate) member: Member,
-    pub(crate) timing: Timing,
-    pub(crate) log: Log,
-    pub(crate) raft: RaftHandle,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) role: watch::Sender<Role>,
-    pub(crate) broken: Mutex<Option<String>>,
-    /// The budget of in-flight proposal bytes, shared by all groups.
-    pub(crate) room: ProposalBudget,
-    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
-    pub(crate) turns: Arc<RwLock<()>>,
-    pub(crate) merger: Merger,
-    pub(crate) heartbeat: Heartbeat,
-    pub(crate) quiescence: Quiescence,
-    pub(crate) loss: LostEntries,
-    pub(crate) tally: Arc<RaftCounters>,
-    pub(crate) announcer: Arc<LeadershipChangeLogger>,
-    pub(crate) paces: Arc<CatchUpRateLimiters>,
-    /// The node's task tracker; the node waits for these tasks when it shuts down.
-    pub(crate) tasks: TaskTracker,
-    pub(crate) closing: CancellationToken,
-}
-
-impl Inner {
-    pub(crate) fn health(&self) -> GroupHealth {
-        match self.broken.lock().expect("nothing panics under this lock").clone() {
-            Some(why) => GroupHealth::Broken(why),
-            None => GroupHealth::Running,
-        }
-    }
-
-    /// Returns whether this replica is leader and a quorum responded to its core within `time`.
-    pub(crate) fn is_followed_within(&self, time: Duration) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let is_alone = || metrics.membership_config.voter_ids().eq([self.member.raft_id()]);
-        metrics.state == ServerState::Leader
-            && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_alone())
-    }
-
-    /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer leader may still exist.
-    pub(crate) fn has_lease(&self) -> bool {
-        self.is_followed_within(self.timing.lease())
-    }
-
-    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `until`.
-    pub(crate) async fn gets_lease(&self, until: Instant) -> bool {
-        let mut metrics = self.raft.metrics();
-        while !self.has_lease() {
-            if !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
-                return self.has_lease();
-            }
-        }
-        true
-    }
-
-    /// Records why the group stopped. Only the first reason is kept.
-    pub(crate) fn stop(&self, why: &str) {
-        self.broken
-            .lock()
-            .expect("nothing panics under this lock")
-            .get_or_insert_with(|| why.to_owned());
-    }
-
-    /// Returns the reason why the core no longer accepts proposals.
-    pub(crate) fn stopped(&self) -> NotAppended {
-        match self.health() {
-            GroupHealth::Broken(why) => NotAppended::Broken(why),
-            GroupHealth::Running if self.closing.is_cancelled() => NotAppended::ShuttingDown,
-            GroupHealth::Running => NotAppended::Broken("its Raft core has stopped".into()),
-        }
-    }
+    merger: Arc<Merger>,
 }
 
 impl Group {
+    pub(crate) fn new(inner: Inner) -> Self {
+        Self { inner: Arc::new(inner), merger: Arc::default() }
+    }
+
     /// Returns the id of the group.
     pub fn id(&self) -> GroupId {
         self.inner.id
@@ -197,11 +101,7 @@ impl Group {
 
     /// Returns the leader, if known. It may be this node.
     pub fn leader(&self) -> Option<NodeId> {
-        match self.role() {
-            Role::Following { leader, .. } => leader,
-            Role::Electing { .. } => None,
-            Role::Taking { .. } | Role::Leading { .. } => Some(self.inner.node),
-        }
+        self.inner.liveness.leader()
     }
 
     /// Returns the leader if it is known to be alive: either this replica leads and has a quorum, or it follows and had
@@ -210,29 +110,29 @@ impl Group {
     pub fn live_leader(&self) -> Option<NodeId> {
         match self.role() {
             Role::Leading { .. } => self.has_quorum().then_some(self.inner.node),
-            Role::Following { leader, .. } => {
-                leader.filter(|_| self.inner.heartbeat.heard_within(self.inner.timing.election_max))
-            }
+            Role::Following { leader, .. } => leader.filter(|_| {
+                self.inner.liveness.heartbeat.heard_within(self.inner.timing.election_max)
+            }),
             Role::Electing { .. } | Role::Taking { .. } => None,
         }
     }
 
     /// Returns the time of this follower's last contact with its leader.
     pub fn last_heard(&self) -> Option<Instant> {
-        self.inner.heartbeat.heard()
+        self.inner.liveness.heartbeat.heard()
     }
 
     /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.
     pub fn has_quorum(&self) -> bool {
         let lately = self.inner.timing.election_max;
         let leads = matches!(self.role(), Role::Leading { .. });
-        (leads && self.inner.quiescence.is_confirmed_within(lately))
-            || self.inner.is_followed_within(lately)
+        (leads && self.inner.liveness.quiescence.is_confirmed_within(lately))
+            || self.inner.liveness.is_followed_within(lately)
     }
 
     /// Returns whether this replica leads an idle group and has suspended its Raft heartbeats.
     pub fn is_quiescent(&self) -> bool {
-        self.inner.quiescence.is_on()
+        self.inner.liveness.quiescence.is_on()
     }
 
     /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this does not wake the
@@ -245,16 +145,16 @@ impl Group {
     /// partitioned from its followers, this fails after `LEASE_PATIENCE`, so that the leader stops serving stale data.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
         let group = &*self.inner;
-        group.quiescence.end();
+        group.liveness.quiescence.end();
         if group.has_lease() || planted!(ServeDeposed) {
             return Ok(());
         }
         // A leader that was just quiescent gets more time: its followers confirmed it recently, and a thousand groups
         // may wake at once.
         let lately = group.timing.election_max;
-        let has_woken = group.quiescence.is_confirmed_within(lately);
+        let has_woken = group.liveness.quiescence.is_confirmed_within(lately);
         let patience = if has_woken { lately } else { LEASE_PATIENCE };
-        beat(group);
+        group.liveness.send_heartbeat();
         if group.gets_lease(deadline.min(Instant::now() + patience)).await {
             Ok(())
         } else {
@@ -348,7 +248,12 @@ impl Group {
         deadline: Instant,
         progress: &ProposalProgress,
     ) -> Outcome {
-        propose(&self.inner, proposal, ordered, deadline, progress).await
+        // Observers track whole entries, so a proposal with an observer is never merged.
+        let is_observed = ordered.is_some() || progress.has_follower_observer();
+        match MergeableProposal::of(&proposal, deadline).filter(|_| !is_observed) {
+            Some(small) => small.propose(&self.inner, &self.merger, progress).await,
+            None => propose_alone(&self.inner, proposal, ordered, deadline, progress).await,
+        }
     }
 
     /// Appends `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or
@@ -387,7 +292,7 @@ impl Group {
         if leads && (planted!(NoReadIndex) || planted!(ServeDeposed)) {
             return Ok(self.watermark());
         }
-        self.inner.quiescence.end();
+        self.inner.liveness.quiescence.end();
         let handle = &self.inner.raft;
         let confirmed = handle
             .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await });
@@ -441,8 +346,8 @@ impl Group {
         let Some(successor) = replicas.iter().find(can) else {
             return Err(ReadRefused::TimedOut);
         };
-        self.inner.quiescence.forbid_in(self.role().term());
-        wake(&self.inner);
+        self.inner.liveness.quiescence.forbid_in(self.role().term());
+        self.inner.liveness.wake();
         let to = successor.member.raft_id();
         let asking =
             self.inner.raft.call(|raft| async move { raft.trigger().transfer_leader(to).await });
@@ -451,7 +356,7 @@ impl Group {
 
     /// Returns the progress of each follower, or `None` if this replica is not the leader.
     pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
-        let confirming = self.inner.quiescence.confirming(self.inner.timing.election_max);
+        let confirming = self.inner.liveness.quiescence.confirming(self.inner.timing.election_max);
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
@@ -487,7 +392,8 @@ impl Group {
             return true;
         }
         let lag = committed.get() - matching.get();
-        if lag > IN_SYNC_LAG_ENTRIES_MAX || self.inner.heartbeat.settled() > Some(matching) {
+        if lag > IN_SYNC_LAG_ENTRIES_MAX || self.inner.liveness.heartbeat.settled() > Some(matching)
+        {
             return false;
         }
         let lacking = matching.next()..committed.next();

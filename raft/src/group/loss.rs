@@ -10,7 +10,6 @@
 //! | contains the same entry, or was purged beyond it | none |
 //! | contains a different entry | the entries were replaced, and their records are permanently lost |
 
-use crate::group::Inner;
 use std::sync::{Mutex, MutexGuard};
 use storage::{Index, Log, Position};
 
@@ -47,19 +46,19 @@ impl LostEntries {
     }
 
     /// Checks whether the missing entries were recovered or replaced, once `applied` has reached them.
-    pub(crate) fn look(&self, group: &Inner, applied: Option<Index>) {
+    pub(crate) fn look(&self, log: &Log, name: &str, applied: Option<Index>) {
         let LogLossState::Missing { from, committed } = *self.standing() else { return };
         if applied < Some(committed.index) {
             return;
         }
-        let Some(is_back) = has_again(&group.log, committed) else { return };
+        let Some(is_back) = has_again(log, committed) else { return };
         if is_back {
-            tracing::info!(group = %group.id, "{} has recovered its lost log entries", group.name);
+            tracing::info!(group = %log.group(), "{name} has recovered its lost log entries");
             *self.standing() = LogLossState::None;
         } else {
             *self.standing() = LogLossState::Replaced { from, committed };
             if let Some(why) = self.told() {
-                tracing::error!(group = %group.id, "{}: {why}", group.name);
+                tracing::error!(group = %log.group(), "{name}: {why}");
             }
         }
     }

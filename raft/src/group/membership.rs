@@ -15,8 +15,8 @@
 //! A voter is removed in the same step that adds its replacement. The group never has fewer voters than both the old
 //! and the new membership, and a failed voter is never removed without a live replacement.
 
+use super::handle::Group;
 use crate::adapter::config;
-use crate::group::Group;
 use crate::{Member, Role};
 use futures::future::{BoxFuture, FutureExt};
 use openraft::ChangeMembers;

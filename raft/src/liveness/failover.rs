@@ -4,7 +4,7 @@
 //! | the leader's node | its groups fail over |
 //! |---|---|
 //! | closed its connections, and its port refuses new ones | immediately |
-//! | has sent nothing, not even a transport heartbeat, and the group has had no leader contact | after `election_min` or longer: see `patience` |
+//! | has sent nothing, not even a transport heartbeat, and the group has had no leader contact | after `election_min` or longer: see `election_timeout` |
 //! | is alive, and only its disk or this group hangs | after openraft's timeout, if heartbeats stop |
 //!
 //! Failure detection is only a hint and never weakens the voting rules. A follower that suspects its leader releases
@@ -16,9 +16,9 @@
 //! The followers of a group campaign one after another to avoid split votes. The order varies by group, so the
 //! leaderships of a failed node spread over the remaining nodes.
 
-use crate::group::Inner;
+use super::replica::ReplicaLiveness;
 use crate::transport::{PeerEvent, Transport};
-use crate::{Group, Member, NodeId, Role};
+use crate::{Member, NodeId, Role};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ const ROUNDS: u32 = 6;
 /// Starts a failover for the groups led by any peer whose process exits.
 pub(crate) async fn watch(
     mut events: Receiver<PeerEvent>,
-    groups: impl Fn() -> Vec<Group>,
+    groups: impl Fn() -> Vec<Arc<ReplicaLiveness>>,
     tasks: TaskTracker,
     closing: CancellationToken,
 ) {
@@ -56,7 +56,7 @@ pub(crate) async fn watch(
         match event {
             Ok(PeerEvent::Down(gone)) => {
                 for group in groups().into_iter().filter(|group| group.leader() == Some(gone)) {
-                    tasks.spawn(succeed(group.inner, gone, Instant::now() + NOTICE, || false));
+                    tasks.spawn(succeed(group, gone, Instant::now() + NOTICE, || false));
                 }
             }
             Ok(PeerEvent::Up(_)) | Err(RecvError::Lagged(_)) => {}
@@ -78,9 +78,14 @@ impl LeaderFailureDetector {
 
     /// Schedules a failover if both the group's leader and its node will have been silent for `silence` by the next
     /// round.
-    pub(crate) fn look(&self, group: &Group, silence: Duration, next_round: Instant) {
+    pub(crate) fn look(
+        &self,
+        group: &Arc<ReplicaLiveness>,
+        silence: Duration,
+        next_round: Instant,
+    ) {
         let Role::Following { leader: Some(leader), .. } = group.role() else { return };
-        let heartbeat = &group.inner.heartbeat;
+        let heartbeat = &group.heartbeat;
         let Some(heard) = heartbeat.heard().filter(|heard| *heard + silence <= next_round) else {
             return;
         };
@@ -88,7 +93,7 @@ impl LeaderFailureDetector {
         let since = heard.max(alive);
         let due = since + silence;
         if due <= next_round && heartbeat.doubt(since) {
-            let (group, transport) = (Arc::clone(&group.inner), self.transport.clone());
+            let (group, transport) = (Arc::clone(group), self.transport.clone());
             self.tasks.spawn(async move {
                 let is_back = || {
                     group.heartbeat.heard() > Some(heard)
@@ -108,7 +113,12 @@ impl LeaderFailureDetector {
 }
 
 /// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or `gone` is back.
-async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl Fn() -> bool) {
+async fn succeed(
+    group: Arc<ReplicaLiveness>,
+    gone: NodeId,
+    start: Instant,
+    is_back: impl Fn() -> bool,
+) {
     let (vote, voters) = {
         let metrics = group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -128,7 +138,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
     if releasing.await.is_err() {
         return;
     }
-    let Some((turn, turns)) = turn(group.id, group.node, gone, &voters) else { return };
+    let Some((turn, turns)) = turn(group.id, group.member.node, gone, &voters) else { return };
     let (mut round, mut pace, mut has_waited) = (start, TURN, false);
     for _ in 0..ROUNDS {
         let due = round + pace * turn;
@@ -137,8 +147,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
             () = group.closing.cancelled() => return,
             () = sleep_until(due) => {}
         }
-        let role = *group.role.borrow();
-        match role {
+        match group.role() {
             // This replica has voted for another candidate. Give that candidate until the next round.
             Role::Following { leader: None, .. } if !has_waited => {
                 has_waited = true;

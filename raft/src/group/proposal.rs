@@ -1,5 +1,6 @@
 //! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
 
+use super::state::{GroupHealth, Inner};
 use crate::adapter::config::{ApplyResult, ProposedData, Types};
 use crate::adapter::machine::trim_payload;
 use crate::adapter::ticket::{
@@ -7,10 +8,7 @@ use crate::adapter::ticket::{
     ProposalResources, ProposalTracker, Timeline,
 };
 use crate::followers::FollowerObserver;
-use crate::group::Inner;
-use crate::heartbeat::beat;
-use crate::merge::MergeableProposal;
-use crate::{Acks, Appended, GroupHealth, Member, NodeId, NotAppended, Outcome, Role};
+use crate::{Acks, Appended, Member, NodeId, NotAppended, Outcome, Role};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,12 +17,10 @@ use openraft::raft::ClientWriteResult;
 use protocol::batch::RecordBatch;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use storage::{EntryKind, MemoryPart, Offset, Term, planted};
-use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, Semaphore, oneshot};
+use storage::{EntryKind, Offset, Term, planted};
+use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How long a proposal waits for the byte budget before it fails with `Busy`.
-const BUSY_AFTER: Duration = Duration::from_millis(100);
 /// The maximum delay between attempts while the leader's lease is expired (its group was quiescent, it was just
 /// elected, or its disk stalled).
 const LEASE_RETRY: Duration = Duration::from_millis(20);
@@ -110,6 +106,10 @@ impl ProposalProgress {
         }
     }
 
+    pub(super) fn has_follower_observer(&self) -> bool {
+        self.followers.is_some()
+    }
+
     pub(crate) fn follow(&self, merge: &Arc<Self>) {
         self.merge.get_or_init(|| Arc::clone(merge));
     }
@@ -118,42 +118,6 @@ impl ProposalProgress {
         let ticket = Arc::new(ticket.with_followers(self.followers.clone()));
         *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
         ticket
-    }
-}
-
-/// The byte budget for in-flight proposals, shared by all groups of a node.
-#[derive(Debug, Clone)]
-pub(crate) struct ProposalBudget {
-    bytes: Arc<Semaphore>,
-    bytes_max: u32,
-}
-
-impl ProposalBudget {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
-        let permits = usize::try_from(bytes_max).expect("usize has at least 32 bits");
-        Self { bytes: Arc::new(Semaphore::new(permits)), bytes_max }
-    }
-
-    /// Returns the memory used by in-flight proposals.
-    pub(crate) fn memory(&self) -> MemoryPart {
-        let limit = usize::try_from(self.bytes_max).expect("usize has at least 32 bits");
-        MemoryPart::new("proposals", limit - self.bytes.available_permits(), limit)
-    }
-
-    /// Reserves `len` bytes, waiting briefly if necessary. A proposal larger than the whole budget reserves all of it.
-    async fn take(
-        &self,
-        len: usize,
-        deadline: Instant,
-    ) -> Result<OwnedSemaphorePermit, ProposalRejection> {
-        let len = u32::try_from(len).unwrap_or(u32::MAX).min(self.bytes_max);
-        let until = deadline.min(Instant::now() + BUSY_AFTER);
-        match timeout_at(until, Arc::clone(&self.bytes).acquire_many_owned(len)).await {
-            Ok(Ok(permit)) => Ok(permit),
-            Ok(Err(_closed)) => Err(ProposalRejection(NotAppended::ShuttingDown)),
-            Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
-        }
     }
 }
 
@@ -174,22 +138,6 @@ enum SubmitOutcome {
 }
 
 type ProposalCompletion = (ClientWriteResult<Types>, ProposalResources);
-
-/// Proposes an entry and returns its outcome by `deadline`.
-pub(crate) async fn propose(
-    group: &Arc<Inner>,
-    proposal: Proposal,
-    ordered: Option<Ordered>,
-    deadline: Instant,
-    progress: &ProposalProgress,
-) -> Outcome {
-    // Observers track whole entries, so a proposal with an observer is never merged.
-    let is_observed = ordered.is_some() || progress.followers.is_some();
-    match MergeableProposal::of(&proposal, deadline).filter(|_| !is_observed) {
-        Some(small) => small.propose(group, progress).await,
-        None => propose_alone(group, proposal, ordered, deadline, progress).await,
-    }
-}
 
 /// Proposes an entry without merging it with others.
 pub(crate) async fn propose_alone(
@@ -229,7 +177,7 @@ pub(crate) async fn propose_once(
         Ok(admitted) => admitted,
         Err(refused) => return refused.into(),
     };
-    group.quiescence.end();
+    group.liveness.quiescence.end();
     match attempt(group, &write, term, ProposalResources { bytes, turn, observer: None }, deadline)
         .await
     {
@@ -261,7 +209,7 @@ async fn admit(
     deadline: Instant,
 ) -> Result<AdmittedProposal, ProposalRejection> {
     leading(group, deadline).await?;
-    let bytes = group.room.take(write.payload.len(), deadline).await?;
+    let bytes = group.room.take(write.payload.len(), deadline).await.map_err(ProposalRejection)?;
     let turn = match (write.kind, expected_end) {
         (_, Some(_)) => Some(AppendLockGuard::Alone(alone(group, deadline).await?)),
         (EntryKind::Data, None) => Some(shared(group, deadline).await?),
@@ -395,7 +343,7 @@ async fn append_next(
     let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
     let bytes = match group.room.take(write.payload.len(), deadline).await {
         Ok(bytes) => bytes,
-        Err(refused) => return refused.into(),
+        Err(why) => return why.into_outcome(),
     };
     let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
     let held = ProposalResources { bytes, turn: Some(AppendLockGuard::Together(turn)), observer };
@@ -460,14 +408,14 @@ async fn append(
     mut held: ProposalResources,
     deadline: Instant,
 ) -> Outcome {
-    group.quiescence.end();
+    group.liveness.quiescence.end();
     loop {
         match attempt(group, &write, term, held, deadline).await {
             SubmitOutcome::For(outcome) => return outcome,
             SubmitOutcome::LeaseStale(back) => held = back,
         }
         // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
-        beat(group);
+        group.liveness.send_heartbeat();
         group.gets_lease(deadline.min(Instant::now() + LEASE_RETRY)).await;
         if Instant::now() >= deadline {
             return not_leader(None).into();

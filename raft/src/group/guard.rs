@@ -12,9 +12,9 @@
 //!
 //! A message with a term older than the local one passes: openraft rejects it, and the sender learns the newer term.
 
+use super::state::Inner;
 use crate::adapter::codec::SnapshotMarker;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
-use crate::group::Inner;
 use crate::transport::Breach;
 use crate::{Member, NodeId, Role};
 use openraft::async_runtime::WatchReceiver;
@@ -182,9 +182,9 @@ fn works(group: &Inner) -> bool {
     if leads {
         let acked = group.raft.metrics().borrow_watched().last_quorum_acked;
         acked.is_some_and(|at| at.elapsed() < MISSED_AFTER)
-            || group.quiescence.is_confirmed_within(MISSED_AFTER)
+            || group.liveness.quiescence.is_confirmed_within(MISSED_AFTER)
     } else {
-        group.heartbeat.heard_within(MISSED_AFTER)
+        group.liveness.heartbeat.heard_within(MISSED_AFTER)
     }
 }
 

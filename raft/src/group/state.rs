@@ -1,0 +1,96 @@
+//! The state that a group's handles, proposals and supervisor share.
+
+use super::announcer::LeadershipChangeLogger;
+use super::budget::ProposalBudget;
+use super::loss::LostEntries;
+use crate::adapter::handle::RaftHandle;
+use crate::adapter::replica::Replica;
+use crate::counters::RaftCounters;
+use crate::liveness::replica::ReplicaLiveness;
+use crate::throttle::CatchUpRateLimiters;
+use crate::{Member, NodeId, NotAppended, Role, Timing};
+use openraft::async_runtime::WatchReceiver;
+use std::sync::{Arc, Mutex};
+use storage::{GroupId, Log};
+use tokio::sync::{RwLock, watch};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The health of a group on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupHealth {
+    /// The group is running.
+    Running,
+    /// The group has stopped for the given reason. The process keeps running for its other groups.
+    Broken(String),
+}
+
+/// The state shared by all handles to a group.
+pub(crate) struct Inner {
+    pub(crate) id: GroupId,
+    pub(crate) name: String,
+    pub(crate) node: NodeId,
+    /// The identity of this replica in the group.
+    pub(crate) member: Member,
+    pub(crate) timing: Timing,
+    pub(crate) log: Log,
+    pub(crate) raft: RaftHandle,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) role: watch::Sender<Role>,
+    pub(crate) broken: Mutex<Option<String>>,
+    /// The budget of in-flight proposal bytes, shared by all groups.
+    pub(crate) room: ProposalBudget,
+    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
+    pub(crate) turns: Arc<RwLock<()>>,
+    pub(crate) liveness: Arc<ReplicaLiveness>,
+    pub(crate) loss: LostEntries,
+    pub(crate) tally: Arc<RaftCounters>,
+    pub(crate) announcer: Arc<LeadershipChangeLogger>,
+    pub(crate) paces: Arc<CatchUpRateLimiters>,
+    /// The node's task tracker; the node waits for these tasks when it shuts down.
+    pub(crate) tasks: TaskTracker,
+    pub(crate) closing: CancellationToken,
+}
+
+impl Inner {
+    pub(crate) fn health(&self) -> GroupHealth {
+        match self.broken.lock().expect("nothing panics under this lock").clone() {
+            Some(why) => GroupHealth::Broken(why),
+            None => GroupHealth::Running,
+        }
+    }
+
+    /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer leader may still exist.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.liveness.is_followed_within(self.timing.lease())
+    }
+
+    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `until`.
+    pub(crate) async fn gets_lease(&self, until: Instant) -> bool {
+        let mut metrics = self.raft.metrics();
+        while !self.has_lease() {
+            if !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
+                return self.has_lease();
+            }
+        }
+        true
+    }
+
+    /// Records why the group stopped. Only the first reason is kept.
+    pub(crate) fn stop(&self, why: &str) {
+        self.broken
+            .lock()
+            .expect("nothing panics under this lock")
+            .get_or_insert_with(|| why.to_owned());
+    }
+
+    /// Returns the reason why the core no longer accepts proposals.
+    pub(crate) fn stopped(&self) -> NotAppended {
+        match self.health() {
+            GroupHealth::Broken(why) => NotAppended::Broken(why),
+            GroupHealth::Running if self.closing.is_cancelled() => NotAppended::ShuttingDown,
+            GroupHealth::Running => NotAppended::Broken("its Raft core has stopped".into()),
+        }
+    }
+}

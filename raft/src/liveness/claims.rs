@@ -1,0 +1,97 @@
+//! The exchange of quiescence claims: one message per peer and round replaces the heartbeats of all idle groups.
+
+use super::replica::ReplicaLiveness;
+use crate::adapter::codec::{self, Kind};
+use crate::transport::{Answer, Breach, Lane, Transport};
+use crate::{NodeId, Role};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{GroupId, Position};
+use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
+
+/// A leader's assertion that it still leads a group and that the follower is fully caught up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QuiescenceClaim {
+    group: GroupId,
+    /// The incarnation of the target replica; see [`crate::Member`].
+    incarnation: u32,
+    /// The last entry in the log. It is applied and belongs to the leader's term.
+    last: Position,
+}
+
+/// The claims of one heartbeat round, grouped by destination peer.
+pub(crate) struct QuiescenceClaims {
+    transport: Transport,
+    tasks: TaskTracker,
+    by_peer: BTreeMap<NodeId, (Vec<QuiescenceClaim>, Vec<Arc<ReplicaLiveness>>)>,
+}
+
+impl QuiescenceClaims {
+    pub(crate) fn new(transport: Transport, tasks: TaskTracker) -> Self {
+        Self { transport, tasks, by_peer: BTreeMap::new() }
+    }
+
+    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is.
+    pub(crate) fn stand_in_for(&mut self, group: &Arc<ReplicaLiveness>, now: Instant) -> bool {
+        group.quiescence.advance(
+            now,
+            group.timing.election_max,
+            || group.role(),
+            || group.idle_state(),
+            |follower, last| {
+                let (claims, groups) = self.by_peer.entry(follower.node).or_default();
+                let incarnation = follower.incarnation;
+                claims.push(QuiescenceClaim { group: group.id, incarnation, last });
+                groups.push(Arc::clone(group));
+            },
+        )
+    }
+
+    /// Sends each peer its claims, and wakes the groups whose claims it disputes.
+    pub(crate) fn send(&mut self, patience: Duration) {
+        for (peer, (claims, groups)) in std::mem::take(&mut self.by_peer) {
+            let (transport, sent) = (self.transport.clone(), Instant::now());
+            let (kind, body) = (Kind::CLAIMS, vec![storage::codec::encode(&claims).into()]);
+            self.tasks.spawn(async move {
+                let call =
+                    transport.call(peer, Lane::Control, kind, GroupId::ZERO, body, sent + patience);
+                // Do not wake the groups: heartbeats would not reach an unreachable peer either.
+                let Ok(reply) = call.await else { return };
+                // A peer of an earlier version rejects the message, which counts as disputing every claim.
+                let verdicts = codec::decode_reply::<Vec<bool>>(&reply).ok();
+                let verdicts = verdicts.and_then(|(verdicts, _)| verdicts.ok()).unwrap_or_default();
+                for (at, group) in groups.iter().enumerate() {
+                    if verdicts.get(at) == Some(&true) {
+                        group.quiescence.confirm(peer, sent);
+                    } else {
+                        group.wake();
+                    }
+                }
+            });
+        }
+    }
+}
+
+/// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the claimed term and has
+/// applied the claimed entry.
+pub(crate) fn answer(
+    from: NodeId,
+    body: &[u8],
+    group: impl Fn(GroupId) -> Option<Arc<ReplicaLiveness>>,
+) -> Answer {
+    let claims: Vec<QuiescenceClaim> =
+        storage::codec::decode(body).map_err(|error| Breach(format!("claims: {error}")))?;
+    let now = Instant::now();
+    let confirms = |claim: &QuiescenceClaim| {
+        let agrees = |group: &Arc<ReplicaLiveness>| {
+            group.member.incarnation == claim.incarnation
+                && group.role() == Role::Following { term: claim.last.term, leader: Some(from) }
+                && group.replica.watermark.borrow().applied == Some(claim.last.index)
+        };
+        group(claim.group).filter(agrees).inspect(|it| it.heartbeat.confirm(now)).is_some()
+    };
+    Ok(codec::encode_reply(Ok(claims.iter().map(confirms).collect::<Vec<bool>>()), None))
+}
