@@ -15,6 +15,7 @@
     reason = "a test fails by panicking"
 )]
 
+#[path = "it/logs/mod.rs"]
 mod logs;
 
 use logs::{append, batch, data, done, options};

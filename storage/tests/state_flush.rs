@@ -1,4 +1,5 @@
-//! Checks that a durable flush of the state store reaches the device, unlike sled's own flush.
+//! Checks that a durable flush of the state store reaches the device, unlike sled's own flush. These tests have
+//! their own binary, because the flushes of other tests would be counted too.
 
 #![allow(
     clippy::unwrap_used,

@@ -129,7 +129,7 @@ impl Client {
         // Occasionally make the append conditional on the last acknowledged end offset.
         let expected_end = (self.chance.random_range(0..10) == 0)
             .then(|| Offset::new(self.service.ledger(group.id(), |ledger| ledger.acknowledged())));
-        let records = crate::harness::records(&values);
+        let records = raft_testkit::workload::records(&values);
         let proposal = Proposal { expected_end, merged_bytes_max: usize::MAX, ..records };
         let proposing = group.propose(proposal, deadline);
         let outcome = death.run_until_cancelled(proposing).await;
@@ -179,7 +179,7 @@ impl Client {
     async fn command(&mut self, group: &Group, death: &CancellationToken) {
         let before = self.service.ledger(group.id(), |ledger| ledger.commands);
         let deadline = Instant::now() + Duration::from_secs(1);
-        let proposing = group.propose(crate::harness::command("count"), deadline);
+        let proposing = group.propose(raft_testkit::workload::command("count"), deadline);
         if let Some(Outcome::Appended(appended)) = death.run_until_cancelled(proposing).await {
             let count: u64 = String::from_utf8(appended.answer).unwrap().parse().unwrap();
             assert!(

@@ -2,11 +2,11 @@
 
 use crate::clients::{Client, Service};
 use crate::faults::{Fault, State};
-use crate::invariants::{dense_offsets, election_safety, log_matching, watermark_order};
 use crate::ledger::read_all;
 use crate::member::{Member, Surroundings};
 use crate::placement::{Change, Placement};
 use raft::{Group, GroupHealth, GroupId, GroupSpec, Index, NodeId, Role, Step};
+use raft_testkit::invariants::{dense_offsets, election_safety, log_matching, watermark_order};
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};

@@ -1,7 +1,7 @@
 //! The client-observed history of one group: the outcome of each proposal, and the value read at each offset.
 
-use crate::invariants::acknowledged;
 use raft::{Group, Offset, Outcome, Watermark};
+use raft_testkit::invariants::acknowledged;
 use std::io;
 
 /// The size limit of one read.

@@ -20,17 +20,12 @@
     clippy::exit,
     missing_docs,
     unreachable_pub,
-    dead_code,
-    reason = "a test fails by panicking; the harness is shared"
+    reason = "a test fails by panicking"
 )]
 
 mod clients;
 mod cluster;
 mod faults;
-#[path = "../harness/mod.rs"]
-mod harness;
-#[path = "../invariants/mod.rs"]
-mod invariants;
 mod ledger;
 mod member;
 mod placement;
@@ -42,6 +37,7 @@ use futures::FutureExt;
 use ledger::Ledger;
 use member::Surroundings;
 use raft::{NodeId, Role};
+use raft_testkit::invariants::History;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use simulation::{Run, Schedule, Simulation, Summary, Wires};
@@ -71,7 +67,7 @@ async fn simulate(run: Run) -> Summary {
     let around = Surroundings {
         wires: Wires::new(chance.random(), &nodes, Arc::clone(&trace)),
         trace: Arc::clone(&trace),
-        history: invariants::History::default(),
+        history: History::default(),
         tasks: TaskTracker::new(),
         engine: run.engine,
         nodes,

@@ -1,9 +1,9 @@
 //! A node of the simulated cluster: a machine and the process that currently runs on it.
 
-use crate::invariants::History;
 use futures::future::{BoxFuture, FutureExt};
 use raft::transport::{Answer, Endpoint, Handler, Hello, Request};
 use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, Timing};
+use raft_testkit::invariants::History;
 use simulation::{End, Life, Machine, PEER_PORT, StoreSizes, Trace, Wires, address_of};
 use std::io;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl Member {
     /// Opens a group that is not open, or has stopped.
     pub async fn open(&self, spec: GroupSpec, around: &Surroundings) -> io::Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
-        let machine = Box::<crate::harness::Words>::default();
+        let machine = Box::<raft_testkit::workload::Words>::default();
         let group = process.node.open(spec, machine).await?;
         record(self.machine.id, &group, &process.life.death, around);
         Ok(())
