@@ -4,7 +4,7 @@
 //! ```text
 //!   campaign ── one process per seed; shrink: minimizes the faults of a failure; report, timeline: the results
 //!   runner ──── runs one seed on one thread
-//!     └── a simulation: the Raft groups (`raft/tests/simulation`), or whole servers (`jepsen/tests/simulation`)
+//!     └── a simulation: the Raft groups (`tests/raft`), or whole servers (`tests/cluster`)
 //!           ├── machine ── a disk, and the store of the process that currently runs on it
 //!           ├── wires ──── the network
 //!           ├── breakage ─ network and disk faults, and their repairs

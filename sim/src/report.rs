@@ -70,12 +70,12 @@ impl Case {
     }
 
     /// Returns the shell command that reproduces this case.
-    fn command(&self, package: &str) -> String {
+    fn command(&self, target: &str) -> String {
         let cargo = self.planted.as_ref().map_or_else(
             || "cargo test".to_owned(),
             |bug| format!("{}={bug} cargo test --features sabotage", storage::sabotage::VARIABLE),
         );
-        format!("{cargo} -p {package} --test simulation -- {}", self.arguments().join(" "))
+        format!("{cargo} --workspace --test {target} -- {}", self.arguments().join(" "))
     }
 }
 
@@ -86,7 +86,7 @@ impl Report {
         Some((check, timeline.iter().filter_map(|moment| moment.fault.clone()).collect()))
     }
 
-    pub(crate) fn print(&self, package: &str, format: Format) {
+    pub(crate) fn print(&self, target: &str, format: Format) {
         let Self { case: case @ Case { seed, .. }, seconds, verdict } = self;
         match (format, verdict) {
             (Format::Json, _) => println!("{}", serde_json::to_string(self).unwrap()),
@@ -101,7 +101,7 @@ impl Report {
             (Format::Text, Verdict::Failed { why, check, timeline }) => {
                 println!("seed {seed} failed after {seconds} simulated seconds: {why} ({check})");
                 print!("{}", timeline::draw(&timeline[timeline.len().saturating_sub(DRAWN_MAX)..]));
-                println!("to reproduce: {}", case.command(package));
+                println!("to reproduce: {}", case.command(target));
             }
         }
     }

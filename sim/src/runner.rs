@@ -23,7 +23,7 @@ const STILL_MAX: Duration = Duration::from_secs(30);
 
 /// A simulation that can be run from a seed.
 pub struct Simulation {
-    /// The package that contains this `simulation` test.
+    /// The name of the test target that runs this simulation, for the command that reproduces a failure.
     pub package: &'static str,
     /// The default duration of a run, in simulated minutes.
     pub minutes: u64,
@@ -61,7 +61,7 @@ pub struct Summary {
 
 /// The state of the current run, needed to report a panic.
 struct CurrentRun {
-    package: &'static str,
+    target: &'static str,
     case: Case,
     format: Format,
     dir: PathBuf,
@@ -83,7 +83,7 @@ impl Simulation {
         let Case { seed, minutes, only_faults: faults, .. } = case.clone();
         let engine = case.engine();
         let running = RUNNING.get_or_init(|| CurrentRun {
-            package: self.package,
+            target: self.package,
             case,
             format: options.format,
             dir,
@@ -160,7 +160,7 @@ impl CurrentRun {
     fn end(&self, verdict: Verdict) -> ! {
         let seconds = NOW_MS.load(Ordering::Relaxed) / 1000;
         let report = Report { case: self.case.clone(), seconds, verdict };
-        report.print(self.package, self.format);
+        report.print(self.target, self.format);
         drop(std::fs::remove_dir_all(&self.dir));
         std::process::exit(i32::from(report.failure().is_some()));
     }

@@ -141,9 +141,12 @@ fn wanted(names: &[String]) -> io::Result<Vec<&'static Trial>> {
     names.iter().filter(|name| *name != CONTROL).map(trial).collect()
 }
 
-/// Builds the server with all planted bugs compiled in but disabled, in a separate target directory.
+/// Builds the server with all planted bugs compiled in but disabled, in a separate target directory, so that it never
+/// replaces the ordinary binary. Intermediate artifacts are shared, so the dependencies are not compiled again.
 fn build() -> io::Result<PathBuf> {
-    build_server(&["--features", "sabotage", "--target-dir", TARGET])?;
+    let shared = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
+    let build_dir = format!("build.build-dir={shared:?}");
+    build_server(&["--features", "sabotage", "--target-dir", TARGET, "--config", &build_dir])?;
     let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
     Ok(PathBuf::from(TARGET).join(profile).join("ottla"))
 }

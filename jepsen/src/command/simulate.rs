@@ -56,13 +56,14 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 impl Arguments {
     fn for_cargo(&self) -> Vec<String> {
         let Self { scope, seed, runs, hours, minutes, engine, plant, format } = self;
-        let package = match scope {
-            Scope::Servers => "jepsen",
+        let target = match scope {
+            Scope::Servers => "cluster",
             Scope::Raft => "raft",
         };
         let words = [
-            Some(format!("--package={package}")),
-            Some("--test=simulation".to_owned()),
+            // Selecting every package gives the dependencies the features that `cargo test --workspace` builds.
+            Some("--workspace".to_owned()),
+            Some(format!("--test={target}")),
             plant.as_ref().map(|_| "--features=sabotage".to_owned()),
             Some("--".to_owned()),
             seed.map(|seed| format!("--seed={seed}")),

@@ -9,7 +9,7 @@
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! For usage, run `cargo test -p raft --test simulation -- --help`. See `docs/internals/simulation.md` for coverage.
+//! For usage, run `cargo test --workspace --test raft -- --help`. See `docs/internals/simulation.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

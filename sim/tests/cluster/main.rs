@@ -15,7 +15,7 @@
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! See `cargo test -p jepsen --test simulation -- --help` for usage, and `docs/internals/simulation.md` for coverage.
+//! See `cargo test --workspace --test cluster -- --help` for usage, and `docs/internals/simulation.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,
@@ -49,7 +49,7 @@ use std::sync::Arc;
 
 fn main() -> ExitCode {
     let simulation = Simulation {
-        package: "jepsen",
+        package: "cluster",
         minutes: 5,
         repeated: (1, 1),
         states: &State::NAMES,
