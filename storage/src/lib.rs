@@ -11,7 +11,7 @@
 //!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
 //!   durations ── histograms of durations
 //!   codec ── the only module that uses bincode
-//!   sabotage ── planted bugs, in builds that verify the test harness
+//!   sabotage ── a re-export of the `planted` crate: bugs for builds that verify the test harness
 //! ```
 
 mod backing;
@@ -33,7 +33,6 @@ mod ids;
 mod log;
 mod memory;
 mod roll;
-pub mod sabotage;
 mod space;
 mod state;
 mod store;
@@ -47,6 +46,7 @@ pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
 pub use log::{Done, Log, LogState, SealedEnd};
 pub use memory::MemoryPart;
+pub use planted::{self as sabotage, planted};
 pub use protocol::batch;
 pub use roll::Roll;
 pub use space::{DiskSpace, DiskState, SpaceOptions};

@@ -94,6 +94,7 @@ fn crates_do_not_use_forbidden_dependencies() {
     let mut broken = Vec::new();
     let forbidden: &[(&str, &[&str])] = &[
         ("protocol/src", &["openraft", "tokio", "axum", "reqwest", "storage::", "raft::"]),
+        ("planted/src", &["openraft", "tokio", "axum", "protocol::", "storage::", "raft::"]),
         ("storage/src", &["openraft", "tokio", "axum", "raft::"]),
         ("raft/src", &["axum", "sled::", "server::"]),
         ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "server::"]),
@@ -157,8 +158,10 @@ fn the_client_does_not_depend_on_the_server() {
         .lines()
         .filter(|line| {
             let package = line.split(' ').next().unwrap_or_default();
-            let server =
-                ["axum", "ottla", "openraft", "raft", "server", "sled", "storage", "utoipa"];
+            let server = [
+                "axum", "ottla", "openraft", "planted", "raft", "server", "sled", "storage",
+                "utoipa",
+            ];
             server.contains(&package)
         })
         .map(str::to_owned)

@@ -1,8 +1,8 @@
 //! Deliberately planted bugs, which verify that the test harness can detect bugs of their kind.
 //!
 //! The bugs exist only with the `sabotage` feature, and at most one is active: the one that [`VARIABLE`] names. Without
-//! the feature, [`planted!`](crate::planted) is the constant `false`, so neither the buggy code nor the bug's name ends
-//! up in a binary. A test in the server verifies this.
+//! the feature, [`planted!`] is the constant `false`, so neither the buggy code nor the bug's name ends
+//! up in a binary. `tests/it/repo/sabotage.rs` verifies this.
 //!
 //! Each bug is a mistake that has been made in practice, or that could easily be made here. It is implemented as one
 //! `if` at the point where the code does the correct thing.
@@ -110,7 +110,7 @@ impl Bug {
     }
 }
 
-/// Returns whether `bug` is active in this process. Call it only through [`planted!`](crate::planted).
+/// Returns whether `bug` is active in this process. Call it only through [`planted!`].
 ///
 /// # Panics
 /// Panics if the environment variable names an unknown bug, because such a test run would prove nothing.
@@ -131,7 +131,7 @@ pub fn is_planted(bug: Bug) -> bool {
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
-        cfg!(feature = "sabotage") && $crate::sabotage::is_planted($crate::sabotage::Bug::$bug)
+        cfg!(feature = "sabotage") && $crate::is_planted($crate::Bug::$bug)
     };
 }
 
