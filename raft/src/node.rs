@@ -68,7 +68,8 @@ pub struct NodeOptions {
     pub address: String,
     /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether to accept known peers of an older version that cannot authenticate, during a cluster upgrade.
+    /// Ignored. A peer that cannot authenticate is always rejected.
+    #[deprecated(note = "has no effect: peers always authenticate")]
     pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
@@ -217,7 +218,8 @@ impl Node {
             cluster: options.cluster,
             address: options.address.clone(),
             secret: options.secret.clone(),
-            takes_unproven: options.takes_unproven,
+            #[expect(deprecated, reason = "a struct literal must set every field")]
+            takes_unproven: false,
             tls: options.tls.clone(),
         };
         let handler: Arc<GroupRegistry> = Arc::clone(&registry);
@@ -519,10 +521,9 @@ impl Node {
         self.inner.transport.all_proved()
     }
 
-    /// Requires all peers to authenticate with the cluster secret from now on.
-    pub fn require_proof(&self) {
-        self.inner.transport.require_proof();
-    }
+    /// Does nothing, because peers always have to authenticate.
+    #[deprecated(note = "has no effect: peers always authenticate")]
+    pub fn require_proof(&self) {}
 
     /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {

@@ -130,9 +130,9 @@ impl Server {
             } else {
                 secret::find(config.cluster_secret_file.as_deref(), &config.data)?
             };
-        // Peers that were known before this node had a secret may run a version without one.
-        let takes_unproven = is_older && !identity::peers(store.state())?.is_empty();
-        if !takes_unproven && let Some(secret) = unkept.take() {
+        // If the cluster predates secrets, `contact` saves the secret once all peers have proved that they share it.
+        let awaits_peers = is_older && !identity::peers(store.state())?.is_empty();
+        if !awaits_peers && let Some(secret) = unkept.take() {
             secret.keep_if_possible();
         }
         let advertise_kafka: Listeners = kafka_listeners
@@ -141,8 +141,7 @@ impl Server {
             .collect();
         let reached_at = (advertise_http, advertise_peer, advertise_kafka);
         let live = LiveConfig::new(config.clone());
-        let options =
-            broker_options(&live, store.clone(), reached_at, (secret, takes_unproven), &secured);
+        let options = broker_options(&live, store.clone(), reached_at, secret, &secured);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
@@ -260,13 +259,12 @@ impl Server {
     }
 }
 
-/// Builds the broker's options from the configuration, the advertised addresses, the cluster secret, and whether peers
-/// are accepted without proof of that secret.
+/// Builds the broker's options from the configuration, the advertised addresses and the cluster secret.
 fn broker_options(
     live: &LiveConfig,
     store: Store,
     (http, peer, listeners): (String, String, Listeners),
-    (secret, takes_unproven): (ClusterSecret, bool),
+    secret: ClusterSecret,
     secured: &NodeSecurity,
 ) -> BrokerOptions {
     let config = live.now();
@@ -282,7 +280,8 @@ fn broker_options(
         peer,
         listeners,
         secret,
-        takes_unproven,
+        #[expect(deprecated, reason = "a struct literal must set every field")]
+        takes_unproven: false,
         tls: secured.peers(),
         founding: secured.founding.clone(),
         access: AccessOptions {

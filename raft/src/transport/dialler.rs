@@ -129,19 +129,11 @@ async fn dial(
         let hello = local.hello(peer.node, peer.disk());
         let mut socket = connect(local, peer.node, address).await?;
         let secret = tls::to_prove(&socket, &local.secret);
-        let mut verdict = handshake::greet(&mut socket, lane, &hello, &secret).await?;
-        if verdict == HandshakeResponse::Accepted {
-            peer.has_proved();
-        }
-        if verdict == HandshakeResponse::Older
-            && local.takes_unproven()
-            && lane.stand_in().is_none()
-        {
-            socket = connect_by(&local.dialling, None, peer.node, address).await?;
-            verdict = handshake::greet_unproven(&mut socket, lane, &hello).await?;
-        }
-        match verdict {
-            HandshakeResponse::Accepted => Ok(socket),
+        match handshake::greet(&mut socket, lane, &hello, &secret).await? {
+            HandshakeResponse::Accepted => {
+                peer.has_proved();
+                Ok(socket)
+            }
             HandshakeResponse::Refused(why) => Err(DialError::Refused(why)),
             HandshakeResponse::Older => {
                 let why = "the peer runs an older version that cannot authenticate with the cluster secret";

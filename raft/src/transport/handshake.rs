@@ -13,7 +13,8 @@
 //! covers the verdict. A proof therefore cannot be replayed on another connection, and an unauthenticated party cannot
 //! forge a rejection. A rejected dialler receives only a coarse reason; the acceptor logs the details.
 //!
-//! Version 1 had no proofs: the lane, length and `Hello` directly followed the version, and the response was `accepted u8 │ len u16 │ why`. It is used only during a cluster upgrade.
+//! Version 1, which has no proofs, is not supported. An acceptor closes the connection of such a dialler, and a dialler
+//! reports that the peer runs an older version.
 
 use super::lane::Lane;
 use super::node_id::NodeId;
@@ -26,16 +27,12 @@ use uuid::Uuid;
 const MAGIC: [u8; 4] = *b"OTTL";
 /// The protocol version of the handshake and the frames.
 const VERSION: u16 = 2;
-/// The version without proofs.
-const UNPROVEN_VERSION: u16 = 1;
 /// The tag that precedes the acceptor's nonce. A version 1 acceptor sends 0 or 1 here.
 const CHALLENGE: u8 = 2;
 /// The largest encoded [`Hello`].
 const HELLO_BYTES_MAX: usize = 1024;
 /// The longest address in a [`Hello`]: a host name has at most 253 bytes.
 pub(super) const ADDRESS_BYTES_MAX: usize = 300;
-/// The maximum length of a version 1 rejection reason.
-const REFUSAL_BYTES_MAX: usize = 4096;
 /// The labels that distinguish a dialler's proof from an acceptor's.
 const DIALLER: &[u8] = b"ottla dialler";
 const ACCEPTOR: &[u8] = b"ottla acceptor";
@@ -56,9 +53,10 @@ pub struct Hello {
     pub disk: Uuid,
     /// The address at which the dialler accepts connections.
     pub address: String,
-    /// The dialler's process id, generated at each start. Nil for a version 1 node.
+    /// The dialler's process id, generated at each start.
     pub run: Uuid,
-    /// Whether the dialler proved that it knows the cluster secret. Only a version 1 node can connect without doing so.
+    /// Whether the dialler proved that it knows the cluster secret. This is always true for a received handshake, and
+    /// is ignored when one is sent.
     #[serde(skip)]
     pub proved: bool,
 }
@@ -165,11 +163,6 @@ impl Hello {
     pub(super) fn means_another_disk(&self, disk: Uuid) -> bool {
         !self.to_disk.is_nil() && self.to_disk != disk
     }
-
-    /// Returns the fields of a version 1 handshake, which has no address.
-    fn unproven(&self) -> (NodeId, NodeId, Uuid, Uuid, Uuid) {
-        (self.from, self.to, self.to_disk, self.cluster, self.disk)
-    }
 }
 
 /// The handshake transcript that both proofs cover.
@@ -187,12 +180,12 @@ impl HandshakeTranscript {
     }
 }
 
-/// A completely received handshake. The peer is authenticated unless it uses version 1.
+/// A completely received handshake of an authenticated peer.
 #[derive(Debug)]
 pub(super) struct ReceivedHandshake {
     pub(super) lane: Lane,
     pub(super) hello: Hello,
-    exchange: Option<HandshakeTranscript>,
+    exchange: HandshakeTranscript,
 }
 
 /// The acceptor's response to a handshake.
@@ -216,10 +209,7 @@ pub(super) async fn greet(
     say(socket, &[MAGIC.as_slice(), &VERSION.to_le_bytes()].concat()).await?;
     match socket.read_u8().await? {
         CHALLENGE => {}
-        0 | 1 => {
-            read_sized(socket, REFUSAL_BYTES_MAX).await?;
-            return Ok(HandshakeResponse::Older);
-        }
+        0 | 1 => return Ok(HandshakeResponse::Older),
         _ => {
             let why = "the address is not a peer port: unexpected handshake response";
             return Err(invalid(why.to_owned()));
@@ -274,33 +264,11 @@ fn not_proved(error: &io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
-/// Performs the dialler's side of a version 1 handshake.
-pub(super) async fn greet_unproven(
-    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    lane: Lane,
-    hello: &Hello,
-) -> io::Result<HandshakeResponse> {
-    let hello = storage::codec::encode(&hello.unproven());
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend(UNPROVEN_VERSION.to_le_bytes());
-    bytes.push(lane.code());
-    bytes.extend(len_u16(&hello));
-    bytes.extend(hello);
-    say(socket, &bytes).await?;
-    let accepted = socket.read_u8().await?;
-    let why = read_sized(socket, REFUSAL_BYTES_MAX).await?;
-    match accepted {
-        1 => Ok(HandshakeResponse::Accepted),
-        _ => Ok(HandshakeResponse::Refused(String::from_utf8_lossy(&why).into_owned())),
-    }
-}
-
 /// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not parsed until its proof
 /// has been verified. On error, the connection is closed without a response.
 pub(super) async fn receive(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     secret: &ClusterSecret,
-    takes_unproven: bool,
 ) -> io::Result<ReceivedHandshake> {
     let mut magic = [0; MAGIC.len()];
     socket.read_exact(&mut magic).await?;
@@ -308,19 +276,9 @@ pub(super) async fn receive(
         return Err(invalid(format!("handshake begins with {magic:02x?}, expected {MAGIC:02x?}")));
     }
     let version = socket.read_u16_le().await?;
-    if version <= UNPROVEN_VERSION {
-        if !takes_unproven {
-            let why =
-                "the peer runs an older version that cannot authenticate with the cluster secret";
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
-        }
-        let lane = lane_of(socket.read_u8().await?)?;
-        let hello = read_sized(socket, HELLO_BYTES_MAX).await?;
-        let (from, to, to_disk, cluster, disk) = storage::codec::decode(&hello)?;
-        let address = String::new();
-        let run = Uuid::nil();
-        let hello = Hello { from, to, to_disk, cluster, disk, address, run, proved: false };
-        return Ok(ReceivedHandshake { lane, hello, exchange: None });
+    if version < VERSION {
+        let why = "the peer runs an older version that cannot authenticate with the cluster secret";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
 
     let asked: Proof = rand::random();
@@ -343,7 +301,7 @@ pub(super) async fn receive(
         return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
     }
     let hello = Hello { proved: true, ..hello };
-    Ok(ReceivedHandshake { lane: lane_of(lane)?, hello, exchange: Some(exchange) })
+    Ok(ReceivedHandshake { lane: lane_of(lane)?, hello, exchange })
 }
 
 /// Sends the acceptor's verdict.
@@ -354,12 +312,8 @@ pub(super) async fn answer(
     refusal: Option<RejectionCode>,
 ) -> io::Result<()> {
     let verdict = refusal.map_or(1, RejectionCode::code);
-    if let Some(exchange) = &greeting.exchange {
-        let proof = secret.prove(&exchange.parts(ACCEPTOR, &[verdict]));
-        return say(socket, &[&[verdict][..], &proof].concat()).await;
-    }
-    let (accepted, why) = if refusal.is_none() { (1, "") } else { (0, "refused") };
-    say(socket, &[&[accepted][..], &len_u16(why.as_bytes()), why.as_bytes()].concat()).await
+    let proof = secret.prove(&greeting.exchange.parts(ACCEPTOR, &[verdict]));
+    say(socket, &[&[verdict][..], &proof].concat()).await
 }
 
 /// Writes and flushes `bytes`. Without the flush, TLS may leave some of them buffered.

@@ -61,7 +61,7 @@ async fn exchanged(
     let (mut near, mut far) = tokio::io::duplex(64);
     let said = hello(1, 2, A);
     tokio::join!(greet(&mut near, Lane::Data, &said, dialler), async move {
-        let greeting = receive(&mut far, &secret(), false).await?;
+        let greeting = receive(&mut far, &secret()).await?;
         answer(&mut far, &greeting, &secret(), refusal).await?;
         Ok(greeting)
     })
@@ -127,32 +127,6 @@ async fn dialer_rejects_an_acceptor_without_the_secret() {
 }
 
 #[tokio::test]
-async fn unauthenticated_handshake_is_accepted_only_during_an_upgrade() {
-    for (takes_unproven, refusal) in
-        [(true, None), (true, Some(RejectionCode::Unwanted)), (false, None)]
-    {
-        let (mut near, mut far) = tokio::io::duplex(4096);
-        let said = hello(1, 2, A);
-        let (verdict, greeting) =
-            tokio::join!(greet_unproven(&mut near, Lane::Data, &said), async move {
-                let greeting = receive(&mut far, &secret(), takes_unproven).await?;
-                answer(&mut far, &greeting, &secret(), refusal).await?;
-                Ok::<_, io::Error>(greeting)
-            });
-        if !takes_unproven {
-            assert!(verdict.is_err() && greeting.is_err());
-            continue;
-        }
-        assert_eq!(greeting.unwrap().hello, Hello { address: String::new(), ..said.clone() });
-        let refused = HandshakeResponse::Refused("refused".to_owned());
-        assert_eq!(
-            verdict.unwrap(),
-            if refusal.is_some() { refused } else { HandshakeResponse::Accepted }
-        );
-    }
-}
-
-#[tokio::test]
 async fn peer_without_handshake_authentication_is_detected_as_older() {
     let (mut near, mut far) = tokio::io::duplex(4096);
     let why = b"it speaks protocol version 2, this node 1";
@@ -186,19 +160,19 @@ impl AsyncWrite for ScriptedDialler<'_> {
     }
 }
 
-fn received(bytes: &[u8], takes_unproven: bool) -> io::Result<ReceivedHandshake> {
+fn received(bytes: &[u8]) -> io::Result<ReceivedHandshake> {
     let (mut dialler, secret) = (ScriptedDialler(bytes), secret());
-    let received = receive(&mut dialler, &secret, takes_unproven);
+    let received = receive(&mut dialler, &secret);
     futures::FutureExt::now_or_never(received).expect("the mock never blocks")
 }
 
 #[test]
 fn malformed_handshake_is_an_error() {
-    let error = received(b"GET / HTTP/1.1\r\n", true).unwrap_err();
+    let error = received(b"GET / HTTP/1.1\r\n").unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    let error = received(b"OTTL\x02\x00\x01\xff\xff", false).unwrap_err();
+    let error = received(b"OTTL\x02\x00\x01\xff\xff").unwrap_err();
     assert_eq!(error.to_string(), "handshake message is 65535 bytes, the limit is 1024");
-    let error = received(b"OTT", true).unwrap_err();
+    let error = received(b"OTT").unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
 }
 
@@ -215,13 +189,14 @@ proptest! {
             bytes[1..3].copy_from_slice(&hello.to_le_bytes());
         }
         let said = [MAGIC.as_slice(), &version.to_le_bytes(), &bytes].concat();
-        prop_assert!(received(&said, true).is_err());
+        prop_assert!(received(&said).is_err());
     }
 
     #[test]
-    fn parsing_an_arbitrary_v1_handshake_never_panics(
+    fn version_1_handshake_is_denied(
         bytes in proptest::collection::vec(any::<u8>(), 0..100),
     ) {
-        drop(received(&[MAGIC.as_slice(), &[1, 0], &bytes].concat(), true));
+        let error = received(&[MAGIC.as_slice(), &[1, 0], &bytes].concat()).unwrap_err();
+        prop_assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
     }
 }

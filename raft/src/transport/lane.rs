@@ -32,7 +32,7 @@ impl Lane {
         }
     }
 
-    /// Returns the fallback lane for peers whose version lacks this lane.
+    /// Returns the lane that carries this lane's calls while it is not connected.
     pub(super) fn stand_in(self) -> Option<Self> {
         match self {
             Self::Control | Self::Data | Self::Call => None,

@@ -113,7 +113,7 @@ impl Listener {
         socket.tune()?;
         let (mut socket, certified) = tls::accept(socket, self.local.tls.as_ref()).await?;
         let secret = &tls::to_prove(&socket, &self.local.secret);
-        let greeting = handshake::receive(&mut socket, secret, self.local.takes_unproven()).await?;
+        let greeting = handshake::receive(&mut socket, secret).await?;
         let judged = speaks_for_itself(&greeting.hello, certified)
             .and_then(|()| self.judge(&greeting, from.ip()));
         let judged = match judged {
@@ -128,7 +128,7 @@ impl Listener {
     fn judge(&self, greeting: &ReceivedHandshake, from: IpAddr) -> Result<(), HandshakeRejection> {
         let hello = &greeting.hello;
         if let Err(refused) = hello.fits(self.local.node, self.local.disk, self.local.cluster()) {
-            let is_meant = hello.proved && refused.told == RejectionCode::Unwanted;
+            let is_meant = refused.told == RejectionCode::Unwanted;
             if is_meant && hello.means_another_disk(self.local.disk) {
                 self.local
                     .known_with_another_disk
@@ -217,8 +217,8 @@ fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Han
 }
 
 impl Hello {
-    /// Returns the advertised address if the peer is authenticated and the address includes a port.
+    /// Returns the advertised address if it includes a port.
     pub(super) fn reached_at(&self) -> Option<&str> {
-        (self.proved && self.address.contains(':')).then_some(self.address.as_str())
+        (self.address.contains(':')).then_some(self.address.as_str())
     }
 }

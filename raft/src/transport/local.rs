@@ -10,7 +10,6 @@ use super::node_id::NodeId;
 use super::secret::ClusterSecret;
 use super::tasks::Tasks;
 use super::tls::PeerTls;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +40,6 @@ pub(super) struct LocalNodeContext {
     cluster: Mutex<Uuid>,
     address: String,
     pub(super) secret: ClusterSecret,
-    takes_unproven: AtomicBool,
     pub(super) tls: Option<Arc<dyn PeerTls>>,
     pub(super) limits: Limits,
     pub(super) dialling: OutboundNetwork,
@@ -66,8 +64,7 @@ impl LocalNodeContext {
         limits: Limits,
         dialling: OutboundNetwork,
     ) -> Self {
-        let TransportOptions { node, disk, cluster, address, secret, takes_unproven, tls } =
-            options;
+        let TransportOptions { node, disk, cluster, address, secret, tls, .. } = options;
         let bytes = |lane: Lane| Arc::new(Semaphore::new(*limits.request_bytes_max.of(lane)));
         Self {
             node,
@@ -77,7 +74,6 @@ impl LocalNodeContext {
             cluster: Mutex::new(cluster),
             address,
             secret,
-            takes_unproven: AtomicBool::new(takes_unproven),
             tls,
             limits,
             dialling,
@@ -113,15 +109,6 @@ impl LocalNodeContext {
 
     pub(super) fn set_cluster(&self, cluster: Uuid) {
         *self.cluster.lock().expect("nothing panics under this lock") = cluster;
-    }
-
-    /// Returns whether peers that cannot authenticate with the cluster secret are accepted.
-    pub(super) fn takes_unproven(&self) -> bool {
-        self.takes_unproven.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn require_proof(&self) {
-        self.takes_unproven.store(false, Ordering::Relaxed);
     }
 
     /// Builds the handshake message for a peer.

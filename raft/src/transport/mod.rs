@@ -96,7 +96,8 @@ pub struct TransportOptions {
     pub address: String,
     /// The shared secret with which this node and its peers authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether to accept known peers of an older version that cannot authenticate, during a cluster upgrade.
+    /// Ignored. A peer that cannot authenticate is always rejected.
+    #[deprecated(note = "has no effect: peers always authenticate")]
     pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
@@ -169,10 +170,9 @@ impl Transport {
         self.peers.all_proved()
     }
 
-    /// Requires all peers to authenticate with the cluster secret from now on.
-    pub fn require_proof(&self) {
-        self.local.require_proof();
-    }
+    /// Does nothing, because peers always have to authenticate.
+    #[deprecated(note = "has no effect: peers always authenticate")]
+    pub fn require_proof(&self) {}
 
     /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {

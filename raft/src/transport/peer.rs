@@ -187,9 +187,7 @@ impl Peer {
     /// Records an inbound handshake. The peer is evidently up, so this triggers a connection attempt and adds its
     /// advertised address.
     pub(super) fn greeted(&self, hello: &Hello) {
-        if hello.proved {
-            self.has_proved();
-        }
+        self.has_proved();
         self.target.send_modify(|target| {
             target.greetings += 1;
             if let Some(address) = hello.reached_at() {

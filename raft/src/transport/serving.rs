@@ -53,7 +53,7 @@ pub(super) async fn run(
     let (lane, limits) = (*lane, &local.limits);
     let (read, write) = wire::split(socket);
     let reader = FrameReader::new(read, Arc::clone(&local.traffic));
-    let reader = reader.bounded(local.frame_bytes.of(lane), limits, !hello.proved);
+    let reader = reader.bounded(local.frame_bytes.of(lane), limits);
     let writer = FrameWriter::new(write, limits.idle_timeout, Arc::clone(&local.traffic));
     // Each reply holds its request's permit, so this capacity is never exceeded.
     let (replies, queue) = mpsc::channel(limits.requests_in_flight_max);
@@ -73,8 +73,7 @@ pub(super) async fn run(
         unanswered: Arc::clone(&unanswered),
         replies,
     };
-    // A version 1 peer would not understand the `Leaving` message.
-    let says_leaving = lane == Lane::Call && hello.proved;
+    let says_leaving = lane == Lane::Call;
     let ended = tokio::select! {
         ended = intake.read_requests(reader) => ended,
         ended = write_replies(local, queue, &unanswered, writer, says_leaving) => ended,

@@ -12,9 +12,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The silence limit for peers that send no heartbeats on idle connections.
-const FOREVER: Duration = Duration::from_hours(24);
-
 /// The two halves of a connection.
 type ConnectionHalves = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
 
@@ -58,12 +55,12 @@ impl FrameReader {
 
     /// Applies the limits for inbound connections. A large frame waits for the memory budget before it is read, and a
     /// slow frame or a long silence closes the connection.
-    pub(super) fn bounded(self, room: &Arc<Semaphore>, limits: &Limits, is_silent: bool) -> Self {
+    pub(super) fn bounded(self, room: &Arc<Semaphore>, limits: &Limits) -> Self {
         let bounds = InboundLimits {
             room: Arc::clone(room),
             room_max: limits.frame_bytes_max,
             held: None,
-            silence_max: if is_silent { FOREVER } else { limits.silence_max },
+            silence_max: limits.silence_max,
             frame_time_max: limits.frame_time_max,
             since: None,
         };

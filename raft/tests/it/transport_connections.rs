@@ -6,9 +6,10 @@ use raft::transport::{ClusterSecret, Hello, Lane, Limits, PeerEvent, Probe, Tran
 use raft::{CallError, NodeId};
 use std::time::Duration;
 use storage::GroupId;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::broadcast;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -92,7 +93,8 @@ async fn peer_with_the_wrong_secret_never_reaches_the_handler() {
         cluster: Uuid::nil(),
         address: listener.local_addr().unwrap().to_string(),
         secret: ClusterSecret::new(b"a guess"),
-        takes_unproven: true,
+        #[expect(deprecated, reason = "a struct literal must set every field")]
+        takes_unproven: false,
         tls: None,
     };
     let one = Bench::with(options, listener, Limits::default(), Answering::Echo);
@@ -198,37 +200,32 @@ async fn a_peer_that_moved_is_dialled_at_its_new_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hung_peer_is_disconnected_after_the_idle_timeout() {
+    /// The size of the acceptor's two handshake messages: its challenge and its verdict.
+    const HANDSHAKE_BYTES: u64 = 35 + 33;
     let limits = Limits { idle_timeout: Duration::from_millis(200), ..Limits::default() };
-    let ours = loopback().await;
-    let options = TransportOptions {
-        node: ONE,
-        disk: Uuid::from_u128(1),
-        cluster: Uuid::nil(),
-        address: ours.local_addr().unwrap().to_string(),
-        secret: ClusterSecret::new(SECRET),
-        takes_unproven: true,
-        tls: None,
-    };
-    let one = Bench::with(options, ours, limits, Answering::Echo);
-    let listener = loopback().await;
-    one.transport.set_peer(TWO, &listener.local_addr().unwrap().to_string());
-    // Simulate a version 1 peer that accepts every lane it supports and then stops responding.
-    let mut sockets = Vec::new();
-    while sockets.len() < Lane::ALL.len() - 2 {
-        let (mut socket, _) = listener.accept().await.unwrap();
-        let mut opening = [0; 6];
-        socket.read_exact(&mut opening).await.unwrap();
-        if opening == *b"OTTL\x01\x00" {
-            socket.write_all(&[1, 0, 0]).await.unwrap();
-            sockets.push(socket);
-        } else {
-            socket.write_all(&[0, 0, 0]).await.unwrap();
-        }
+    let one = Bench::start(ONE, limits, Answering::Echo).await;
+    let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
+    let relay = loopback().await;
+    one.transport.set_peer(TWO, &relay.local_addr().unwrap().to_string());
+    // The relay forwards nothing from node 2 after the handshake, so node 2 appears to hang.
+    let mut relays = JoinSet::new();
+    for _ in Lane::ALL {
+        let (mut dialler, _) = relay.accept().await.unwrap();
+        let mut acceptor = TcpStream::connect(two.transport.local_address()).await.unwrap();
+        relays.spawn(async move {
+            let (mut requests, mut to_dialler) = dialler.split();
+            let (responses, mut to_acceptor) = acceptor.split();
+            let mut handshake = responses.take(HANDSHAKE_BYTES);
+            tokio::join!(
+                copy(&mut requests, &mut to_acceptor),
+                copy(&mut handshake, &mut to_dialler)
+            )
+        });
     }
     let error = one.call(TWO, Lane::Data, "are you there?").await.unwrap_err();
     let CallError::Unanswered { why, .. } = &error else { panic!("{error}") };
     assert_eq!(why, "the peer sent nothing for 200ms with a request pending");
-    Bench::stop([one]).await;
+    Bench::stop([one, two]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -58,7 +58,8 @@ pub struct BrokerOptions {
     pub peer: String,
     /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether known peers are accepted without the secret, for use during an upgrade.
+    /// Ignored. A peer that cannot authenticate is always rejected.
+    #[deprecated(note = "has no effect: peers always authenticate")]
     pub takes_unproven: bool,
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
@@ -87,6 +88,7 @@ pub struct BrokerOptions {
 impl Broker {
     /// Starts the broker: loads its identity and peers, opens the metadata, and starts the background tasks. The broker
     /// can serve requests once [`Cluster::ready`](super::cluster::Cluster::ready) succeeds.
+    #[expect(deprecated, reason = "`NodeOptions` must be given its deprecated field")]
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
         let (founders, join) = beginnings(id, bootstrap);
@@ -106,7 +108,7 @@ impl Broker {
             cluster,
             address: peer.clone(),
             secret: options.secret,
-            takes_unproven: options.takes_unproven,
+            takes_unproven: false,
             tls: options.tls,
             store: store.clone(),
             timing,

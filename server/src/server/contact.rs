@@ -12,7 +12,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const TELL_EVERY: Duration = Duration::from_mins(1);
 
 /// Monitors the peers until the future is dropped. `unkept` is the secret to be saved in a data directory that predates
-/// cluster secrets. While such a cluster is upgraded, known peers are accepted without proof.
+/// cluster secrets.
 pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -22,15 +22,12 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
     loop {
         looks.tick().await;
         if let Some(secret) = unkept.take_if(|_| broker.cluster().peers_have_proved()) {
-            broker.cluster().require_proof();
             match secret.keep() {
                 Ok(()) => {
-                    tracing::info!(
-                        "every peer has proved the cluster secret; proof is now required"
-                    );
+                    tracing::info!("every peer has proved the cluster secret; it is now saved");
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof");
+                    tracing::warn!(%error, "cannot save the cluster secret in the data directory");
                 }
             }
         }

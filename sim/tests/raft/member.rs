@@ -66,6 +66,7 @@ impl Member {
             cluster: Uuid::nil(),
             address: address(id),
             secret: ClusterSecret::new(b"the secret of the simulation"),
+            #[expect(deprecated, reason = "a struct literal must set every field")]
             takes_unproven: false,
             tls: None,
             store: life.store.clone(),

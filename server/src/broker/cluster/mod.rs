@@ -240,10 +240,9 @@ impl Cluster {
         self.router.node().all_proved()
     }
 
-    /// Starts rejecting peers that do not authenticate with the cluster secret.
-    pub fn require_proof(&self) {
-        self.router.node().require_proof();
-    }
+    /// Does nothing, because peers always have to authenticate.
+    #[deprecated(note = "has no effect: peers always authenticate")]
+    pub fn require_proof(&self) {}
 
     /// Returns the ID of this node.
     pub fn node(&self) -> NodeId {
