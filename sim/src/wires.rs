@@ -165,7 +165,8 @@ impl Wires {
         &self,
         from: NodeId,
         process: &CancellationToken,
-        (to, port): (NodeId, u16),
+        to: NodeId,
+        port: u16,
     ) -> io::Result<DuplexStream> {
         self.travel(from, to).await;
         let (dialler, near) = duplex(BUFFER_BYTES);
@@ -276,7 +277,7 @@ impl Network for Place {
             let is_there = |node: &NodeId| address_of(*node, port) == address;
             let known = self.wires.lock().machines.keys().copied().find(is_there);
             let to = known.ok_or(io::ErrorKind::HostUnreachable)?;
-            let connecting = self.wires.connect(self.node, &self.process, (to, port));
+            let connecting = self.wires.connect(self.node, &self.process, to, port);
             let connected = self.process.run_until_cancelled(connecting).await;
             let stream = connected.unwrap_or_else(|| Err(io::ErrorKind::NetworkDown.into()))?;
             let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));

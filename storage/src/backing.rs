@@ -32,9 +32,12 @@ pub(crate) struct SharedLogResources {
 
 impl SharedLogResources {
     pub(crate) fn new(
-        (engine, state): (Arc<dyn Engine>, State),
-        (directory, space): (Directory, Arc<DiskSpaceMonitor>),
-        (segment_bytes, cache_bytes): (u64, usize),
+        engine: Arc<dyn Engine>,
+        state: State,
+        directory: Directory,
+        space: Arc<DiskSpaceMonitor>,
+        segment_bytes: u64,
+        cache_bytes: usize,
     ) -> Self {
         Self {
             engine,

@@ -303,8 +303,14 @@ fn prepare(
         remove_group(engine.as_ref(), &state, group)?;
     }
     space.survey()?;
-    let sizes = (options.segment_bytes, options.tail_cache_bytes);
-    Ok(Arc::new(SharedLogResources::new((engine, state), (directory, space), sizes)))
+    Ok(Arc::new(SharedLogResources::new(
+        engine,
+        state,
+        directory,
+        space,
+        options.segment_bytes,
+        options.tail_cache_bytes,
+    )))
 }
 
 /// Records the engine kind on first use, and rejects a different one later, because another engine would not find the

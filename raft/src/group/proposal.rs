@@ -168,7 +168,8 @@ pub(crate) async fn propose_alone(
 pub(crate) async fn propose_once(
     group: &Arc<Inner>,
     batch: RecordBatch,
-    (admit_by, deadline): (Instant, Instant),
+    admit_by: Instant,
+    deadline: Instant,
     progress: &ProposalProgress,
 ) -> Outcome {
     let (kind, payload) = Payload::Batch(batch).into_entry();
@@ -306,7 +307,7 @@ pub(crate) async fn propose_sequence(
     let mut running = FuturesUnordered::new();
     for batch in batches {
         let (observer, placed) = AppendNotifier::new();
-        running.push(append_next(group, batch, (term, Arc::clone(&turn)), observer, deadline));
+        running.push(append_next(group, batch, term, Arc::clone(&turn), observer, deadline));
         // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
         // release their budget.
         tokio::pin!(placed);
@@ -334,7 +335,8 @@ pub(crate) async fn propose_sequence(
 async fn append_next(
     group: &Arc<Inner>,
     batch: RecordBatch,
-    (term, turn): (Term, Arc<OwnedRwLockWriteGuard<()>>),
+    term: Term,
+    turn: Arc<OwnedRwLockWriteGuard<()>>,
     observer: AppendNotifier,
     deadline: Instant,
 ) -> Outcome {

@@ -112,7 +112,7 @@ impl Committer {
         let broken = match work {
             OpKind::Append { steps, policy, next, records } => {
                 worked.effect = PendingOpEffect::Flushes(next);
-                self.append(&log, steps, (policy, records), now)
+                self.append(&log, steps, policy, records, now)
             }
             OpKind::Vote(vote) => {
                 worked.effect = PendingOpEffect::Vote(vote);
@@ -145,7 +145,8 @@ impl Committer {
         &mut self,
         log: &Arc<LogCore>,
         steps: Vec<AppendStep>,
-        (policy, records): (FlushPolicy, u64),
+        policy: FlushPolicy,
+        records: u64,
         now: Instant,
     ) -> io::Result<()> {
         for step in steps {

@@ -82,7 +82,8 @@ impl Inner {
 
 impl LogCore {
     pub(super) fn new(
-        (group, name): (GroupId, &str),
+        group: GroupId,
+        name: &str,
         backing: Arc<SharedLogResources>,
         inner: Inner,
     ) -> Self {

@@ -33,7 +33,7 @@ impl LogCore {
         let _marked = tracing::error_span!("opening", log = name).entered();
         let opening = LogOpener::begin(backing, group).map_err(|error| about(name, &error))?;
         let inner = opening.finish().map_err(|error| about(name, &error))?;
-        let core = Arc::new(Self::new((group, name), Arc::clone(backing), inner));
+        let core = Arc::new(Self::new(group, name, Arc::clone(backing), inner));
         core.drop_checkpoints_beyond_the_log()?;
         Ok(core)
     }

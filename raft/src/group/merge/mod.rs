@@ -218,9 +218,9 @@ async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiv
     };
     let Merge { records, waiters, progress } = merge.expect("an open merge ends by being closed");
     let deadlines = || waiters.iter().map(|waiter| waiter.deadline);
-    let deadlines = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
+    let (earliest, latest) = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
     let (batch, began) = (records.finish(Compression::None), Instant::now());
-    let outcome = propose_once(&group, batch, deadlines, &progress).await;
+    let outcome = propose_once(&group, batch, earliest, latest, &progress).await;
     // Start counting before responding: the first caller may send its next batch before the last caller gets its
     // response.
     let linger = under_way.as_ref().and_then(|_| merger.linger(waiters.len(), began.elapsed()));

@@ -37,7 +37,7 @@ pub(super) fn scan(
     let mut claim = known.durable;
     let mut next_offset = known.base_offset;
     let (stop, stopped_head) = loop {
-        match next_frame(&mut window, seed, (&extent, file_bytes))? {
+        match next_frame(&mut window, seed, &extent, file_bytes)? {
             Ok(head) if head.header.base_offset != next_offset => {
                 break (ScanStopReason::Offset, Some(head));
             }
@@ -69,7 +69,8 @@ pub(super) fn scan(
 fn next_frame(
     window: &mut ReadAheadBuffer<'_>,
     seed: ChecksumSeed,
-    (extent, file_bytes): (&Extent, u64),
+    extent: &Extent,
+    file_bytes: u64,
 ) -> io::Result<Result<FrameHeader, (ScanStopReason, Option<FrameHeader>)>> {
     let at = extent.end;
     let bytes = window.bytes(at, HEAD_BYTES)?;
