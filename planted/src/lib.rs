@@ -1,0 +1,157 @@
+//! Deliberately planted bugs, which verify that the test harness can detect bugs of their kind.
+//!
+//! The bugs exist only with the `sabotage` feature, and at most one is active: the one that [`VARIABLE`] names. Without
+//! the feature, [`planted!`] is the constant `false`, so neither the buggy code nor the bug's name ends
+//! up in a binary. `tests/it/repo/sabotage.rs` verifies this.
+//!
+//! Each bug is a mistake that has been made in practice, or that could easily be made here. It is implemented as one
+//! `if` at the point where the code does the correct thing.
+
+use std::sync::OnceLock;
+
+/// The environment variable that names the planted bug.
+pub const VARIABLE: &str = "OTTLA_SABOTAGE";
+
+macro_rules! bugs {
+    ($($bug:ident = $name:literal $about:literal;)*) => {
+        /// A planted bug.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Bug { $(#[doc = $about] $bug,)* }
+
+        impl Bug {
+            /// All planted bugs.
+            pub const ALL: &'static [Self] = &[$(Self::$bug,)*];
+
+            /// Returns the name that selects the bug.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$bug => $name,)* }
+            }
+
+            /// Returns a description of the incorrect behavior.
+            pub const fn about(self) -> &'static str {
+                match self { $(Self::$bug => $about,)* }
+            }
+        }
+    };
+}
+
+bugs! {
+    AckBeforeFsync      = "ack-before-fsync"      "an append is reported as flushed before it is synced";
+    IgnoreSyncError     = "ignore-fsync-error"    "a failed fsync is treated as successful";
+    JournalIgnored      = "journal-ignored"       "segment writes lost in a power cut are not replayed from the journal";
+    JournalReusedEarly  = "journal-reused-early"  "the journal is reused before its segments are synced";
+    JournalOldLap       = "journal-old-lap"       "stale records from an earlier lap of the journal are replayed too";
+    ChecksumUnchecked   = "checksum-unchecked"    "the checksum of a payload on disk is not verified";
+    WrongCursor         = "wrong-cursor"          "a consumer's next read resumes one entry too far";
+    AckOnLeaderAlone    = "ack-on-leader-alone"   "a write is acknowledged once only the leader has stored it";
+    AckTruncated        = "ack-truncated"         "an appended write is eventually acknowledged even if it was truncated";
+    VoteNotStored       = "vote-not-stored"       "votes are lost on restart";
+    TailCommitted       = "tail-committed"        "a divergent log tail is treated as committed after a power cut";
+    TruncateNothing     = "truncate-nothing"      "a follower keeps entries that conflict with the leader's";
+    FollowerDiffers     = "follower-differs"      "a follower writes different bytes than it received";
+    ServeUncommitted    = "serve-uncommitted"     "records are served before they are committed";
+    ServeDeposed        = "serve-deposed"         "a deposed leader continues to serve reads";
+    NoReadIndex         = "no-read-index"         "a linearizable read does not confirm leadership";
+    LeadTooEarly        = "lead-too-early"        "a new leader serves requests before it knows the commit index";
+    OffsetOffByOne      = "offset-off-by-one"     "after a leader change, reported offsets are too large by one";
+    StaleLatest         = "stale-latest"          "the reported end of the log omits the last record";
+    DropRecord          = "drop-record"           "the third record of a batch is acknowledged and dropped";
+    BatchInPieces       = "batch-in-pieces"       "a batch is appended record by record";
+    MergedOffsets       = "merged-offsets"        "all merged batches are acknowledged with the offset of the first";
+    WrongPartition      = "wrong-partition"       "a record is occasionally written to the next partition";
+    UnknownAsFailed     = "unknown-as-failed"     "an unknown outcome is reported as a definite failure";
+    RetryUnknown        = "retry-unknown"         "a write whose outcome is unknown is sent again";
+    RetentionTooFar     = "retention-too-far"     "retention removes sealed segments although no limit is set";
+    CompactTooFar       = "compact-too-far"       "compaction also removes the latest record of a key";
+    ReuseWipedId        = "reuse-wiped-id"        "a node that lost its disk rejoins under its old id";
+    DuplicateOnRetry    = "duplicate-on-retry"    "a retried batch is appended twice";
+    ForgetProducers     = "forget-producers"      "a new leader loses all producer state";
+    EpochUnchecked      = "epoch-unchecked"       "a producer with a fenced epoch is allowed to write";
+    NoGenerationCheck   = "no-generation-check"   "offset commits are accepted without checking the member's generation";
+    CommitInMemory      = "commit-in-memory"      "committed offsets are kept only in the coordinator's memory";
+    TwoOwners           = "two-owners"            "a group assigns one partition to several members";
+    RoomUnchecked       = "room-unchecked"        "records are accepted although the disk is full";
+    StrangerHeard       = "stranger-heard"        "a Raft group accepts messages from a non-member";
+    SilentAtRest        = "silent-at-rest"        "the leaders of some idle partitions send no heartbeats";
+    QuorumLossUntold    = "quorum-loss-untold"    "a node without a quorum reports that it is ready";
+    AnswersOvertake     = "answers-overtake"      "responses to pipelined produce requests on a connection are sent out of order";
+    EpochEndTooLow      = "epoch-end-too-low"     "the reported end of a leader epoch precedes the last record served from it";
+    MoveUnready         = "move-unready"          "a reassignment completes before the new replicas have the records";
+    MoveDropsSource     = "move-drops-source"     "a replica that is being moved deletes its files before the new replica has them";
+    NewcomerFounds      = "newcomer-founds"       "a new replica bootstraps its own group instead of waiting for the leader";
+    JointStays          = "joint-stays"           "a group stays in joint consensus if its leader dies during the change";
+    LeavesFirst         = "leaves-first"          "a replica leaves its group before its replacement has joined";
+    GivenUpEarly        = "given-up-early"        "canceling a reassignment deletes new replicas that have already become members";
+    MemberIdReused      = "member-id-reused"      "a replica that returns to a node reuses the id of the replica deleted there";
+    NewcomerVotes       = "newcomer-votes"        "an empty replica votes in place of the previous replica on its node";
+    RemovedReturns      = "removed-returns"       "a permanently removed broker is allowed to rejoin";
+    DenyIgnored         = "deny-ignored"          "an ACL that allows an operation overrides one that denies it";
+    PrefixTooWide       = "prefix-too-wide"       "a prefixed ACL also matches a truncated form of its prefix";
+    RightOutlives       = "right-outlives"        "a stream continues after its reader has lost the permission";
+    QuotaByClientId     = "quota-by-client-id"    "users with the same client id share a quota that should be per user";
+    PeerUnchecked       = "peer-unchecked"        "a peer's claimed identity is not checked against its certificate";
+    CopyUnchecked       = "copy-unchecked"        "a copy of a log continues without checking where the target log ends";
+    ShortageStays       = "shortage-stays"        "a replica stopped by a full disk or a lack of file descriptors is never restarted";
+    ClaimIgnored        = "claim-ignored"         "a topic that a mirror has claimed accepts other writers";
+    OriginNotStored     = "origin-not-stored"     "checkpoints of the metadata leave out the origins of copies";
+    CopyJoinsTopics     = "copy-joins-topics"     "a copy continues from a source topic that was created again";
+    CopyIgnoresRecovery = "copy-ignores-recovery" "a copy continues from a source log that a recovery shortened";
+    CopyKeepsDeleted    = "copy-keeps-deleted"    "a copy keeps keys whose tombstones it has missed";
+    CopyRewindsGroups   = "copy-rewinds-groups"   "a copy moves the offsets of consumer groups backwards";
+    CopyAltersRefused   = "copy-alters-refused"   "a topic receives the source's settings although its copy is rejected";
+    BackupKeepsLost     = "backup-keeps-lost"     "a backup reuses files of a log that a recovery shortened";
+    BackupKeepsDeleted  = "backup-keeps-deleted"  "a backup reuses files of a log that was compacted since";
+}
+
+impl Bug {
+    /// Returns the bug with the given name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|bug| bug.name() == name)
+    }
+}
+
+/// Returns whether `bug` is active in this process. Call it only through [`planted!`].
+///
+/// # Panics
+/// Panics if the environment variable names an unknown bug, because such a test run would prove nothing.
+#[doc(hidden)]
+pub fn is_planted(bug: Bug) -> bool {
+    static PLANTED: OnceLock<Option<Bug>> = OnceLock::new();
+    let planted = PLANTED.get_or_init(|| {
+        let name = std::env::var(VARIABLE).ok()?;
+        let bug = Bug::named(&name).unwrap_or_else(|| panic!("{VARIABLE}: no bug {name:?}"));
+        tracing::warn!(bug = name, "planted: {}", bug.about());
+        Some(bug)
+    });
+    *planted == Some(bug)
+}
+
+/// Evaluates to whether a planted bug is active. Always `false` unless the calling crate is built with the `sabotage`
+/// feature.
+#[macro_export]
+macro_rules! planted {
+    ($bug:ident) => {
+        cfg!(feature = "sabotage") && $crate::is_planted($crate::Bug::$bug)
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_injected_bug_is_selected_by_its_name() {
+        for bug in Bug::ALL {
+            assert_eq!(Bug::named(bug.name()), Some(*bug));
+        }
+        assert_eq!(Bug::named("no-such-bug"), None);
+    }
+
+    #[test]
+    fn no_bug_is_injected_unless_requested() {
+        for bug in Bug::ALL {
+            assert!(!is_planted(*bug));
+        }
+        assert!(!planted!(AckBeforeFsync));
+    }
+}

@@ -1,0 +1,406 @@
+//! A handle to one Raft group on this node.
+
+use super::merge::{MergeableProposal, Merger};
+use super::proposal::{
+    Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_sequence,
+};
+use super::state::{GroupHealth, Inner};
+use crate::adapter::log_store::blocking;
+use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Watermark};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::{Instant as _, ReadPolicy};
+use protocol::batch::RecordBatch;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Term, planted};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// The maximum number of entries by which an in-sync follower may lag.
+const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
+/// The maximum payload bytes by which an in-sync follower may lag: a few full AppendEntries requests.
+const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
+/// How long a read waits for a quorum to renew an expired leader lease before it is rejected.
+const LEASE_PATIENCE: Duration = Duration::from_millis(200);
+
+/// The parameters for opening a group on a node.
+#[derive(Debug, Clone)]
+pub struct GroupSpec {
+    /// The id of the Raft group.
+    pub id: GroupId,
+    /// The group's name in log messages.
+    pub name: String,
+    /// The incarnation that distinguishes this replica from earlier replicas of the group on this node; see [`Member`].
+    pub incarnation: u32,
+    /// Whether this replica becomes the only member, keeping its local log, because the quorum is permanently lost (see
+    /// [`crate::take_over`]).
+    pub takes_over: bool,
+    /// The voters of a new group. The first is the preferred leader and campaigns first. Ignored once the log contains
+    /// a membership. If empty, the replica waits for the leader to add it.
+    pub voters: Vec<NodeId>,
+    /// Whether all nodes read `voters` from the same replicated log. If so, each voter writes the initial membership
+    /// itself, so the group elects a leader even if the preferred leader fails immediately. Voter lists from local
+    /// settings may differ between nodes, so in that case one node writes the membership for all.
+    pub voters_are_common: bool,
+    /// The flush policy of the group's log.
+    pub flush: FlushPolicy,
+    /// The policy for starting a new log segment.
+    pub roll: Roll,
+}
+
+/// A follower's replication progress, as seen by its leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The replica whose progress this is.
+    pub member: Member,
+    /// Whether the replica is a voter.
+    pub voter: bool,
+    /// The last entry known to be replicated to the follower.
+    pub matching: Option<Index>,
+    /// Whether the follower responded to its leader within `Timing::election_max`.
+    pub alive: bool,
+    /// Whether the follower is alive and has all committed entries, except for at most 4 MiB committed in the last few
+    /// seconds.
+    pub in_sync: bool,
+}
+
+/// A handle to a Raft group. Clones refer to the same group.
+#[derive(Clone)]
+pub struct Group {
+    pub(crate) inner: Arc<Inner>,
+    merger: Arc<Merger>,
+}
+
+impl Group {
+    pub(crate) fn new(inner: Inner) -> Self {
+        Self { inner: Arc::new(inner), merger: Arc::default() }
+    }
+
+    /// Returns the id of the group.
+    pub fn id(&self) -> GroupId {
+        self.inner.id
+    }
+
+    /// Returns the group's name in log messages.
+    pub fn name(&self) -> &str {
+        &self.inner.name
+    }
+
+    /// Returns the replica's current role.
+    pub fn role(&self) -> Role {
+        *self.inner.role.borrow()
+    }
+
+    /// Subscribes to changes of the replica's role.
+    pub fn watch_role(&self) -> watch::Receiver<Role> {
+        self.inner.role.subscribe()
+    }
+
+    /// Returns the leader, if known. It may be this node.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.inner.liveness.leader()
+    }
+
+    /// Returns the leader if it is known to be alive: either this replica leads and has a quorum, or it follows and had
+    /// recent contact with its leader. Unlike [`Group::leader`], this returns `None` as soon as this replica can detect
+    /// that the group cannot commit.
+    pub fn live_leader(&self) -> Option<NodeId> {
+        match self.role() {
+            Role::Leading { .. } => self.has_quorum().then_some(self.inner.node),
+            Role::Following { leader, .. } => leader.filter(|_| {
+                self.inner.liveness.heartbeat.heard_within(self.inner.timing.election_max)
+            }),
+            Role::Electing { .. } | Role::Taking { .. } => None,
+        }
+    }
+
+    /// Returns the time of this follower's last contact with its leader.
+    pub fn last_heard(&self) -> Option<Instant> {
+        self.inner.liveness.heartbeat.heard()
+    }
+
+    /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.
+    pub fn has_quorum(&self) -> bool {
+        let lately = self.inner.timing.election_max;
+        let leads = matches!(self.role(), Role::Leading { .. });
+        (leads && self.inner.liveness.quiescence.is_confirmed_within(lately))
+            || self.inner.liveness.is_followed_within(lately)
+    }
+
+    /// Returns whether this replica leads an idle group and has suspended its Raft heartbeats.
+    pub fn is_quiescent(&self) -> bool {
+        self.inner.liveness.quiescence.is_on()
+    }
+
+    /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this does not wake the
+    /// group.
+    pub fn is_unchallenged(&self) -> bool {
+        self.inner.has_lease() || (self.is_quiescent() && self.has_quorum())
+    }
+
+    /// Confirms that a quorum still follows this leader if its lease (`Timing::lease`) has expired. On a leader that is
+    /// partitioned from its followers, this fails after `LEASE_PATIENCE`, so that the leader stops serving stale data.
+    pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
+        let group = &*self.inner;
+        group.liveness.quiescence.end();
+        if group.has_lease() || planted!(ServeDeposed) {
+            return Ok(());
+        }
+        // A leader that was just quiescent gets more time: its followers confirmed it recently, and a thousand groups
+        // may wake at once.
+        let lately = group.timing.election_max;
+        let has_woken = group.liveness.quiescence.is_confirmed_within(lately);
+        let patience = if has_woken { lately } else { LEASE_PATIENCE };
+        group.liveness.send_heartbeat();
+        if group.gets_lease(deadline.min(Instant::now() + patience)).await {
+            Ok(())
+        } else {
+            Err(ReadRefused::NotLeader { leader: None })
+        }
+    }
+
+    /// Describes the committed entries that were missing from this replica's log when it was opened. Returns `None`
+    /// once they are recovered.
+    pub fn loss(&self) -> Option<String> {
+        self.inner.loss.told()
+    }
+
+    /// Returns the follower that most recently lost entries it had acknowledged to this leader, and the last index it
+    /// lost.
+    pub fn setback(&self) -> Option<(NodeId, Index)> {
+        self.inner.replica.followers.setback()
+    }
+
+    /// Returns the current watermark.
+    pub fn watermark(&self) -> Watermark {
+        let watermark = *self.inner.replica.watermark.borrow();
+        if planted!(ServeUncommitted) {
+            let high_watermark = self.inner.log.state().next_offset;
+            return Watermark { high_watermark, ..watermark };
+        }
+        watermark
+    }
+
+    /// Subscribes to changes of the watermark.
+    pub fn watch_watermark(&self) -> watch::Receiver<Watermark> {
+        self.inner.replica.watermark.subscribe()
+    }
+
+    /// Returns the health of the group on this node.
+    pub fn health(&self) -> GroupHealth {
+        self.inner.health()
+    }
+
+    /// Returns the kind of log fault that stopped the group, if any.
+    pub fn fault(&self) -> Option<Fault> {
+        self.inner.log.fault().filter(|_| self.health() != GroupHealth::Running)
+    }
+
+    /// Returns whether this replica is leader and the other in-sync voters form a quorum without it.
+    pub(crate) fn is_dispensable(&self) -> bool {
+        let Some(followers) = self.replicas() else { return false };
+        let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
+        let in_sync = followers.iter().filter(|f| f.voter && f.in_sync).count();
+        in_sync > voters / 2
+    }
+
+    /// Returns the voters and learners of the newest membership in the log.
+    pub fn members(&self) -> (Vec<NodeId>, Vec<NodeId>) {
+        let metrics = self.inner.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let node = |id| Member::of(id).node;
+        let voters = membership.voter_ids().map(node).collect();
+        (voters, membership.learner_ids().map(node).collect())
+    }
+
+    /// Returns the group's log, for reading committed records and sizes.
+    pub fn log(&self) -> &Log {
+        &self.inner.log
+    }
+
+    /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does not withdraw the
+    /// proposal.
+    pub async fn propose(&self, proposal: Proposal, deadline: Instant) -> Outcome {
+        self.propose_followed(proposal, None, deadline, &ProposalProgress::default()).await
+    }
+
+    /// Proposes an entry that must be ordered relative to other proposals. The observer in `ordered` is notified until
+    /// the proposal ends, even if this future is dropped.
+    pub async fn propose_ordered(
+        &self,
+        proposal: Proposal,
+        ordered: Ordered,
+        deadline: Instant,
+    ) -> Outcome {
+        let progress = ProposalProgress::default();
+        self.propose_followed(proposal, Some(ordered), deadline, &progress).await
+    }
+
+    /// Proposes an entry, ordered or not, and records the stages it reaches in `progress`.
+    pub async fn propose_followed(
+        &self,
+        proposal: Proposal,
+        ordered: Option<Ordered>,
+        deadline: Instant,
+        progress: &ProposalProgress,
+    ) -> Outcome {
+        // Observers track whole entries, so a proposal with an observer is never merged.
+        let is_observed = ordered.is_some() || progress.has_follower_observer();
+        match MergeableProposal::of(&proposal, deadline).filter(|_| !is_observed) {
+            Some(small) => small.propose(&self.inner, &self.merger, progress).await,
+            None => propose_alone(&self.inner, proposal, ordered, deadline, progress).await,
+        }
+    }
+
+    /// Appends `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or
+    /// returns the outcome of a batch that was not committed, in which case earlier batches may have been appended.
+    ///
+    /// # Panics
+    /// If `batches` is empty.
+    pub async fn propose_sequence(
+        &self,
+        batches: Vec<RecordBatch>,
+        begin: Offset,
+        deadline: Instant,
+    ) -> Outcome {
+        assert!(!batches.is_empty(), "a sequence needs at least one batch");
+        propose_sequence(&self.inner, batches, begin, deadline).await
+    }
+
+    /// Returns the term in which this replica is leader, once it has applied all entries committed in earlier terms.
+    /// Waits while a newly elected leader is still applying them.
+    pub async fn leading(&self, deadline: Instant) -> Result<Term, NotAppended> {
+        leading_term(&self.inner, deadline).await
+    }
+
+    /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole segments below it.
+    pub async fn trim(&self, offset: Offset, deadline: Instant) -> Outcome {
+        self.propose(Proposal::by_quorum(Payload::Trim(offset)), deadline).await
+    }
+
+    /// Confirms that this replica leads now and has applied everything committed before the call
+    /// (Raft §6.4, ReadIndex): the watermark then is linearizable.
+    pub async fn linearize(&self, deadline: Instant) -> Result<Watermark, ReadRefused> {
+        if let GroupHealth::Broken(why) = self.health() {
+            return Err(ReadRefused::Broken(why));
+        }
+        let leads = matches!(self.role(), Role::Leading { .. });
+        if leads && (planted!(NoReadIndex) || planted!(ServeDeposed)) {
+            return Ok(self.watermark());
+        }
+        self.inner.liveness.quiescence.end();
+        let handle = &self.inner.raft;
+        let confirmed = handle
+            .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await });
+        match timeout_at(deadline, confirmed).await {
+            Ok(Ok(_read_log_id)) => Ok(self.watermark()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
+                let leader = forward.leader_id.map(|id| Member::of(id).node);
+                Err(ReadRefused::NotLeader { leader })
+            }
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
+                Err(ReadRefused::TimedOut)
+            }
+            Ok(Err(RaftError::Fatal(fatal))) => Err(ReadRefused::Broken(fatal.to_string())),
+            Err(_elapsed) => Err(ReadRefused::TimedOut),
+        }
+    }
+
+    /// Reads committed record batches, starting with the one that contains `from`, up to `bytes_max` bytes. Returns at
+    /// least one batch if `from` is below the high watermark, and none if it is below the log start offset.
+    pub async fn read(&self, from: Offset, bytes_max: usize) -> io::Result<Vec<RecordBatch>> {
+        let watermark = self.watermark();
+        if from < watermark.log_start || from >= watermark.high_watermark {
+            return Ok(Vec::new());
+        }
+        let log = self.inner.log.clone();
+        let is_cached = log.is_offset_cached(from);
+        let read = move || log.read(from, watermark.high_watermark, bytes_max);
+        let payloads = if is_cached { read()? } else { blocking(read).await? };
+        let stored = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
+        payloads.into_iter().map(stored).collect()
+    }
+
+    /// Returns the header of the first committed data entry that ends after `from` and whose max timestamp is at least
+    /// `timestamp`.
+    pub async fn find_timestamp(&self, timestamp: i64, from: Offset) -> io::Result<Option<Header>> {
+        let watermark = self.watermark();
+        let log = self.inner.log.clone();
+        let found = blocking(move || log.find_timestamp(timestamp, from)).await?;
+        Ok(found.filter(|header| header.next_offset() <= watermark.high_watermark))
+    }
+
+    /// Starts a leadership transfer to an in-sync voter and returns without waiting for it to complete. Returns
+    /// `TimedOut`, with no effect, if that follower is not in sync.
+    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadRefused> {
+        let Some(replicas) = self.replicas() else {
+            return Err(ReadRefused::NotLeader { leader: self.leader() });
+        };
+        let can = |replica: &&ReplicaProgress| {
+            replica.member.node == to && replica.voter && replica.in_sync
+        };
+        let Some(successor) = replicas.iter().find(can) else {
+            return Err(ReadRefused::TimedOut);
+        };
+        self.inner.liveness.quiescence.forbid_in(self.role().term());
+        self.inner.liveness.wake();
+        let to = successor.member.raft_id();
+        let asking =
+            self.inner.raft.call(|raft| async move { raft.trigger().transfer_leader(to).await });
+        asking.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
+    }
+
+    /// Returns the progress of each follower, or `None` if this replica is not the leader.
+    pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
+        let confirming = self.inner.liveness.quiescence.confirming(self.inner.timing.election_max);
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let replication = metrics.replication.as_ref()?;
+        let committed = metrics.local_committed.map_or(0, |committed| committed.index);
+        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let lately = self.inner.timing.election_max;
+        let heard = |node: &u64| {
+            let at = metrics.heartbeat.as_ref().and_then(|all| all.get(node));
+            at.and_then(Option::as_ref).is_some_and(|at| at.elapsed() < lately)
+        };
+        let followers = replication.iter().filter(|(id, _)| **id != self.inner.member.raft_id());
+        Some(
+            followers
+                .map(|(node, matching)| {
+                    let matching = matching.map(|matching| Index::new(matching.index));
+                    let alive = heard(node) || confirming.contains(&Member::of(*node));
+                    let committed = Index::new(committed);
+                    ReplicaProgress {
+                        member: Member::of(*node),
+                        voter: voters.contains(node),
+                        matching,
+                        alive,
+                        in_sync: alive && matching.is_some_and(|has| self.is_close(has, committed)),
+                    }
+                })
+                .collect(),
+        )
+    }
+
+    /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to count as in sync.
+    fn is_close(&self, matching: Index, committed: Index) -> bool {
+        if matching >= committed {
+            return true;
+        }
+        let lag = committed.get() - matching.get();
+        if lag > IN_SYNC_LAG_ENTRIES_MAX || self.inner.liveness.heartbeat.settled() > Some(matching)
+        {
+            return false;
+        }
+        let lacking = matching.next()..committed.next();
+        let count = usize::try_from(lag).unwrap_or(usize::MAX);
+        // If the log cannot be read, the lag is unknown, so treat the follower as out of sync.
+        let Ok(headers) = self.inner.log.headers(lacking, count) else { return false };
+        let bytes: u64 = headers.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
+        bytes <= IN_SYNC_LAG_BYTES_MAX
+    }
+}

@@ -1,0 +1,233 @@
+//! Merges small batches into one entry if they arrive while an earlier batch is being replicated.
+//!
+//! They would share the next replication round anyway. As one batch they also share a write on the leader, a frame on
+//! each disk and a batch header. This is the batching of a Kafka producer, done on the leader for callers that send
+//! records one at a time.
+//!
+//! ```text
+//!   nothing in flight ──▶ the batch is proposed immediately, unchanged
+//!   else ──▶ it joins the open merge ──▶ proposed after the in-flight one (see `linger`), when full, or after WAIT_MAX
+//! ```
+//!
+//! A merge is proposed only once. If it definitely did not enter the log, each of its batches is proposed individually,
+//! so a rejection always applies to a single batch.
+
+mod linger;
+
+use super::proposal::{ProposalProgress, propose_alone, propose_once};
+use super::state::Inner;
+use crate::{Acks, Appended, Outcome, Payload, Proposal};
+use linger::Linger;
+use protocol::batch::{BatchBuilder, Compression, RecordBatch};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use storage::planted;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The largest merged batch: the default `batch.size` of Kafka's producers.
+const MERGED_BYTES_MAX: usize = 16 << 10;
+/// A batch counts as small if this many batches of its size fit into a merged batch.
+const BATCHES_MIN: usize = 4;
+/// The maximum time a merge waits for the previous one, which a slow disk or a lost quorum can delay for seconds.
+const WAIT_MAX: Duration = Duration::from_millis(25);
+
+/// The merge state of one group.
+pub(crate) struct Merger {
+    /// A single permit, held by the small batch or merge that is in flight.
+    under_way: Semaphore,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    open: Option<OpenMerge>,
+    /// The number of batches for which the open merge still lingers. The sender is dropped when the last one arrives.
+    awaited: Option<(usize, oneshot::Sender<()>)>,
+    linger: Linger,
+}
+
+/// A merge that still accepts batches, and the channel to the task that proposes it.
+struct OpenMerge {
+    merge: Merge,
+    closed: oneshot::Sender<Merge>,
+}
+
+#[derive(Default)]
+struct Merge {
+    records: BatchBuilder,
+    waiters: Vec<Waiter>,
+    progress: Arc<ProposalProgress>,
+}
+
+/// The proposer of one batch of a merge.
+struct Waiter {
+    /// The number of records in the merge that precede this batch.
+    delta: u32,
+    deadline: Instant,
+    /// Receives `None` if the merge is definitely not in the log.
+    outcome: oneshot::Sender<Option<Outcome>>,
+}
+
+/// A proposal whose batch may be merged with others.
+pub(crate) struct MergeableProposal<'a> {
+    proposal: &'a Proposal,
+    batch: &'a RecordBatch,
+    merged_bytes_max: usize,
+    deadline: Instant,
+}
+
+/// Whether a small batch is proposed on its own or as part of a merge.
+enum MergeDecision<'a> {
+    Alone(SemaphorePermit<'a>),
+    Merged(oneshot::Receiver<Option<Outcome>>),
+}
+
+impl Default for Merger {
+    fn default() -> Self {
+        Self { under_way: Semaphore::new(1), state: Mutex::default() }
+    }
+}
+
+impl Merger {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a batch is checked before it is merged under this lock")
+    }
+
+    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `took`. Returns a future
+    /// that waits for the same number again, or `None` if lingering is not worthwhile.
+    fn linger(&self, batches: usize, took: Duration) -> Option<impl Future<Output = ()>> {
+        let mut state = self.state();
+        let at_most = state.linger.after(batches, took, Instant::now())?;
+        let (last, have_come) = oneshot::channel();
+        state.awaited = Some((batches, last));
+        Some(async move {
+            let were_in_time = timeout(at_most, have_come).await.is_ok();
+            self.state().linger.ended(were_in_time, Instant::now());
+        })
+    }
+}
+
+impl OpenMerge {
+    /// Opens a merge. A separate task proposes it, because any of its proposers may be cancelled.
+    fn new(group: &Arc<Inner>, merger: &Arc<Merger>) -> Self {
+        let (closed, merge) = oneshot::channel();
+        group.tasks.spawn(run(Arc::clone(group), Arc::clone(merger), merge));
+        Self { merge: Merge::default(), closed }
+    }
+
+    fn close(self) {
+        // If the task is gone, the process is shutting down, and the waiters see their channels close.
+        drop(self.closed.send(self.merge));
+    }
+}
+
+impl Waiter {
+    fn answer(self, of_merge: &Outcome) {
+        let own = match of_merge {
+            Outcome::Appended(merged) => {
+                let base_offset = merged.base_offset.plus(u64::from(self.delta));
+                Some(Outcome::Appended(Appended { base_offset, ..merged.clone() }))
+            }
+            Outcome::Unknown(_) => Some(of_merge.clone()),
+            Outcome::NotAppended(_) => None,
+        };
+        // The proposer may have given up.
+        drop(self.outcome.send(own));
+    }
+}
+
+impl<'a> MergeableProposal<'a> {
+    /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time left to wait for
+    /// other batches.
+    pub(crate) fn of(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
+        let Payload::Batch(batch) = &proposal.payload else { return None };
+        let merged_bytes_max = proposal.merged_bytes_max.min(MERGED_BYTES_MAX);
+        let is_small = batch.is_mergeable()
+            && BatchBuilder::merged_bytes_max(batch) <= merged_bytes_max / BATCHES_MIN
+            && proposal.expected_end.is_none()
+            && proposal.acks == Acks::Quorum
+            && deadline > Instant::now() + 2 * WAIT_MAX;
+        is_small.then_some(Self { proposal, batch, merged_bytes_max, deadline })
+    }
+
+    /// Proposes the batch and returns its outcome by the deadline.
+    pub(crate) async fn propose(
+        self,
+        group: &Arc<Inner>,
+        merger: &Arc<Merger>,
+        progress: &ProposalProgress,
+    ) -> Outcome {
+        let _under_way = match self.join(group, merger, progress) {
+            MergeDecision::Alone(permit) => Some(permit),
+            MergeDecision::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
+                Ok(Ok(Some(outcome))) => return outcome,
+                Ok(Ok(None)) => None,
+                Ok(Err(_dropped)) => {
+                    return Outcome::Unknown("the node stopped during the write".into());
+                }
+                Err(_elapsed) => return Outcome::Unknown("the deadline passed".into()),
+            },
+        };
+        propose_alone(group, self.proposal.clone(), None, self.deadline, progress).await
+    }
+
+    /// Adds the batch to the open merge, unless nothing is in flight.
+    fn join<'g>(
+        &self,
+        group: &Arc<Inner>,
+        merger: &'g Arc<Merger>,
+        progress: &ProposalProgress,
+    ) -> MergeDecision<'g> {
+        let State { open, awaited, .. } = &mut *merger.state();
+        if open.is_none()
+            && let Ok(permit) = merger.under_way.try_acquire()
+        {
+            return MergeDecision::Alone(permit);
+        }
+        awaited.take_if(|(count, _)| {
+            *count -= 1;
+            *count == 0
+        });
+        let room = self.merged_bytes_max - BatchBuilder::merged_bytes_max(self.batch);
+        if let Some(full) = open.take_if(|open| open.merge.records.len_bytes() > room) {
+            full.close();
+        }
+        let OpenMerge { merge, .. } = open.get_or_insert_with(|| OpenMerge::new(group, merger));
+        let delta = if planted!(MergedOffsets) { 0 } else { merge.records.record_count() };
+        let (outcome, heard) = oneshot::channel();
+        merge.records.merge(self.batch);
+        merge.waiters.push(Waiter { delta, deadline: self.deadline, outcome });
+        progress.follow(&merge.progress);
+        MergeDecision::Merged(heard)
+    }
+}
+
+/// Waits until the merge is due, proposes it, and sends the outcome to its proposers.
+async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiver<Merge>) {
+    let (merge, under_way) = tokio::select! {
+        biased;
+        full = &mut closed => (full, None),
+        turn = timeout(WAIT_MAX, merger.under_way.acquire()) => {
+            // If this merge became full just now, the next one is closed early.
+            if let Some(open) = merger.state().open.take() {
+                open.close();
+            }
+            (closed.await, turn.ok())
+        }
+    };
+    let Merge { records, waiters, progress } = merge.expect("an open merge ends by being closed");
+    let deadlines = || waiters.iter().map(|waiter| waiter.deadline);
+    let (earliest, latest) = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
+    let (batch, began) = (records.finish(Compression::None), Instant::now());
+    let outcome = propose_once(&group, batch, earliest, latest, &progress).await;
+    // Start counting before responding: the first caller may send its next batch before the last caller gets its
+    // response.
+    let linger = under_way.as_ref().and_then(|_| merger.linger(waiters.len(), began.elapsed()));
+    for waiter in waiters {
+        waiter.answer(&outcome);
+    }
+    if let Some(linger) = linger {
+        linger.await;
+    }
+}

@@ -1,0 +1,535 @@
+//! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
+
+use super::state::{GroupHealth, Inner};
+use crate::adapter::config::{ApplyResult, ProposedData, Types};
+use crate::adapter::machine::trim_payload;
+use crate::adapter::ticket::{
+    AppendLockGuard, AssignedPosition, Completion, EarlyAckStage, ProposalObserver,
+    ProposalResources, ProposalTracker, Timeline,
+};
+use crate::followers::FollowerObserver;
+use crate::{Acks, Appended, Member, NodeId, NotAppended, Outcome, Role};
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
+use openraft::raft::ClientWriteResult;
+use protocol::batch::RecordBatch;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use storage::{EntryKind, Offset, Term, planted};
+use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, oneshot};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// The maximum delay between attempts while the leader's lease is expired (its group was quiescent, it was just
+/// elected, or its disk stalled).
+const LEASE_RETRY: Duration = Duration::from_millis(20);
+
+/// The content of a proposal.
+#[derive(Debug, Clone)]
+pub enum Payload {
+    /// Records, which get the next offsets.
+    Batch(RecordBatch),
+    /// A command, in the encoding of the group's state machine.
+    Command(Bytes),
+    /// A new log start offset.
+    Trim(Offset),
+}
+
+/// An entry to append.
+#[derive(Debug, Clone)]
+pub struct Proposal {
+    /// The content to append.
+    pub payload: Payload,
+    /// The stage at which the proposal is acknowledged.
+    pub acks: Acks,
+    /// Append only if the next record would get exactly this offset.
+    pub expected_end: Option<Offset>,
+    /// The maximum size in bytes of a merged batch that this batch may become part of; 0 disables merging.
+    pub merged_bytes_max: usize,
+}
+
+impl Proposal {
+    /// Creates a proposal for a command, acknowledged once it is committed and applied.
+    pub fn command(command: Vec<u8>) -> Self {
+        Self::by_quorum(Payload::Command(command.into()))
+    }
+
+    pub(crate) fn by_quorum(payload: Payload) -> Self {
+        Self { payload, acks: Acks::Quorum, expected_end: None, merged_bytes_max: 0 }
+    }
+}
+
+impl Payload {
+    /// Returns the kind and payload of the log entry.
+    fn into_entry(self) -> (EntryKind, Bytes) {
+        match self {
+            Self::Batch(batch) => (EntryKind::Data, batch.into_bytes()),
+            Self::Command(command) => (EntryKind::Command, command),
+            Self::Trim(offset) => (EntryKind::Trim, trim_payload(offset)),
+        }
+    }
+}
+
+/// The constraints that order a proposal relative to other proposals of the upper layer.
+pub struct Ordered {
+    /// Append only in this term, because the state from which the order was derived is valid only within it.
+    pub term: Term,
+    /// The observer of the proposal. The next proposal in the order may be made only after this one is placed in the
+    /// log. Until then, openraft may still reject it, for example because the lease expired, and accept a later one.
+    pub observer: Arc<dyn ProposalObserver>,
+}
+
+/// The progress of a proposal, which remains available after the proposer stops waiting.
+#[derive(Default)]
+pub struct ProposalProgress {
+    followers: Option<Arc<dyn FollowerObserver>>,
+    /// The ticket of the latest attempt.
+    ticket: Mutex<Option<Arc<ProposalTracker>>>,
+    /// The progress of the merge that the proposal joined, used until the proposal has its own ticket.
+    merge: OnceLock<Arc<Self>>,
+}
+
+impl ProposalProgress {
+    /// Creates the progress for a future proposal. The observer `followers` is notified as followers store it.
+    pub fn new(followers: Option<Arc<dyn FollowerObserver>>) -> Self {
+        Self { followers, ..Self::default() }
+    }
+
+    /// Returns the times at which the proposal reached each stage.
+    pub fn timeline(&self) -> Timeline {
+        let ticket = self.ticket.lock().expect("nothing panics under this lock");
+        match (&*ticket, self.merge.get()) {
+            (Some(ticket), _) => ticket.timeline(),
+            (None, Some(merge)) => merge.timeline(),
+            (None, None) => Timeline::default(),
+        }
+    }
+
+    pub(super) fn has_follower_observer(&self) -> bool {
+        self.followers.is_some()
+    }
+
+    pub(crate) fn follow(&self, merge: &Arc<Self>) {
+        self.merge.get_or_init(|| Arc::clone(merge));
+    }
+
+    fn begin(&self, ticket: ProposalTracker) -> Arc<ProposalTracker> {
+        let ticket = Arc::new(ticket.with_followers(self.followers.clone()));
+        *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
+        ticket
+    }
+}
+
+/// A rejection after which the proposal is definitely not in the log.
+struct ProposalRejection(NotAppended);
+
+impl From<ProposalRejection> for Outcome {
+    fn from(ProposalRejection(why): ProposalRejection) -> Self {
+        Self::NotAppended(why)
+    }
+}
+
+/// The result of one attempt to submit a proposal to openraft.
+enum SubmitOutcome {
+    For(Outcome),
+    /// The lease had expired. The proposal's resources are returned for another attempt.
+    LeaseStale(ProposalResources),
+}
+
+type ProposalCompletion = (ClientWriteResult<Types>, ProposalResources);
+
+/// Proposes an entry without merging it with others.
+pub(crate) async fn propose_alone(
+    group: &Arc<Inner>,
+    proposal: Proposal,
+    ordered: Option<Ordered>,
+    deadline: Instant,
+    progress: &ProposalProgress,
+) -> Outcome {
+    let Proposal { payload, acks, expected_end, .. } = proposal;
+    let (kind, payload) = payload.into_entry();
+    let write = PreparedProposal { kind, payload, acks, progress };
+    let admitted = match admit(group, &write, expected_end, deadline).await {
+        Ok(admitted) => admitted,
+        Err(refused) => return refused.into(),
+    };
+    let AdmittedProposal { term, bytes, turn } = admitted;
+    let observer = match ordered {
+        Some(ordered) if ordered.term != term => return not_leader(None).into(),
+        Some(ordered) => Some(ordered.observer),
+        None => None,
+    };
+    append(group, write, term, ProposalResources { bytes, turn, observer }, deadline).await
+}
+
+/// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
+/// `deadline`.
+pub(crate) async fn propose_once(
+    group: &Arc<Inner>,
+    batch: RecordBatch,
+    admit_by: Instant,
+    deadline: Instant,
+    progress: &ProposalProgress,
+) -> Outcome {
+    let (kind, payload) = Payload::Batch(batch).into_entry();
+    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
+    let AdmittedProposal { term, bytes, turn } = match admit(group, &write, None, admit_by).await {
+        Ok(admitted) => admitted,
+        Err(refused) => return refused.into(),
+    };
+    group.liveness.quiescence.end();
+    match attempt(group, &write, term, ProposalResources { bytes, turn, observer: None }, deadline)
+        .await
+    {
+        SubmitOutcome::For(outcome) => outcome,
+        SubmitOutcome::LeaseStale(_) => not_leader(None).into(),
+    }
+}
+
+/// A proposal in the form in which it is written to the log.
+struct PreparedProposal<'a> {
+    kind: EntryKind,
+    payload: Bytes,
+    acks: Acks,
+    progress: &'a ProposalProgress,
+}
+
+/// The term and resources of a proposal that has passed admission.
+struct AdmittedProposal {
+    term: Term,
+    bytes: OwnedSemaphorePermit,
+    turn: Option<AppendLockGuard>,
+}
+
+/// Performs all checks and reservations that precede submission to the core. Any failure here is definite.
+async fn admit(
+    group: &Arc<Inner>,
+    write: &PreparedProposal<'_>,
+    expected_end: Option<Offset>,
+    deadline: Instant,
+) -> Result<AdmittedProposal, ProposalRejection> {
+    leading(group, deadline).await?;
+    let bytes = group.room.take(write.payload.len(), deadline).await.map_err(ProposalRejection)?;
+    let turn = match (write.kind, expected_end) {
+        (_, Some(_)) => Some(AppendLockGuard::Alone(alone(group, deadline).await?)),
+        (EntryKind::Data, None) => Some(shared(group, deadline).await?),
+        (_, None) => None,
+    };
+    // Read the term before checking the log end offset. If another leader appends after the check, the term changes and
+    // the core rejects the proposal.
+    let term = leading(group, deadline).await?;
+    if let Some(expected) = expected_end {
+        ends_at(group, expected)?;
+    }
+    Ok(AdmittedProposal { term, bytes, turn })
+}
+
+/// Returns the term in which this replica is leader. Waits while it is elected but not ready to serve.
+pub(crate) async fn leading_term(
+    group: &Arc<Inner>,
+    deadline: Instant,
+) -> Result<Term, NotAppended> {
+    leading(group, deadline).await.map_err(|ProposalRejection(why)| why)
+}
+
+async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, ProposalRejection> {
+    if let GroupHealth::Broken(why) = group.health() {
+        return Err(ProposalRejection(NotAppended::Broken(why)));
+    }
+    if group.closing.is_cancelled() {
+        return Err(ProposalRejection(NotAppended::ShuttingDown));
+    }
+    if let Role::Leading { term } = *group.role.borrow() {
+        return Ok(term);
+    }
+    let mut roles = group.role.subscribe();
+    let settled = roles.wait_for(|role| !matches!(role, Role::Taking { .. }));
+    let role = match timeout_at(deadline, settled).await {
+        Ok(Ok(role)) => *role,
+        Ok(Err(_)) => return Err(ProposalRejection(NotAppended::ShuttingDown)),
+        Err(_elapsed) => return Err(not_leader(None)),
+    };
+    match role {
+        Role::Leading { term } => Ok(term),
+        Role::Following { leader, .. } => Err(not_leader(leader)),
+        Role::Electing { .. } | Role::Taking { .. } => Err(not_leader(None)),
+    }
+}
+
+fn not_leader(leader: Option<NodeId>) -> ProposalRejection {
+    ProposalRejection(NotAppended::NotLeader { leader })
+}
+
+async fn shared(
+    group: &Arc<Inner>,
+    deadline: Instant,
+) -> Result<AppendLockGuard, ProposalRejection> {
+    match timeout_at(deadline, Arc::clone(&group.turns).read_owned()).await {
+        Ok(turn) => Ok(AppendLockGuard::Shared(turn)),
+        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
+    }
+}
+
+/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is stable.
+async fn alone(
+    group: &Arc<Inner>,
+    deadline: Instant,
+) -> Result<OwnedRwLockWriteGuard<()>, ProposalRejection> {
+    match timeout_at(deadline, Arc::clone(&group.turns).write_owned()).await {
+        Ok(turn) => Ok(turn),
+        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
+    }
+}
+
+/// Proposes `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or returns
+/// the outcome of the first batch that was not. Batches before that one may have been appended.
+pub(crate) async fn propose_sequence(
+    group: &Arc<Inner>,
+    batches: Vec<RecordBatch>,
+    begin: Offset,
+    deadline: Instant,
+) -> Outcome {
+    let admitted = async {
+        leading(group, deadline).await?;
+        let turn = alone(group, deadline).await?;
+        let term = leading(group, deadline).await?;
+        if !planted!(CopyUnchecked) {
+            ends_at(group, begin)?;
+        }
+        Ok((Arc::new(turn), term))
+    };
+    let (turn, term) = match admitted.await {
+        Ok(admitted) => admitted,
+        Err(ProposalRejection(why)) => return Outcome::NotAppended(why),
+    };
+    let mut ends = SequenceOutcomes::default();
+    let mut running = FuturesUnordered::new();
+    for batch in batches {
+        let (observer, placed) = AppendNotifier::new();
+        running.push(append_next(group, batch, term, Arc::clone(&turn), observer, deadline));
+        // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
+        // release their budget.
+        tokio::pin!(placed);
+        let is_placed = loop {
+            tokio::select! {
+                biased;
+                place = &mut placed => break place.is_ok(),
+                Some(outcome) = running.next() => ends.note(outcome),
+            }
+            if ends.failed.is_some() {
+                break false;
+            }
+        };
+        if !is_placed {
+            break;
+        }
+    }
+    while let Some(outcome) = running.next().await {
+        ends.note(outcome);
+    }
+    ends.failed.or(ends.last.map(Outcome::Appended)).expect("a sequence has a batch")
+}
+
+/// Proposes the next batch of a sequence.
+async fn append_next(
+    group: &Arc<Inner>,
+    batch: RecordBatch,
+    term: Term,
+    turn: Arc<OwnedRwLockWriteGuard<()>>,
+    observer: AppendNotifier,
+    deadline: Instant,
+) -> Outcome {
+    let progress = &ProposalProgress::default();
+    let (kind, payload) = (EntryKind::Data, batch.into_bytes());
+    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
+    let bytes = match group.room.take(write.payload.len(), deadline).await {
+        Ok(bytes) => bytes,
+        Err(why) => return why.into_outcome(),
+    };
+    let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
+    let held = ProposalResources { bytes, turn: Some(AppendLockGuard::Together(turn)), observer };
+    append(group, write, term, held, deadline).await
+}
+
+/// The combined outcomes of the batches of a sequence.
+#[derive(Default)]
+struct SequenceOutcomes {
+    /// The last batch that was appended.
+    last: Option<Appended>,
+    /// The first outcome that was a failure or unknown.
+    failed: Option<Outcome>,
+}
+
+impl SequenceOutcomes {
+    fn note(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Appended(at) => {
+                let is_later = |last: &Appended| last.position.index < at.position.index;
+                if self.last.as_ref().is_none_or(is_later) {
+                    self.last = Some(at);
+                }
+            }
+            Outcome::NotAppended(_) | Outcome::Unknown(_) => {
+                self.failed.get_or_insert(outcome);
+            }
+        }
+    }
+}
+
+/// An observer that signals when a proposal has been placed in the log.
+struct AppendNotifier(Mutex<Option<oneshot::Sender<()>>>);
+
+impl AppendNotifier {
+    fn new() -> (Self, oneshot::Receiver<()>) {
+        let (tell, heard) = oneshot::channel();
+        (Self(Mutex::new(Some(tell))), heard)
+    }
+}
+
+impl ProposalObserver for AppendNotifier {
+    fn submitted(&self) {}
+
+    fn placed(&self, _base_offset: Offset) {
+        let tell = self.0.lock().expect("nothing panics under this lock").take();
+        // The proposer may have given up.
+        tell.and_then(|tell| tell.send(()).ok());
+    }
+}
+
+fn ends_at(group: &Inner, expected: Offset) -> Result<(), ProposalRejection> {
+    let end = group.log.state().next_offset;
+    if end == expected { Ok(()) } else { Err(ProposalRejection(NotAppended::Conflict { end })) }
+}
+
+/// Submits the proposal to the core, retrying while the lease is expired, until the deadline.
+async fn append(
+    group: &Arc<Inner>,
+    write: PreparedProposal<'_>,
+    term: Term,
+    mut held: ProposalResources,
+    deadline: Instant,
+) -> Outcome {
+    group.liveness.quiescence.end();
+    loop {
+        match attempt(group, &write, term, held, deadline).await {
+            SubmitOutcome::For(outcome) => return outcome,
+            SubmitOutcome::LeaseStale(back) => held = back,
+        }
+        // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
+        group.liveness.send_heartbeat();
+        group.gets_lease(deadline.min(Instant::now() + LEASE_RETRY)).await;
+        if Instant::now() >= deadline {
+            return not_leader(None).into();
+        }
+    }
+}
+
+async fn attempt(
+    group: &Arc<Inner>,
+    write: &PreparedProposal<'_>,
+    term: Term,
+    held: ProposalResources,
+    deadline: Instant,
+) -> SubmitOutcome {
+    let alone = planted!(AckOnLeaderAlone) && write.kind == EntryKind::Data;
+    let acks = if alone { Acks::Leader } else { write.acks };
+    let (ticket, heard) = match acks {
+        Acks::Quorum => (ProposalTracker::new(), None),
+        Acks::Leader => with_some(ProposalTracker::early(EarlyAckStage::Flushed)),
+        Acks::None => with_some(ProposalTracker::early(EarlyAckStage::Appended)),
+    };
+    let ticket = write.progress.begin(ticket.with_witness(held.observer.clone()));
+    let (completion, ended) = Completion::new(held);
+    let data = ProposedData {
+        kind: write.kind,
+        payload: write.payload.clone(),
+        placed: None,
+        ticket: Some(Arc::clone(&ticket)),
+    };
+    let writing = group.raft.call(|raft| async move {
+        raft.write(data).with_leader(term.get()).responder(completion).await
+    });
+    match timeout_at(deadline, writing).await {
+        Ok(Ok(())) => {}
+        Ok(Err(_fatal)) => return SubmitOutcome::For(group.stopped().into_outcome()),
+        // The core's queue stayed full, so the core never saw the proposal.
+        Err(_elapsed) => return SubmitOutcome::For(Outcome::NotAppended(NotAppended::Busy)),
+    }
+    let deadline_passed = sleep_until(deadline);
+    tokio::select! {
+        biased;
+        ended = ended => ending(group, ended, &ticket),
+        place = early(heard) => SubmitOutcome::For(Outcome::Appended(appended(place, Vec::new()))),
+        () = deadline_passed => SubmitOutcome::For(match ticket.placed() {
+            Some(place) if planted!(AckTruncated) => Outcome::Appended(appended(place, Vec::new())),
+            _ => Outcome::Unknown("the deadline passed".into()),
+        }),
+    }
+}
+
+fn with_some<A, B>((first, second): (A, B)) -> (A, Option<B>) {
+    (first, Some(second))
+}
+
+/// Waits for the early acknowledgement. Never completes if none was requested or the ticket was dropped; `ended` then
+/// provides the outcome.
+async fn early(heard: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
+    match heard {
+        Some(heard) => match heard.await {
+            Ok(place) => place,
+            Err(_gone) => std::future::pending().await,
+        },
+        None => std::future::pending().await,
+    }
+}
+
+fn appended(place: AssignedPosition, answer: Vec<u8>) -> Appended {
+    Appended { position: place.position, base_offset: place.base_offset, answer }
+}
+
+/// Combines openraft's result with the ticket to determine the outcome.
+fn ending(
+    group: &Arc<Inner>,
+    ended: Result<ProposalCompletion, oneshot::error::RecvError>,
+    ticket: &ProposalTracker,
+) -> SubmitOutcome {
+    let outcome = match ended {
+        Ok((Ok(written), _)) => {
+            let position = crate::adapter::config::position(&written.log_id);
+            let ApplyResult { base_offset, reply, committed } = written.data;
+            ticket.commit(committed, group.replica.followers.first_with(position));
+            Outcome::Appended(appended(AssignedPosition { position, base_offset }, reply))
+        }
+        // openraft returns this only for a proposal without an index. If it ever did so for one submitted to the log,
+        // neither reporting "not appended" nor retrying would be correct.
+        Ok((Err(ClientWriteError::ForwardToLeader(forward)), held)) if !ticket.submitted() => {
+            return refused(&forward, held);
+        }
+        Ok((Err(error), _)) => match ticket.placed() {
+            Some(place) if planted!(AckTruncated) => Outcome::Appended(appended(place, Vec::new())),
+            _ => Outcome::Unknown(error.to_string()),
+        },
+        Err(_dropped) if ticket.submitted() => {
+            Outcome::Unknown("the group stopped before the entry was committed".into())
+        }
+        Err(_dropped) => group.stopped().into_outcome(),
+    };
+    SubmitOutcome::For(outcome)
+}
+
+/// Handles a proposal that openraft rejected before assigning it an index.
+fn refused(forward: &ForwardToLeader<Types>, held: ProposalResources) -> SubmitOutcome {
+    match forward.reason {
+        ForwardReason::LeaseExpired => SubmitOutcome::LeaseStale(held),
+        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+            SubmitOutcome::For(not_leader(forward.leader_id.map(|id| Member::of(id).node)).into())
+        }
+    }
+}
+
+impl NotAppended {
+    fn into_outcome(self) -> Outcome {
+        Outcome::NotAppended(self)
+    }
+}

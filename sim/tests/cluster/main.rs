@@ -1,0 +1,74 @@
+//! Deterministic simulation of complete servers, on one thread and in simulated time.
+//!
+//! It covers brokers, metadata, group coordinators, HTTP and the Kafka protocol. One seed determines all disk and
+//! network faults. The clients and the history checker are those of the fault injection harness.
+//!
+//! ```text
+//!   cluster ── runs the nodes, injects and repairs faults, checks recovery
+//!     ├── member ── a node: the server on a machine
+//!     ├── operation ── lost disks, brokers that join and leave, upgrades
+//!     ├── drill ─── guarantees that histories cannot show
+//!     ├── outside ─ how clients and attackers reach the nodes
+//!     ├── sasl ──── clients that authenticate with a password
+//!     ├── membership ── invariants of Raft group membership
+//!     ├── round ─── a topic, clients, faults, and the history that is checked
+//!     └── the crate `simulation` ── machines, network, time; a process for each seed
+//! ```
+//!
+//! See `cargo test --workspace --test cluster -- --help` for usage, and `docs/internals/simulation.md` for coverage.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::as_conversions,
+    clippy::large_futures,
+    missing_docs,
+    unreachable_pub,
+    reason = "a test fails by panicking"
+)]
+
+mod cluster;
+mod copies;
+mod faults;
+mod member;
+mod membership;
+mod outside;
+mod round;
+mod sasl;
+
+use cluster::Cluster;
+use faults::State;
+use futures::FutureExt;
+use raft::NodeId;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use round::Round;
+use simulation::{Run, Simulation, Summary};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+fn main() -> ExitCode {
+    let simulation = Simulation {
+        package: "cluster",
+        minutes: 5,
+        repeated: (1, 1),
+        states: &State::NAMES,
+        simulate: |run| simulate(run).boxed_local(),
+    };
+    simulation.main()
+}
+
+async fn simulate(run: Run) -> Summary {
+    let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
+    jepsen::patience::simulate_time();
+    let mut chance = StdRng::seed_from_u64(seed);
+    let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][chance.random_range(0..4)]).map(NodeId).collect();
+    let mut cluster = Cluster::new(chance.random(), nodes, &run);
+    cluster.start_all().await;
+    cluster.settle().await;
+    let mut totals = round::Totals::default();
+    while trace.seconds() < time.as_secs_f64() {
+        Round::draw(&mut chance, totals.rounds).play(&mut cluster, &mut totals).await;
+    }
+    Summary { nodes: cluster.nodes().len(), figures: totals.figures(), coverage: cluster.coverage }
+}

@@ -1,0 +1,109 @@
+//! Deterministic simulation of whole clusters on one thread with simulated time. It runs this workspace's Raft groups,
+//! logs and transport on disks and a network whose faults are determined by a seed. The same seed produces the same
+//! run.
+//!
+//! ```text
+//!   cluster ── faults and repairs; finally repairs everything and compares all replicas
+//!     ├── clients ─ ledger ── proposal outcomes, and the value read at each offset
+//!     ├── member ── a node: the process on a machine
+//!     └── the crate `simulation` ── machines, network, time; a process for each seed
+//! ```
+//!
+//! For usage, run `cargo test --workspace --test raft -- --help`. See `docs/internals/simulation.md` for coverage.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::as_conversions,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    clippy::exit,
+    missing_docs,
+    unreachable_pub,
+    reason = "a test fails by panicking"
+)]
+
+mod clients;
+mod cluster;
+mod faults;
+mod ledger;
+mod member;
+mod placement;
+
+use clients::{Counts, Service};
+use cluster::Cluster;
+use faults::State;
+use futures::FutureExt;
+use ledger::Ledger;
+use member::Surroundings;
+use raft::{NodeId, Role};
+use raft_testkit::invariants::History;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use simulation::{Run, Schedule, Simulation, Summary, Wires};
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio_util::task::TaskTracker;
+
+fn main() -> ExitCode {
+    let simulation = Simulation {
+        package: "raft",
+        minutes: 5,
+        repeated: (1, 1),
+        states: &State::NAMES,
+        simulate: |run| simulate(run).boxed_local(),
+    };
+    simulation.main()
+}
+
+async fn simulate(run: Run) -> Summary {
+    let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
+    let mut chance = StdRng::seed_from_u64(seed);
+    // With more nodes than voters replicas can move.
+    let (count, voters) = [(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)][chance.random_range(0..5)];
+    let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
+    let groups = cluster::groups(&nodes, chance.random_range(1..=4), voters);
+    let around = Surroundings {
+        wires: Wires::new(chance.random(), &nodes, Arc::clone(&trace)),
+        trace: Arc::clone(&trace),
+        history: History::default(),
+        tasks: TaskTracker::new(),
+        engine: run.engine,
+        nodes,
+    };
+    let service = Arc::new(Service {
+        nodes: Mutex::default(),
+        ledgers: groups.iter().map(|group| (group.id(), Mutex::new(Ledger::default()))).collect(),
+        trims: chance.random_range(0..3) > 0,
+        counts: Mutex::default(),
+        trace: Arc::clone(&trace),
+    });
+    let schedule = Schedule::new(&run, &around.nodes);
+    let mut cluster =
+        Cluster::new(chance.random(), groups, Arc::clone(&service), around.clone(), schedule);
+    cluster.start_all().await;
+    let mut round = 0;
+    while trace.seconds() < time.as_secs_f64() {
+        round += 1;
+        cluster.round(round, Duration::from_secs(chance.random_range(10..60))).await;
+    }
+    cluster.rest().await;
+    let leads = |role: &Role| matches!(role, Role::Leading { .. });
+    let leaders = around.history.roles().iter().filter(|(.., role)| leads(role)).count();
+    let Counts { appended, refused, unknown, read, linearized, trimmed } =
+        *service.counts.lock().unwrap();
+    Summary {
+        nodes: around.nodes.len(),
+        figures: vec![
+            ("appended", appended),
+            ("refused", refused),
+            ("unknown", unknown),
+            ("reads", read),
+            ("linearized", linearized),
+            ("trims", trimmed),
+            ("leaders", leaders.try_into().unwrap()),
+        ],
+        coverage: cluster.coverage,
+    }
+}
