@@ -212,7 +212,7 @@ fn bench_failover_loses_no_records() {
         assert!(gaps.iter().all(|gap| gap.as_f64().unwrap() > 0.0), "{fault}");
     }
     let page = std::fs::read_to_string(page).unwrap();
-    assert!(page.starts_with("<!doctype html>") && page.contains("<svg"), "{page}");
+    assert!(page.starts_with("<!DOCTYPE html>") && page.contains("<svg"), "{page}");
     assert!(!page.contains("src=") && !page.contains("href="), "the page is self-contained");
 }
 
