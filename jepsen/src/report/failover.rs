@@ -81,10 +81,7 @@ impl Waits {
 impl fmt::Display for Waits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Waits { count, p50_ms, p99_ms, max_ms } = self;
-        write!(
-            f,
-            "{count}, median {p50_ms:.0} ms, 99 % within {p99_ms:.0} ms, at most {max_ms:.0} ms"
-        )
+        write!(f, "{count}, median {p50_ms:.0} ms, p99 {p99_ms:.0} ms, max {max_ms:.0} ms")
     }
 }
 

@@ -1,13 +1,15 @@
 //! The reports of a run: a self-contained HTML page, and machine-readable results for CI.
 
 mod availability;
+mod canvas;
 mod chart;
 mod excerpt;
 mod failover;
 mod failover_picture;
 mod junit;
-mod lanes;
 mod page;
+mod palette;
+mod timeline;
 
 pub use availability::{Gap, gaps};
 pub use excerpt::Excerpt;
@@ -32,19 +34,19 @@ pub struct Report<'a> {
 impl Report<'_> {
     /// Renders the report as an HTML page.
     pub fn html(&self) -> String {
-        page::page(self)
+        replace_control_characters(&page::page(self).into_string()) + "\n"
     }
 
     /// Renders the summary and the failover statistics as JSON.
     pub fn json(&self) -> serde_json::Result<String> {
         #[derive(Serialize)]
-        struct Told<'a> {
+        struct JsonReport<'a> {
             #[serde(flatten)]
             summary: &'a Summary,
             failovers: Failovers,
         }
         let failovers = Failovers::of(self.index);
-        serde_json::to_string_pretty(&Told { summary: self.summary, failovers })
+        serde_json::to_string_pretty(&JsonReport { summary: self.summary, failovers })
     }
 
     /// Renders the report as `JUnit` XML, with one test case per kind of anomaly.
@@ -53,22 +55,9 @@ impl Report<'_> {
     }
 }
 
-/// Escapes text for HTML and XML.
-fn escaped(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '&' => safe.push_str("&amp;"),
-            '"' => safe.push_str("&quot;"),
-            '\'' => safe.push_str("&#39;"),
-            // XML 1.0 does not allow these control characters, even when escaped.
-            '\u{0}'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' => safe.push('\u{fffd}'),
-            other => safe.push(other),
-        }
-    }
-    safe
+/// Replaces the control characters that HTML and XML 1.0 do not allow, even when escaped.
+fn replace_control_characters(markup: &str) -> String {
+    markup.replace(|c: char| c < ' ' && !matches!(c, '\t' | '\n' | '\r'), "\u{fffd}")
 }
 
 #[cfg(test)]

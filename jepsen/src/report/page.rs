@@ -1,14 +1,17 @@
 //! The HTML report: the verdict, the evidence for it, and the timeline of the run.
 
-use super::availability::{gaps, seconds, spans};
-use super::chart::{distribution, latency, put, throughput};
+use std::cmp::Reverse;
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use plotters::style::ShapeStyle;
+
+use super::availability::{Gap, gaps, seconds, spans};
 use super::failover::{Failovers, failovers};
-use super::lanes::{colour, nodes, partitions};
-use super::{Report, escaped};
-use crate::check::{Anomaly, Name, Verdict};
+use super::{Report, chart, palette, timeline};
+use crate::check::{Anomaly, Name, Summary, Verdict};
 use crate::fault::Kind;
+use crate::history::{NodeState, Outcome};
 use crate::index::Index;
-use std::fmt::Write as _;
 
 const STYLE: &str = include_str!("page.css");
 /// The maximum number of anomalies of each kind that are shown with their history lines.
@@ -16,25 +19,33 @@ const ANOMALIES_MAX: usize = 4;
 /// The maximum number of gaps that are listed, longest first.
 const GAPS_MAX: usize = 20;
 
-pub(super) fn page(report: &Report<'_>) -> String {
-    let summary = report.summary;
-    let mut page = String::new();
-    let title = format!("{} · {} · seed {}", summary.verdict, summary.workload, summary.seed);
-    put!(
-        page,
-        "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\"><title>{}</title><style>{STYLE}</style></head><body>",
-        escaped(&title)
-    );
-    verdict(report, &mut page);
-    coverage(report, &mut page);
-    anomalies(report, &mut page);
-    over_time(report, &mut page);
-    operations(report, &mut page);
-    page + "</body></html>\n"
+pub(super) fn page(report: &Report<'_>) -> Markup {
+    let Report { index, summary, .. } = report;
+    let gaps = gaps(index);
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width";
+                title { (summary.verdict) " · " (summary.workload) " · seed " (summary.seed) }
+                style { (PreEscaped(STYLE)) }
+            }
+            body {
+                (overview(index, summary))
+                (faults(summary))
+                (anomalies(report))
+                (timelines(index, &gaps))
+                (failover(index))
+                (unavailability(index, gaps))
+                (operations(summary))
+            }
+        }
+    }
 }
 
 /// Returns an explanation of a verdict for first-time readers.
-fn meaning(verdict: Verdict) -> &'static str {
+fn explanation(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Valid => {
             "No client observation violates the cluster's guarantees, and every kind of injected fault had a measurable effect."
@@ -46,208 +57,245 @@ fn meaning(verdict: Verdict) -> &'static str {
     }
 }
 
-fn verdict(report: &Report<'_>, page: &mut String) {
-    let summary = report.summary;
-    let (verdict, workload) = (summary.verdict, escaped(&summary.workload));
-    put!(
-        page,
-        "<header class=\"{verdict}\"><h1>{verdict}</h1><p>{}</p><p>{} nodes, workload {workload}, seed {}</p></header>",
-        meaning(summary.verdict),
-        report.index.header.nodes.len(),
-        summary.seed
-    );
+fn overview(index: &Index, summary: &Summary) -> Markup {
     let injected: u64 = summary.faults.values().map(|fault| fault.injected).sum();
-    let bad: u64 = summary.anomalies.values().sum();
-    page.push_str("<section class=\"facts\">");
-    for (number, words) in [
-        (summary.acknowledged.to_string(), "records acknowledged"),
-        (summary.lost.to_string(), "of them lost"),
-        (bad.to_string(), "anomalies"),
-        (injected.to_string(), "faults injected"),
-        (format!("{:.1} s", summary.seconds), "run time"),
-        (summary.events.to_string(), "events"),
-    ] {
-        put!(page, "<div><b>{number}</b>{words}</div>");
-    }
-    page.push_str("</section>");
-    if !summary.reasons.is_empty() {
-        page.push_str("<section class=\"doubt\"><h2>Why this run is inconclusive</h2><ul>");
-        for reason in &summary.reasons {
-            put!(page, "<li>{}</li>", escaped(reason));
+    let anomalies: u64 = summary.anomalies.values().sum();
+    html! {
+        header class=(summary.verdict) {
+            h1 { (summary.verdict) }
+            p { (explanation(summary.verdict)) }
+            p {
+                (index.header.nodes.len()) " nodes, workload " (summary.workload)
+                ", seed " (summary.seed)
+            }
         }
-        page.push_str("</ul></section>");
-    }
-    if !report.index.header.environment.is_empty() {
-        page.push_str("<section><h2>Environment</h2><table>");
-        for (name, value) in &report.index.header.environment {
-            put!(page, "<tr><th>{}</th><td>{}</td></tr>", escaped(name), escaped(value));
+        section.facts {
+            div { b { (summary.acknowledged) } "records acknowledged" }
+            div { b { (summary.lost) } "acknowledged records lost" }
+            div { b { (anomalies) } "anomalies" }
+            div { b { (injected) } "faults injected" }
+            div { b { (format!("{:.1} s", summary.seconds)) } "run time" }
+            div { b { (summary.events) } "history events" }
         }
-        page.push_str("</table></section>");
+        @if !summary.reasons.is_empty() {
+            section.inconclusive {
+                h2 { "Why this run is inconclusive" }
+                ul { @for reason in &summary.reasons { li { (reason) } } }
+            }
+        }
+        @if !index.header.environment.is_empty() {
+            section {
+                h2 { "Environment" }
+                table {
+                    @for (name, value) in &index.header.environment {
+                        tr { th { (name) } td { (value) } }
+                    }
+                }
+            }
+        }
     }
 }
 
-fn coverage(report: &Report<'_>, page: &mut String) {
-    page.push_str("<section><h2>Faults and their effects</h2>");
-    if report.summary.faults.is_empty() {
-        page.push_str("<p>No fault was injected.</p></section>");
-        return;
+fn faults(summary: &Summary) -> Markup {
+    html! {
+        section {
+            h2 { "Faults and their effects" }
+            @if summary.faults.is_empty() {
+                p { "No fault was injected." }
+            } @else {
+                table {
+                    tr {
+                        th { "fault" } th { "description" } th.n { "injected" }
+                        th.n { "with effect" } th.n { "skipped" } th { "measured effect" }
+                    }
+                    @for (name, fault) in &summary.faults {
+                        @let effects = fault.effect.iter().map(|(effect, amount)| {
+                            format!("{amount} {}", effect.replace('_', " "))
+                        });
+                        @let effects = effects.chain(fault.reasons.iter().cloned());
+                        tr.bad[fault.injected > 0 && fault.effective == 0] {
+                            td { (name) }
+                            td { (name.parse::<Kind>().map_or("", Kind::about).replace('`', "")) }
+                            td.n { (fault.injected) }
+                            td.n { (fault.effective) }
+                            td.n { (fault.skipped) }
+                            td { (effects.collect::<Vec<_>>().join(", ")) }
+                        }
+                    }
+                }
+            }
+        }
     }
-    page.push_str("<table><tr><th>fault</th><th>what it is</th><th class=\"n\">injected</th><th class=\"n\">with effect</th><th class=\"n\">skipped</th><th>measured effect</th></tr>");
-    for (name, fault) in &report.summary.faults {
-        let effects = fault
-            .effect
-            .iter()
-            .map(|(name, amount)| format!("{amount} {}", name.replace('_', " ")));
-        let reasons = fault.reasons.iter().cloned();
-        let words: Vec<String> = effects.chain(reasons).collect();
-        let about = name.parse::<Kind>().map_or("", Kind::about);
-        let class = if fault.injected > 0 && fault.effective == 0 { " class=\"bad\"" } else { "" };
-        put!(
-            page,
-            "<tr{class}><td>{}</td><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td><td>{}</td></tr>",
-            escaped(name),
-            escaped(&about.replace('`', "")),
-            fault.injected,
-            fault.effective,
-            fault.skipped,
-            escaped(&words.join(", "))
-        );
-    }
-    page.push_str("</table></section>");
 }
 
-fn anomalies(report: &Report<'_>, page: &mut String) {
+fn anomalies(report: &Report<'_>) -> Markup {
     let summary = report.summary;
-    put!(page, "<section><h2>Anomalies</h2>");
-    if summary.anomalies.is_empty() {
-        put!(page, "<p>None found among the {} kinds checked.</p>", Name::ALL.len());
-    }
-    for (name, count) in &summary.anomalies {
-        put!(
-            page,
-            "<h3>{name} <span class=\"count\">{count}</span></h3><p>{}</p>",
-            escaped(name.meaning())
-        );
-        let shown = summary.shown.iter().filter(|anomaly| anomaly.name == *name);
-        for anomaly in shown.take(ANOMALIES_MAX) {
-            lines(report, anomaly, page);
+    html! {
+        section {
+            h2 { "Anomalies" }
+            @if summary.anomalies.is_empty() {
+                p { "None found among the " (Name::ALL.len()) " kinds checked." }
+            }
+            @for (name, count) in &summary.anomalies {
+                h3 { (name) " " span.count { (count) } }
+                p { (name.meaning()) }
+                @let examples = summary.shown.iter().filter(|anomaly| anomaly.name == *name);
+                @for anomaly in examples.take(ANOMALIES_MAX) { (counterexample(report, anomaly)) }
+            }
+            @if !summary.allowed.is_empty() {
+                h3 { "Allowed anomalies" }
+                table {
+                    @for (name, count) in &summary.allowed {
+                        tr { td { (name) } td.n { (count) } td { (name.meaning()) } }
+                    }
+                }
+            }
         }
-    }
-    if !summary.allowed.is_empty() {
-        page.push_str("<h3>Allowed anomalies</h3><table>");
-        for (name, count) in &summary.allowed {
-            put!(
-                page,
-                "<tr><td>{name}</td><td class=\"n\">{count}</td><td>{}</td></tr>",
-                escaped(name.meaning())
-            );
-        }
-        page.push_str("</table>");
-    }
-    page.push_str("</section>");
-}
-
-fn lines(report: &Report<'_>, anomaly: &Anomaly, page: &mut String) {
-    let key = anomaly.key.map(|key| report.index.header.name_of(key) + ": ").unwrap_or_default();
-    put!(
-        page,
-        "<div class=\"anomaly\"><p>{}{}</p><table class=\"lines\">",
-        escaped(&key),
-        escaped(&anomaly.what)
-    );
-    for event in &anomaly.events {
-        let Some(line) = report.excerpt.lines.get(event) else { continue };
-        put!(
-            page,
-            "<tr class=\"{kind}\"><td class=\"n\">{event}</td><td class=\"n\">{:.4} s</td><td>{}</td><td>{kind}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
-            seconds(line.time),
-            escaped(&line.process),
-            escaped(&line.f),
-            escaped(&line.node),
-            escaped(&line.value),
-            kind = line.kind,
-        );
-    }
-    page.push_str("</table></div>");
-}
-
-fn over_time(report: &Report<'_>, page: &mut String) {
-    let index = report.index;
-    let spans = spans(index);
-    let gaps = gaps(index);
-    page.push_str("<section><h2>Over time</h2><p class=\"key\"><i class=\"ok\"></i>ok <i class=\"info\"></i>unknown <i class=\"fail\"></i>failed <i class=\"band\"></i>active fault</p>");
-    put!(page, "<h3>Operations per second</h3>{}", throughput(index, &spans));
-    put!(page, "<h3>Latency</h3>{}", latency(index, &spans));
-    page.push_str("<h3>Nodes</h3><p class=\"key\"><i class=\"up\"></i>up <i class=\"down\"></i>down <i class=\"paused\"></i>paused <i class=\"cut\"></i>cut off <i class=\"disk\"></i>disk fault</p>");
-    page.push_str(&nodes(index, &spans));
-    page.push_str("<h3>Partitions</h3><p class=\"key\">");
-    for node in &index.header.nodes {
-        put!(page, "<i class=\"leader{}\"></i>led by {} ", colour(index, node), escaped(node));
-    }
-    page.push_str(
-        "<i class=\"none\"></i>without leader <i class=\"gap\"></i>no acknowledgements</p>",
-    );
-    page.push_str(&partitions(index, &spans, &gaps));
-    page.push_str("</section>");
-    if !failovers(index).is_empty() {
-        failover(index, page);
-    }
-    if !gaps.is_empty() {
-        let mut longest = gaps;
-        longest.sort_by_key(|gap| std::cmp::Reverse(gap.to - gap.from));
-        put!(
-            page,
-            "<section><h2>Unavailability</h2><p>There were {} periods in which a partition went much longer than usual without an acknowledgement. The longest:</p>",
-            longest.len()
-        );
-        page.push_str("<table><tr><th>partition</th><th class=\"n\">from</th><th class=\"n\">for</th><th>cause</th></tr>");
-        for gap in longest.iter().take(GAPS_MAX) {
-            let causes =
-                if gap.causes.is_empty() { "none known".to_owned() } else { gap.causes.join(", ") };
-            put!(
-                page,
-                "<tr><td>{}</td><td class=\"n\">{:.2} s</td><td class=\"n\">{:.0} ms</td><td>{}</td></tr>",
-                escaped(&index.header.name_of(gap.key)),
-                seconds(gap.from),
-                seconds(gap.to - gap.from) * 1e3,
-                escaped(&causes)
-            );
-        }
-        page.push_str("</table></section>");
     }
 }
 
-fn failover(index: &Index, page: &mut String) {
+/// Renders one anomaly with the history lines that demonstrate it.
+fn counterexample(report: &Report<'_>, anomaly: &Anomaly) -> Markup {
+    html! {
+        div.anomaly {
+            p {
+                @if let Some(key) = anomaly.key { (report.index.header.name_of(key)) ": " }
+                (anomaly.what)
+            }
+            table.lines {
+                tr {
+                    th.n { "event" } th.n { "time" } th { "process" } th { "type" }
+                    th { "operation" } th { "node" } th { "value" }
+                }
+                @for event in &anomaly.events {
+                    @if let Some(line) = report.excerpt.lines.get(event) {
+                        tr class=(line.kind) {
+                            td.n { (event) }
+                            td.n { (format!("{:.4} s", seconds(line.time))) }
+                            td { (line.process) }
+                            td { (line.kind) }
+                            td { (line.f) }
+                            td { (line.node) }
+                            td { (line.value) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn legend<'a>(entries: impl IntoIterator<Item = (ShapeStyle, &'a str)>) -> Markup {
+    html! {
+        p.legend { @for (style, label) in entries { i style=(palette::css(style)) {} (label) " " } }
+    }
+}
+
+fn timelines(index: &Index, gaps: &[Gap]) -> Markup {
+    let faults = spans(index);
+    let outcomes = [Outcome::Ok, Outcome::Info, Outcome::Fail].map(palette::outcome);
+    let states =
+        [NodeState::Up, NodeState::Down, NodeState::Paused, NodeState::Cut, NodeState::DiskFault];
+    let nodes = &index.header.nodes;
+    let labels: Vec<String> = nodes.iter().map(|node| format!("led by {node}")).collect();
+    let leaders = nodes.iter().map(|node| palette::leader(nodes, node));
+    let leaders = leaders.zip(labels.iter().map(String::as_str));
+    let outages =
+        [(palette::NO_LEADER, "no leader"), (palette::UNAVAILABLE, "no acknowledgements")];
+    html! {
+        section {
+            h2 { "Timeline" }
+            (legend(outcomes.into_iter().chain([(palette::FAULT, "active fault")])))
+            h3 { "Operations per second" }
+            (chart::throughput(index, &faults))
+            h3 { "Latency" }
+            (chart::latency(index, &faults))
+            h3 { "Nodes" }
+            (legend(states.map(palette::node_state)))
+            (timeline::nodes(index, &faults))
+            h3 { "Partitions" }
+            (legend(leaders.chain(outages)))
+            (timeline::partitions(index, &faults, gaps))
+        }
+    }
+}
+
+fn failover(index: &Index) -> Markup {
     let Failovers { all, by_fault } = Failovers::of(index);
-    put!(
-        page,
-        "<section><h2>Failover</h2><p>Time from a fault on a partition's leader to the first acknowledgement of a record sent after it: {all}.</p>"
-    );
-    page.push_str("<table><tr><th>fault</th><th class=\"n\">partitions</th><th class=\"n\">median</th><th class=\"n\">99 %</th><th class=\"n\">at most</th></tr>");
-    for (name, waits) in &by_fault {
-        put!(
-            page,
-            "<tr><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{:.0} ms</td><td class=\"n\">{:.0} ms</td><td class=\"n\">{:.0} ms</td></tr>",
-            escaped(name),
-            waits.count,
-            waits.p50_ms,
-            waits.p99_ms,
-            waits.max_ms
-        );
+    html! {
+        @if all.count > 0 {
+            section {
+                h2 { "Failover" }
+                p {
+                    "A failover lasts from a fault on a partition's leader to the first "
+                    "acknowledgement of a record sent after the fault. All failovers: " (all) "."
+                }
+                table {
+                    tr {
+                        th { "fault" } th.n { "failovers" } th.n { "median" } th.n { "p99" }
+                        th.n { "max" }
+                    }
+                    @for (name, times) in &by_fault {
+                        tr {
+                            td { (name) }
+                            td.n { (times.count) }
+                            @for millis in [times.p50_ms, times.p99_ms, times.max_ms] {
+                                td.n { (format!("{millis:.0} ms")) }
+                            }
+                        }
+                    }
+                }
+                h3 { "Share of failovers completed within a given time" }
+                (chart::failover_distribution(&failovers(index)))
+            }
+        }
     }
-    put!(page, "</table>{}</section>", distribution(&failovers(index)));
 }
 
-fn operations(report: &Report<'_>, page: &mut String) {
-    page.push_str("<section><h2>Operations</h2><table><tr><th>operation</th><th class=\"n\">ok</th><th class=\"n\">unknown</th><th class=\"n\">failed</th></tr>");
-    for (name, outcomes) in &report.summary.operations {
-        put!(
-            page,
-            "<tr><td>{name}</td><td class=\"n\">{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td></tr>",
-            outcomes.ok,
-            outcomes.info,
-            outcomes.fail
-        );
+fn unavailability(index: &Index, mut gaps: Vec<Gap>) -> Markup {
+    gaps.sort_by_key(|gap| Reverse(gap.to - gap.from));
+    html! {
+        @if !gaps.is_empty() {
+            section {
+                h2 { "Unavailability" }
+                p {
+                    "Periods in which a partition went much longer than usual without an "
+                    "acknowledgement: " (gaps.len()) ". The longest are listed first."
+                }
+                table {
+                    tr { th { "partition" } th.n { "start" } th.n { "duration" } th { "cause" } }
+                    @for gap in gaps.iter().take(GAPS_MAX) {
+                        tr {
+                            td { (index.header.name_of(gap.key)) }
+                            td.n { (format!("{:.2} s", seconds(gap.from))) }
+                            td.n { (format!("{:.0} ms", seconds(gap.to - gap.from) * 1e3)) }
+                            td {
+                                @if gap.causes.is_empty() { "unknown" }
+                                @else { (gap.causes.join(", ")) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
     }
-    page.push_str("</table></section>");
+}
+
+fn operations(summary: &Summary) -> Markup {
+    html! {
+        section {
+            h2 { "Operations" }
+            table {
+                tr { th { "operation" } th.n { "ok" } th.n { "unknown (info)" } th.n { "failed" } }
+                @for (name, outcomes) in &summary.operations {
+                    tr {
+                        td { (name) }
+                        td.n { (outcomes.ok) }
+                        td.n { (outcomes.info) }
+                        td.n { (outcomes.fail) }
+                    }
+                }
+            }
+        }
+    }
 }
