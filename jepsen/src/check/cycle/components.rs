@@ -1,114 +1,66 @@
-//! Strongly connected components (Tarjan 1972), without recursion.
+//! The strongly connected components of a dependency graph.
+
+use petgraph::algo::kosaraju_scc;
+use petgraph::graph::{DiGraph, NodeIndex};
 
 use super::graph::Graph;
 use crate::index::OpId;
 
-const UNSEEN: u32 = u32::MAX;
-
-struct Search<'a> {
-    graph: &'a Graph,
-    may: u8,
-    next: u32,
-    order: Vec<u32>,
-    low: Vec<u32>,
-    on_stack: Vec<bool>,
-    stack: Vec<u32>,
-    /// The nodes on the current depth-first path, each with the number of its edges already followed.
-    path: Vec<(u32, usize)>,
-    found: Vec<Vec<u32>>,
+/// Returns the components with more than one node, following only the edge kinds in the mask `kinds`.
+///
+/// The components and their nodes are sorted, so the order of counterexamples does not depend on the order in which
+/// the library visits the nodes.
+pub(super) fn components(graph: &Graph, kinds: u8) -> Vec<Vec<u32>> {
+    let edges = || graph.edges().iter().filter(|edge| edge.kind & kinds != 0);
+    let mut filtered = DiGraph::<(), ()>::with_capacity(graph.nodes(), edges().count());
+    filtered.extend_with_edges(edges().map(|edge| (edge.from, edge.to)));
+    // A path can be as long as the history. `kosaraju_scc` is iterative, whereas `tarjan_scc` would overflow the stack.
+    let components = kosaraju_scc(&filtered).into_iter().filter(|nodes| nodes.len() > 1);
+    let mut components: Vec<Vec<u32>> = components.map(sorted_ids).collect();
+    components.sort_unstable();
+    components
 }
 
-/// Returns the components with more than one node, following only the edge kinds in the mask `may`.
-pub(super) fn components(graph: &Graph, may: u8) -> Vec<Vec<u32>> {
-    let count = graph.nodes();
-    let mut search = Search {
-        graph,
-        may,
-        next: 0,
-        order: vec![UNSEEN; count],
-        low: vec![0; count],
-        on_stack: vec![false; count],
-        stack: Vec::new(),
-        path: Vec::new(),
-        found: Vec::new(),
-    };
-    for node in 0..count {
-        let node = OpId::at(node).0;
-        if search.order_of(node) == UNSEEN {
-            search.run(node);
-        }
-    }
-    search.found
+fn sorted_ids(nodes: Vec<NodeIndex>) -> Vec<u32> {
+    let mut ids: Vec<u32> = nodes.into_iter().map(|node| OpId::at(node.index()).0).collect();
+    ids.sort_unstable();
+    ids
 }
 
-impl Search<'_> {
-    fn order_of(&self, node: u32) -> u32 {
-        self.order.get(OpId(node).place()).copied().unwrap_or(UNSEEN)
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::cycle::graph::Edge;
+
+    const MILLION: u32 = 1_000_000;
+
+    fn graph(nodes: u32, edges: impl IntoIterator<Item = (u32, u32, u8)>) -> Graph {
+        let edges = edges.into_iter().map(|(from, to, kind)| Edge { from, to, kind });
+        Graph::new(edges.collect(), usize::try_from(nodes).unwrap())
     }
 
-    fn enter(&mut self, node: u32) {
-        let place = OpId(node).place();
-        if let (Some(order), Some(low), Some(on_stack)) =
-            (self.order.get_mut(place), self.low.get_mut(place), self.on_stack.get_mut(place))
-        {
-            *order = self.next;
-            *low = self.next;
-            *on_stack = true;
-        }
-        self.next += 1;
-        self.stack.push(node);
-        self.path.push((node, 0));
+    #[test]
+    fn a_chain_of_a_million_nodes_has_no_component() {
+        let forwards = graph(MILLION, (1..MILLION).map(|node| (node - 1, node, Edge::WW)));
+        assert!(components(&forwards, Edge::ALL).is_empty());
+        let backwards = graph(MILLION, (1..MILLION).map(|node| (node, node - 1, Edge::WW)));
+        assert!(components(&backwards, Edge::ALL).is_empty());
     }
 
-    fn lower(&mut self, node: u32, to: u32) {
-        if let Some(low) = self.low.get_mut(OpId(node).place()) {
-            *low = (*low).min(to);
-        }
+    #[test]
+    fn a_cycle_of_a_million_nodes_is_one_component() {
+        let cycle = graph(MILLION, (0..MILLION).map(|node| (node, (node + 1) % MILLION, Edge::WW)));
+        let components = components(&cycle, Edge::ALL);
+        assert_eq!(components.len(), 1);
+        assert!(components[0].iter().copied().eq(0..MILLION));
     }
 
-    fn run(&mut self, root: u32) {
-        let graph = self.graph;
-        self.enter(root);
-        while let Some((node, followed)) = self.path.last_mut() {
-            let node = *node;
-            if let Some(edge) = graph.edges_of(node).get(*followed) {
-                *followed += 1;
-                if edge.kind & self.may == 0 {
-                    continue;
-                }
-                let order = self.order_of(edge.to);
-                if order == UNSEEN {
-                    self.enter(edge.to);
-                } else if self.on_stack.get(OpId(edge.to).place()) == Some(&true) {
-                    self.lower(node, order);
-                }
-            } else {
-                self.path.pop();
-                self.leave(node);
-            }
-        }
-    }
-
-    fn leave(&mut self, node: u32) {
-        let low = self.low.get(OpId(node).place()).copied().unwrap_or(UNSEEN);
-        if let Some((parent, _)) = self.path.last() {
-            self.lower(*parent, low);
-        }
-        if low != self.order_of(node) {
-            return;
-        }
-        let mut component = Vec::new();
-        while let Some(member) = self.stack.pop() {
-            if let Some(on_stack) = self.on_stack.get_mut(OpId(member).place()) {
-                *on_stack = false;
-            }
-            component.push(member);
-            if member == node {
-                break;
-            }
-        }
-        if component.len() > 1 {
-            self.found.push(component);
-        }
+    #[test]
+    fn components_are_sorted_and_follow_only_the_given_edge_kinds() {
+        let (ww, wr) = (Edge::WW, Edge::WR);
+        let graph = graph(6, [(1, 0, ww), (0, 1, wr), (1, 4, ww), (4, 3, ww), (3, 4, ww)]);
+        assert_eq!(components(&graph, Edge::ALL), [[0, 1], [3, 4]]);
+        assert_eq!(components(&graph, ww), [[3, 4]]);
+        assert!(components(&graph, Edge::REALTIME).is_empty());
     }
 }

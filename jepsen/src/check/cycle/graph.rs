@@ -38,7 +38,7 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    fn new(mut edges: Vec<Edge>, nodes: usize) -> Graph {
+    pub(super) fn new(mut edges: Vec<Edge>, nodes: usize) -> Graph {
         edges.retain(|edge| edge.from != edge.to);
         edges.sort_unstable();
         edges.dedup();
@@ -74,6 +74,10 @@ impl Graph {
 
     pub(super) fn nodes(&self) -> usize {
         self.starts.len() - 1
+    }
+
+    pub(super) fn edges(&self) -> &[Edge] {
+        &self.edges
     }
 
     pub(super) fn edges_of(&self, node: u32) -> &[Edge] {
