@@ -1,6 +1,6 @@
 //! A minimal connection for HTTP/1.1 or the Kafka protocol. It uses very little CPU, so that the benchmark measures the
-//! cluster rather than the client. Requests are pre-encoded bytes. Only the status and a few numeric headers of a
-//! response are parsed, and the body is kept as received.
+//! cluster rather than the client. Requests are pre-encoded bytes. `httparse` parses the headers of a response in
+//! place, and the body is kept as received.
 
 use super::login::Login;
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 const READ_BYTES: usize = 16 * 1024;
 /// The maximum size of a response's header section. A longer one is treated as invalid.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// The maximum number of headers in a response.
+const HEADERS_MAX: usize = 100;
 /// The maximum size of a response body. Write responses, echoed requests and pages are all smaller.
 const BODY_BYTES_MAX: usize = 72 << 20;
 /// The size of the length prefix of a Kafka protocol response.
@@ -66,10 +68,8 @@ impl Connection {
         request: &[u8],
     ) -> io::Result<(BrokerResponse, Option<Self>)> {
         self.send(request).await?;
-        let head = self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?;
         let ResponseHead { status, body, next_offset, log_start, is_last } =
-            ResponseHead::read(&head)?;
-        drop(head);
+            self.response_head().await?;
         let body = match body {
             BodyFraming::Bytes(bytes) => self.bytes(bytes).await?,
             BodyFraming::Chunked => self.chunks().await?,
@@ -81,7 +81,7 @@ impl Connection {
     /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::chunk).
     pub(in crate::bench) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
         self.send(request).await?;
-        let head = ResponseHead::read(&self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?)?;
+        let head = self.response_head().await?;
         match (head.status, head.body) {
             (200, BodyFraming::Chunked) => Ok(()),
             (status, BodyFraming::Chunked) => Err(io::Error::other(format!("HTTP {status}"))),
@@ -111,9 +111,25 @@ impl Connection {
         self.stream.flush().await
     }
 
+    /// Reads the status line and the headers of an HTTP response.
+    async fn response_head(&mut self) -> io::Result<ResponseHead> {
+        loop {
+            if let Some((head, length)) = ResponseHead::parse(&self.buffer)? {
+                self.buffer.advance(length);
+                return Ok(head);
+            }
+            if self.buffer.len() >= HEAD_BYTES_MAX {
+                return Err(invalid_data(&format!(
+                    "the response headers exceed {HEAD_BYTES_MAX} bytes"
+                )));
+            }
+            self.more(READ_BYTES).await?;
+        }
+    }
+
     async fn bytes(&mut self, bytes: usize) -> io::Result<Bytes> {
         if bytes > BODY_BYTES_MAX {
-            return Err(strange("the response is too long"));
+            return Err(invalid_data("the response is too long"));
         }
         while self.buffer.remaining() < bytes {
             self.more(bytes - self.buffer.remaining()).await?;
@@ -125,7 +141,7 @@ impl Connection {
         let mut body = BytesMut::new();
         while let Some(chunk) = self.chunk().await? {
             if body.len().saturating_add(chunk.len()) > BODY_BYTES_MAX {
-                return Err(strange("the response is too long"));
+                return Err(invalid_data("the response is too long"));
             }
             body.extend_from_slice(&chunk);
         }
@@ -137,7 +153,7 @@ impl Connection {
     pub(in crate::bench) async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
         let line = self.until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
         let size =
-            chunk_bytes(&line).ok_or_else(|| strange("a response chunk has no valid size"))?;
+            chunk_bytes(&line).ok_or_else(|| invalid_data("a response chunk has no valid size"))?;
         if size > 0 {
             let chunk = self.bytes(size).await?;
             self.until(b"\r\n", 2).await?;
@@ -155,7 +171,7 @@ impl Connection {
                 return Ok(self.buffer.split_to(at + mark.len()));
             }
             if self.buffer.len() >= bytes_max {
-                return Err(strange("the response lacks an expected line ending"));
+                return Err(invalid_data("the response lacks an expected line ending"));
             }
             self.more(READ_BYTES).await?;
         }
@@ -171,34 +187,49 @@ impl Connection {
 }
 
 impl ResponseHead {
-    fn read(head: &[u8]) -> io::Result<Self> {
-        let text = str::from_utf8(head).map_err(io::Error::other)?;
-        let status = text.get(9..12).and_then(|status| status.parse().ok());
-        let status = status.ok_or_else(|| strange("the response has no status code"))?;
-        let mut body = matches!(status, 204 | 304).then_some(BodyFraming::Bytes(0));
-        let mut head = Self {
-            status,
-            body: BodyFraming::Chunked,
-            next_offset: None,
-            log_start: None,
-            is_last: false,
-        };
-        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
-            let (is, value) = (|wanted| name.eq_ignore_ascii_case(wanted), value.trim());
-            if is("content-length") {
-                body = value.parse().ok().map(BodyFraming::Bytes);
-            } else if is("transfer-encoding") && value.eq_ignore_ascii_case("chunked") {
-                body = Some(BodyFraming::Chunked);
-            } else if is("next-offset") {
-                head.next_offset = value.parse().ok();
-            } else if is("log-start-offset") {
-                head.log_start = value.parse().ok();
-            } else if is("connection") {
-                head.is_last = value.eq_ignore_ascii_case("close");
+    /// Parses the start of a response, and returns its length in bytes too. Returns `None` if the headers are
+    /// incomplete.
+    fn parse(bytes: &[u8]) -> io::Result<Option<(Self, usize)>> {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut response = httparse::Response::new(&mut headers);
+        let length = match response.parse(bytes) {
+            Ok(httparse::Status::Complete(length)) => length,
+            Ok(httparse::Status::Partial) => return Ok(None),
+            Err(httparse::Error::TooManyHeaders) => {
+                return Err(invalid_data(&format!(
+                    "the response has more than {HEADERS_MAX} headers"
+                )));
             }
-        }
-        head.body = body.ok_or_else(|| strange("the response has no content length"))?;
-        Ok(head)
+            Err(error) => {
+                return Err(invalid_data(&format!("the response is not valid HTTP: {error}")));
+            }
+        };
+        let header = |name: &str| {
+            let header = response.headers.iter().rfind(|it| it.name.eq_ignore_ascii_case(name))?;
+            str::from_utf8(header.value).ok()
+        };
+        let has = |name, value| header(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        let status =
+            response.code.ok_or_else(|| invalid_data("the response has no status code"))?;
+        // RFC 9112, section 6.3, gives the order of precedence.
+        let body = if matches!(status, 204 | 304) {
+            BodyFraming::Bytes(0)
+        } else if has("transfer-encoding", "chunked") {
+            BodyFraming::Chunked
+        } else {
+            let bytes = header("content-length").and_then(|value| value.parse().ok());
+            BodyFraming::Bytes(
+                bytes.ok_or_else(|| invalid_data("the response has no content length"))?,
+            )
+        };
+        let head = Self {
+            status,
+            body,
+            next_offset: header("next-offset").and_then(|value| value.parse().ok()),
+            log_start: header("log-start-offset").and_then(|value| value.parse().ok()),
+            is_last: has("connection", "close"),
+        };
+        Ok(Some((head, length)))
     }
 }
 
@@ -207,7 +238,7 @@ fn chunk_bytes(line: &[u8]) -> Option<usize> {
     usize::from_str_radix(digits, 16).ok()
 }
 
-fn strange(why: &str) -> io::Error {
+fn invalid_data(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
@@ -219,7 +250,7 @@ mod tests {
     #[test]
     fn response_headers_give_the_status_and_body_framing() {
         let head = |text: &str| {
-            ResponseHead::read(text.as_bytes()).ok().map(|head| (head.status, head.body))
+            ResponseHead::parse(text.as_bytes()).ok()?.map(|(head, _)| (head.status, head.body))
         };
         let (bytes, chunked) = (|bytes| BodyFraming::Bytes(bytes), BodyFraming::Chunked);
         assert_eq!(head("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n"), Some((200, bytes(12))));
@@ -236,8 +267,23 @@ mod tests {
     fn response_headers_give_the_offsets_and_connection_close() {
         let text = "HTTP/1.1 200 OK\r\nNext-Offset: 7\r\nLog-Start-Offset: 3\r\n\
                     Connection: close\r\ncontent-length: 0\r\n\r\n";
-        let head = ResponseHead::read(text.as_bytes()).unwrap();
+        let (head, length) = ResponseHead::parse(text.as_bytes()).unwrap().unwrap();
+        assert_eq!(length, text.len());
         assert_eq!((head.next_offset, head.log_start, head.is_last), (Some(7), Some(3), true));
+    }
+
+    #[test]
+    fn a_malformed_response_is_rejected_with_the_reason() {
+        let too_many = format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(HEADERS_MAX + 1));
+        for (text, reason) in [
+            ("SSH-2.0-x 200\r\n", "not valid HTTP"),
+            ("HTTP/1.1 200 OK\r\nno colon\r\n\r\n", "not valid HTTP"),
+            ("HTTP/1.1 200 OK\r\ncontent-length: -1\r\n\r\n", "no content length"),
+            (&too_many, "more than 100 headers"),
+        ] {
+            let error = ResponseHead::parse(text.as_bytes()).unwrap_err();
+            assert!(error.to_string().contains(reason), "{text:?}: {error}");
+        }
     }
 
     /// Serves `text` as a response in two pieces, split at `cut`. Returns the body and whether the connection is
