@@ -13,7 +13,7 @@ pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (key, log) in index.logs() {
         if let Some((bound, read)) = bound(log) {
-            lost_below(index, key, log, (bound, read), &mut found);
+            lost_below(index, key, log, bound, read, &mut found);
         }
     }
     found
@@ -47,8 +47,7 @@ fn bound(log: &Log) -> Option<(u64, u64)> {
     bound
 }
 
-fn lost_below(index: &Index, key: Key, log: &Log, read: (u64, u64), found: &mut Found) {
-    let (bound, bound_value) = read;
+fn lost_below(index: &Index, key: Key, log: &Log, bound: u64, bound_value: u64, found: &mut Found) {
     let start = index.trimmed_below(key);
     let must_be = |offset: u64, value: u64| !index.may_be_gone(key, (offset, value), start);
     for slot in log.slots().filter(|slot| slot.offset <= bound) {

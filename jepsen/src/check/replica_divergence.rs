@@ -44,7 +44,7 @@ fn difference(index: &Index, copy: &Copy, last: &Copy) -> Option<String> {
     };
     let log = index.log(copy.key)?;
     let differ = if index.header.compacted.is_some() {
-        first_not_superseded(index, log, (copy, last), end)
+        first_not_superseded(index, log, copy, last, end)
     } else {
         first_difference(&clipped(copy, floor, end), &clipped(last, floor, end))
     };
@@ -74,7 +74,8 @@ fn list(terms: &[TermStart]) -> String {
 fn first_not_superseded(
     index: &Index,
     log: &Log,
-    (copy, last): (&Copy, &Copy),
+    copy: &Copy,
+    last: &Copy,
     end: u64,
 ) -> Option<u64> {
     let below = log.slots().take_while(|slot| slot.offset < end);

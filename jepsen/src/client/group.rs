@@ -117,7 +117,7 @@ impl Client {
         generation: u64,
     ) -> Result<Option<Share>, Failure> {
         if let Some(kafka) = &self.kafka {
-            return kafka.heartbeat(node, group, (member, generation)).await.map(|()| None);
+            return kafka.heartbeat(node, group, member, generation).await.map(|()| None);
         }
         let path = self.timed(&format!("groups/{group}/members/{member}/heartbeat"));
         let request = self.at(Method::POST, node, &path).json(&json!({"generation": generation}));
@@ -143,7 +143,7 @@ impl Client {
         offsets: &BTreeMap<Key, u64>,
     ) -> Result<(), Failure> {
         if let Some(kafka) = &self.kafka {
-            return kafka.commit(node, group, (member, generation), offsets).await;
+            return kafka.commit(node, group, member, generation, offsets).await;
         }
         let row = |(key, offset): (&Key, &u64)| json!({"topic": self.topic, "partition": key.0, "offset": offset});
         let rows: Vec<Value> = offsets.iter().map(row).collect();

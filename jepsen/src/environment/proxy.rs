@@ -80,7 +80,7 @@ impl Proxy {
             let seed = self.seed ^ (number << 8);
             connections.spawn(async move {
                 // Connection errors are expected under faults.
-                drop(join(dialled, target, (from, to), &links, seed).await);
+                drop(join(dialled, target, from, to, &links, seed).await);
             });
         }
     }
@@ -89,7 +89,8 @@ impl Proxy {
 async fn join(
     dialled: TcpStream,
     target: SocketAddr,
-    (from, to): (Host, Host),
+    from: Host,
+    to: Host,
     links: &Links,
     seed: u64,
 ) -> io::Result<()> {

@@ -185,7 +185,7 @@ impl Strike {
     pub(super) fn begins(&mut self, nodes: &[u8], keys: &[Key]) {
         let nodes: Vec<String> = nodes.iter().copied().map(name_of).collect();
         self.begun = Some((nodes.clone(), keys.to_vec()));
-        self.tell(FaultStage::Inject, (nodes, keys.to_vec()), &super::Effect::default(), "");
+        self.tell(FaultStage::Inject, nodes, keys.to_vec(), &super::Effect::default(), "");
     }
 
     /// Notes that a guarantee was violated during this fault. The violation is recorded when the fault ends.
@@ -197,18 +197,25 @@ impl Strike {
     pub(crate) fn ends(&mut self, outcome: &Result<super::Effect, Trouble>) {
         let begun = self.begun.take();
         match (outcome, begun) {
-            (Ok(effect), Some(hit)) => self.tell(FaultStage::Heal, hit, effect, ""),
-            (Ok(effect), None) => {
-                self.tell(FaultStage::Once, (Vec::new(), Vec::new()), effect, "");
+            (Ok(effect), Some((nodes, keys))) => {
+                self.tell(FaultStage::Heal, nodes, keys, effect, "")
             }
-            (Err(trouble), Some(hit)) => {
+            (Ok(effect), None) => {
+                self.tell(FaultStage::Once, Vec::new(), Vec::new(), effect, "");
+            }
+            (Err(trouble), Some((nodes, keys))) => {
                 let why = trouble.to_string();
-                self.tell(FaultStage::Heal, hit, &super::Effect::default(), &why);
+                self.tell(FaultStage::Heal, nodes, keys, &super::Effect::default(), &why);
             }
             (Err(trouble), None) => {
                 let why = trouble.to_string();
-                let nobody = (Vec::new(), Vec::new());
-                self.tell(FaultStage::Skip, nobody, &super::Effect::default(), &why);
+                self.tell(
+                    FaultStage::Skip,
+                    Vec::new(),
+                    Vec::new(),
+                    &super::Effect::default(),
+                    &why,
+                );
             }
         }
     }
@@ -216,7 +223,8 @@ impl Strike {
     fn tell(
         &self,
         stage: FaultStage,
-        hit: (Vec<String>, Vec<Key>),
+        nodes: Vec<String>,
+        keys: Vec<Key>,
         effect: &super::Effect,
         why: &str,
     ) {
@@ -224,8 +232,8 @@ impl Strike {
             name: self.kind.name().to_owned(),
             id: self.id,
             stage,
-            nodes: hit.0,
-            keys: hit.1,
+            nodes,
+            keys,
             effect: effect.amounts(),
             why: why.to_owned(),
             broken: if stage == FaultStage::Inject { BTreeMap::new() } else { self.broken.clone() },

@@ -91,7 +91,7 @@ pub async fn trespass(
         let rules: Vec<Value> = rules
             .iter()
             .map(|(allows, operation, end, is_prefix)| {
-                rule(user, (*allows, operation), &format!("{topic}{end}"), *is_prefix)
+                rule(user, *allows, operation, &format!("{topic}{end}"), *is_prefix)
             })
             .collect();
         make(cluster, user, &rules).await?;
@@ -112,7 +112,7 @@ pub async fn trespass(
             judge(broke, &mut effect, &status, &seen);
         }
     }
-    uses_up_his_quota(cluster, nodes, (topic, &records), broke).await?;
+    uses_up_his_quota(cluster, nodes, topic, &records, broke).await?;
     for node in nodes {
         // Present another node's certificate while claiming an id that the certificate is not for.
         let other = nodes.iter().find(|other| *other != node).copied().unwrap_or(*node);
@@ -126,7 +126,7 @@ pub async fn trespass(
     }
     for node in nodes {
         effect.add("attempts", 1);
-        match follows_without_right(cluster, *node, (topic, &records)).await {
+        match follows_without_right(cluster, *node, topic, &records).await {
             Ok(true) => effect.add("refused", 1),
             Ok(false) => {
                 let seen = format!(
@@ -145,7 +145,7 @@ pub async fn trespass(
 /// have succeeded.
 async fn replace_user(cluster: &impl Attacked, topic: &str) -> Result<bool, Trouble> {
     let (user, password) = SUCCESSOR;
-    make(cluster, user, &[rule(user, (true, "read"), topic, false)]).await?;
+    make(cluster, user, &[rule(user, true, "read", topic, false)]).await?;
     let path = format!("/v1/users/{user}");
     Ok(cluster.order(Method::DELETE, &path, &Value::Null).await.is_ok()
         && cluster.order(Method::PUT, &path, &json!({ "password": password })).await.is_ok())
@@ -164,7 +164,8 @@ fn judge(broke: Broke<'_>, effect: &mut Effect, status: &Result<StatusCode, Stri
 async fn uses_up_his_quota(
     cluster: &impl Attacked,
     nodes: &[u8],
-    (topic, records): (&str, &str),
+    topic: &str,
+    records: &str,
     broke: Broke<'_>,
 ) -> Result<(), Trouble> {
     /// The quota of each user, in bytes per second.
@@ -172,7 +173,7 @@ async fn uses_up_his_quota(
     const SENT: usize = 300 * LIMIT;
     let users = [("greedy", SENT), ("modest", 1)];
     for (user, _) in users {
-        make(cluster, user, &[rule(user, (true, "write"), topic, false)]).await?;
+        make(cluster, user, &[rule(user, true, "write", topic, false)]).await?;
         let quota = json!({ "user": user, "client_id": "*", "produce_bytes_per_second": LIMIT });
         let set = cluster.order(Method::PUT, "/v1/quotas", &quota).await;
         set.map_err(|why| Trouble::Lasting(format!("cannot set a quota for {user}: {why}")))?;
@@ -194,7 +195,7 @@ async fn uses_up_his_quota(
     Ok(())
 }
 
-fn rule(user: &str, (allows, operation): (bool, &str), name: &str, is_prefix: bool) -> Value {
+fn rule(user: &str, allows: bool, operation: &str, name: &str, is_prefix: bool) -> Value {
     json!({
         "principal": format!("User:{user}"), "host": "*",
         "permission": if allows { "allow" } else { "deny" }, "operation": operation,
@@ -213,9 +214,10 @@ async fn make(cluster: &impl Attacked, user: &str, rules: &[Value]) -> Result<()
 async fn follows_without_right(
     cluster: &impl Attacked,
     node: u8,
-    (topic, records): (&str, &str),
+    topic: &str,
+    records: &str,
 ) -> Result<bool, String> {
-    let rule = rule("follower", (true, "read"), topic, false);
+    let rule = rule("follower", true, "read", topic, false);
     make(cluster, "follower", std::slice::from_ref(&rule)).await.map_err(|why| why.to_string())?;
     let mut stream = cluster.follow(("follower", PASSWORD), node, records).await?;
     cluster.order(Method::POST, "/v1/acls", &json!({ "remove": [rule] })).await?;

@@ -183,9 +183,15 @@ impl Builder {
                                 let op = OpId::at(self.index.ops.len());
                                 self.index.clashes.push((op, *key, seen.offset));
                             }
-                            let record = (seen.offset, seen.value);
                             let readings = &mut self.index.readings;
-                            push(readings, floor, *key, record, sighting.is_as_the_log());
+                            push(
+                                readings,
+                                floor,
+                                *key,
+                                seen.offset,
+                                seen.value,
+                                sighting.is_as_the_log(),
+                            );
                         }
                     }
                 }
@@ -261,14 +267,21 @@ impl Builder {
             if sighting.is_other_bytes() {
                 copy.broken.push(seen.offset);
             }
-            let record = (seen.offset, seen.value);
-            push(&mut copy.readings, 0, replica.key, record, sighting.is_as_the_log());
+            push(
+                &mut copy.readings,
+                0,
+                replica.key,
+                seen.offset,
+                seen.value,
+                sighting.is_as_the_log(),
+            );
             if source == Source::Served {
                 push(
                     &mut self.index.readings,
                     floor,
                     replica.key,
-                    record,
+                    seen.offset,
+                    seen.value,
                     sighting.is_as_the_log(),
                 );
             }

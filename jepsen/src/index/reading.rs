@@ -55,10 +55,10 @@ pub(super) fn push(
     readings: &mut Vec<Reading>,
     floor: usize,
     key: Key,
-    record: (u64, u64),
+    offset: u64,
+    value: u64,
     as_the_log: bool,
 ) {
-    let (offset, value) = record;
     if !as_the_log {
         readings.push(Reading::Odd { key, offset, value });
         return;

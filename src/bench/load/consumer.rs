@@ -132,14 +132,14 @@ impl ScanConsumer {
             if Instant::now() >= self.schedule.until {
                 break;
             }
-            self.partition((partition, held), &mut fetcher, &mut scanned).await?;
+            self.partition(partition, held, &mut fetcher, &mut scanned).await?;
         }
         Ok(scanned)
     }
 
     async fn partition(
         &self,
-        (partition, held): (u32, PartitionDigest),
+        partition: u32, held: PartitionDigest,
         fetcher: &mut Fetcher<'_>,
         scanned: &mut ScanTotals,
     ) -> Result<(), Failure> {

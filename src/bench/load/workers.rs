@@ -71,7 +71,7 @@ impl Workers {
     /// Starts the producers. Their record numbers use producer numbers starting at `first`.
     pub(in crate::bench) fn produce(
         &mut self,
-        (first, goal, ahead_bytes_max): (u32, ProducerStopCondition, Option<u64>),
+        first: u32, goal: ProducerStopCondition, ahead_bytes_max: Option<u64>,
         ledger: &Arc<WriteOutcomeTracker>,
         recorder: &Arc<Recorder>,
     ) {

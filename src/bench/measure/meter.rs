@@ -81,7 +81,7 @@ impl Meter {
 /// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
 pub(in crate::bench) async fn watch(
     schedule: &Schedule,
-    (target, nodes): (&Target, Option<&TemporaryCluster>),
+    target: &Target, nodes: Option<&TemporaryCluster>,
     meters: &mut [&mut Meter],
     output: &Output,
 ) -> Result<ResourceCost, Failure> {
@@ -112,7 +112,7 @@ pub(in crate::bench) async fn watch(
             output.note(format!("{:>6.0} s {line}", second.as_secs_f64()));
         }
         let next = Usage::take(nodes);
-        samples.push(next.sample(&usage, (second, now - at), nodes));
+        samples.push(next.sample(&usage, second, now - at, nodes));
         (at, usage) = (now, next);
         if let Some(nodes) = nodes {
             check_disk(nodes)?;
@@ -121,7 +121,7 @@ pub(in crate::bench) async fn watch(
     let window = at.saturating_duration_since(from);
     let after = ResourceSnapshot::take(target, nodes).await;
     let done = meters.first().map_or_else(Interval::default, |meter| meter.total.clone());
-    let cost = after.since(&before, (&done, window, target.replicas), nodes, samples);
+    let cost = after.since(&before, &done, window, target.replicas, nodes, samples);
     let writes = meters.iter().any(|meter| meter.side == MeterDirection::Written);
     Ok(if writes { cost } else { cost.of_reading() })
 }

@@ -129,7 +129,7 @@ async fn round(
         Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
     let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<WriteOutcomeTracker>::default());
     let mut workers = Workers::new(target, load, schedule);
-    workers.produce((0, ProducerStopCondition::Time, None), &ledger, &recorder);
+    workers.produce(0, ProducerStopCondition::Time, None, &ledger, &recorder);
     let opened = Arc::<AtomicU64>::default();
     // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
     let mut opening = Vec::new();

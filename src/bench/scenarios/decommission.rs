@@ -88,7 +88,7 @@ pub(in crate::bench) async fn run(
 
     client.set_broker_state(EMPTY, "draining").await?;
     let ledger: Arc<WriteOutcomeTracker> = Arc::default();
-    let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
+    let filled = fill(args.size, args.partitions, &ledger, nodes, client, output).await?;
     client.set_broker_state(EMPTY, "active").await?;
     if args.node == DecommissionedNodeState::Dead {
         nodes.signal(LEAVES, Signal::KILL);
@@ -121,9 +121,9 @@ pub(in crate::bench) async fn run(
 
 /// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
 async fn fill(
-    (bytes, partitions): (u64, u32),
+    bytes: u64, partitions: u32,
     ledger: &Arc<WriteOutcomeTracker>,
-    (nodes, client): (&TemporaryCluster, &Client),
+    nodes: &TemporaryCluster, client: &Client,
     output: &Output,
 ) -> Result<Target, Failure> {
     output.note(format!("writing {} to each of three nodes", Size(bytes)));
@@ -141,7 +141,7 @@ async fn fill(
     let requests = bytes.div_ceil(request * u64::from(PRODUCERS));
     let mut workers = Workers::new(&target, &Arc::new(load), Schedule::now());
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, ProducerStopCondition::Requests(requests), None), ledger, &recorder);
+    workers.produce(0, ProducerStopCondition::Requests(requests), None, ledger, &recorder);
     let mut ended = pin!(workers.ended());
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     loop {
@@ -182,7 +182,7 @@ async fn measure(
     let schedule = Schedule { began, from: began, until: began + FAR };
     let mut workers = Workers::new(&target, &Arc::new(load), schedule);
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, ProducerStopCondition::Time, None), &Arc::default(), &recorder);
+    workers.produce(0, ProducerStopCondition::Time, None, &Arc::default(), &recorder);
     let leaving = async {
         sleep(SETTLE).await;
         drop(recorder.take());

@@ -180,9 +180,9 @@ impl SharedRunState {
         let each = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
         let requests = records.div_ceil(each * u64::from(self.load.producers));
         let mut workers = Workers::new(&self.target, &self.load, Schedule::now());
-        let goal = (self.load.producers, ProducerStopCondition::Requests(requests), None);
+        let goal = ProducerStopCondition::Requests(requests);
         let recorder: Arc<Recorder> = Arc::default();
-        workers.produce(goal, &self.ledger, &recorder);
+        workers.produce(self.load.producers, goal, None, &self.ledger, &recorder);
         let mut ended = pin!(workers.ended());
         let (mut every, mut written) = (interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY), 0);
         loop {
@@ -225,7 +225,7 @@ impl SharedRunState {
             match (job.kind, meter.side) {
                 (_, MeterDirection::Written) => {
                     workers.produce(
-                        (0, ProducerStopCondition::Time, job.kind.keep()),
+                        0, ProducerStopCondition::Time, job.kind.keep(),
                         &self.ledger,
                         recorder,
                     );
@@ -246,9 +246,8 @@ impl SharedRunState {
                 }
             }
         }
-        let at = (&*self.target, place.nodes);
         let cost = tokio::select! {
-            cost = meter::watch(&schedule, at, &mut meters, place.output) => cost?,
+            cost = meter::watch(&schedule, &self.target, place.nodes, &mut meters, place.output) => cost?,
             failure = workers.failure() => return Err(failure),
         };
         workers.produced().await?;

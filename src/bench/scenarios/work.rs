@@ -132,7 +132,7 @@ fn cases() -> Vec<WorkScenario> {
 async fn send(case: &WorkScenario, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
     let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::now());
     let ledger: Arc<WriteOutcomeTracker> = Arc::default();
-    workers.produce((0, ProducerStopCondition::Requests(requests), None), &ledger, &Arc::default());
+    workers.produce(0, ProducerStopCondition::Requests(requests), None, &ledger, &Arc::default());
     workers.ended().await?;
     let (_, unknown) = ledger.close();
     match unknown.requests() {

@@ -79,7 +79,7 @@ impl<'a> Fetcher<'a> {
         };
         let (mut broker, mut backoff) = (addresses.leader(partition), Backoff::default());
         for turn in 0.. {
-            let answered = timeout_at(deadline, self.ask(broker, (partition, offset), wait)).await;
+            let answered = timeout_at(deadline, self.ask(broker, partition, offset, wait)).await;
             let why = match answered {
                 Ok(Ok(Ok(page))) => return Ok(page),
                 Ok(Ok(Err(FetchFailure::Again(why)))) => why,
@@ -102,7 +102,7 @@ impl<'a> Fetcher<'a> {
     async fn ask(
         &mut self,
         broker: &str,
-        (partition, offset): (u32, u64),
+        partition: u32, offset: u64,
         wait: Duration,
     ) -> io::Result<Result<Page, FetchFailure>> {
         let connection = match self.connections.remove(broker) {
@@ -111,9 +111,8 @@ impl<'a> Fetcher<'a> {
         };
         let (topic, bytes_max) = (&self.target.topic, self.bytes_max);
         let (page, connection) = if self.path == WritePath::Kafka {
-            let limits = (bytes_max, wait);
             let (answer, kept) =
-                kafka::fetch(connection, topic, (partition, offset), limits).await?;
+                kafka::fetch(connection, topic, partition, offset, bytes_max, wait).await?;
             (Page::of_partition(&answer, offset), Some(kept))
         } else {
             let wait_ms = wait.as_millis();

@@ -22,7 +22,7 @@ pub(in crate::bench) fn produce(
     topic: &TopicName,
     partition: u32,
     batch: Bytes,
-    (acks, patience): (Acks, Duration),
+    acks: Acks, timeout: Duration,
 ) -> Bytes {
     let partition =
         produce::PartitionProduceData { index: number(partition), records: Some(batch) };
@@ -36,7 +36,7 @@ pub(in crate::bench) fn produce(
         Acks::Leader => 1,
         Acks::Quorum => -1,
     };
-    let timeout_ms = i32::try_from(patience.as_millis()).unwrap_or(i32::MAX);
+    let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     frame(
         PRODUCE,
         &produce::Request { acks, timeout_ms, topic_data: vec![topic], ..Default::default() },
@@ -76,8 +76,8 @@ pub(in crate::bench) async fn send(
 pub(in crate::bench) async fn fetch(
     connection: Connection,
     topic: &TopicName,
-    (partition, offset): (u32, u64),
-    (bytes_max, wait): (u64, Duration),
+    partition: u32, offset: u64,
+    bytes_max: u64, wait: Duration,
 ) -> io::Result<(fetch::PartitionData, Connection)> {
     let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
     let partition = fetch::Partition {

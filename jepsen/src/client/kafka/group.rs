@@ -240,7 +240,8 @@ impl KafkaClient {
         &self,
         first: u8,
         group: &str,
-        (member, generation): (&str, u64),
+        member: &str,
+        generation: u64,
     ) -> Result<(), Failure> {
         let request = heartbeat::Request {
             group_id: group.to_owned(),
@@ -273,7 +274,8 @@ impl KafkaClient {
         &self,
         first: u8,
         group: &str,
-        (member, generation): (&str, u64),
+        member: &str,
+        generation: u64,
         offsets: &BTreeMap<Key, u64>,
     ) -> Result<(), Failure> {
         let row = |(key, offset): (&Key, &u64)| offset_commit::RequestPartition {
