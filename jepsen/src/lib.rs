@@ -45,10 +45,14 @@ pub mod fault;
 pub mod history;
 pub mod index;
 pub mod model;
-pub mod patience;
 pub mod recorder;
 pub mod report;
 pub mod run;
 pub mod sabotage;
 pub mod soak;
+pub mod timeouts;
 pub mod workload;
+
+// Programs written against earlier releases use this path.
+#[doc(hidden)]
+pub use timeouts as patience;

@@ -2,7 +2,7 @@
 //! of the group before the fetch completed. The check applies only where the history contains the members' polls.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 

@@ -2,7 +2,7 @@
 //! than it reported before the request began, and a member must not receive a lower one than it received earlier.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::Outcome;
 use crate::index::{GroupAct, GroupBody, Index};
 

@@ -2,7 +2,7 @@
 //! the read began. A local read is compared only with earlier local reads on the same node.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 

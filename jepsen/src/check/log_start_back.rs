@@ -2,7 +2,7 @@
 //! acknowledged trim, before the request began.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind, MetadataBody};
 

@@ -12,12 +12,11 @@
 
 mod anomaly;
 mod assignment_mismatch;
-mod broken_promise;
 mod commit_back;
 mod commit_too_far;
 mod cycle;
 mod duplicate;
-mod floors;
+mod fault_guarantees;
 mod g1a;
 mod generation_back;
 mod high_watermark_back;
@@ -42,6 +41,7 @@ mod redelivered;
 mod refused_inside;
 mod register;
 mod replica_divergence;
+mod running_maxima;
 mod stale_fetch;
 mod steps;
 mod summary;
@@ -102,7 +102,7 @@ const CHECKS: &[fn(&Index) -> Found] = &[
     undelivered::check,
     redelivered::check,
     nonlinear_register::check,
-    broken_promise::check,
+    fault_guarantees::check,
 ];
 
 /// Runs all checks on a history and returns the summary with the verdict.

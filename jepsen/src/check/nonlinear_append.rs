@@ -5,7 +5,7 @@
 //! send's own completion.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, Op, OpId, SentAt};
 

@@ -3,7 +3,7 @@
 //! trimmed, so without this check they would miss records that retention deleted wrongly.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Kept, Key};
 use crate::index::{Index, MarkKind, MetadataBody};
 

@@ -7,7 +7,7 @@
 //! | cooperative | another member held, in a newer generation, a partition that the request commits |
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{GroupProtocol, Key, Outcome};
 use crate::index::{GroupAct, GroupBody, Index, OpId};
 

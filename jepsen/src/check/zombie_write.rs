@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::RunningMaxima;
+use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, OpId};
 

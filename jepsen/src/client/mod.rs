@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{scheme, words};
 use crate::history::{Key, Kind, ProducerStamp, ReadMode};
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 
 use ::client::Security;
 pub use group::Share;

@@ -6,10 +6,10 @@
 //! Faults come one at a time, and the clients catch up after each. No outage therefore lasts as long as a delivery timeout,
 //! and a run is valid only if no send fails at all.
 
+mod checker;
 mod event;
 mod plan;
 mod program;
-mod tally;
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,12 +24,12 @@ pub use program::ClientProgram;
 use crate::cluster::Cluster;
 use crate::environment::Environment;
 use crate::fault::{Budget, FaultContext, Strike, Trouble};
-use crate::patience::Patience;
 use crate::recorder::Recorder;
 use crate::run::{Settings, header, in_environment, product, say, strike};
+use crate::timeouts::Patience;
 use crate::workload::dice;
+use checker::Tally;
 use program::RunningClient;
-use tally::Tally;
 
 /// The time limit for the cluster to form.
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(1);

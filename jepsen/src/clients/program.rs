@@ -17,11 +17,11 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-use super::tally::Tally;
+use super::checker::Tally;
 use crate::cluster::Cluster;
 use crate::environment::janitor::began;
 use crate::environment::{Janitor, Made};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The time limit for a program to close its clients and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_mins(1);

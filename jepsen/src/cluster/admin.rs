@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::history::Key;
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 use ::client::Security;
 
 /// The timeout for connecting and for read requests.

@@ -19,7 +19,7 @@ use crate::environment::{
     Environment, GUEST_FIRST, Host, Janitor, Launch, Life, Links, Server, Site,
 };
 use crate::history::{Header, Key, Leadership, Partition};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 use ::client::Security;
 
 /// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.

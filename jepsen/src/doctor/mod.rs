@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::environment::{
     Host, Injector, Janitor, Kind, Namespace, Tampering, Volume, address_of, tool,
 };
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The size of the probe volume.
 const TRIAL_VOLUME_BYTES: u64 = 16 << 20;

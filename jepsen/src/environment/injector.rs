@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use super::janitor::{Janitor, Made, began};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The timeout for attaching and for detaching.
 const ATTACH_PATIENCE: Duration = Duration::from_secs(10);

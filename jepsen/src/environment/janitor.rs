@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use super::tool;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// How long to wait for a killed process to exit, or for a busy file system to be released.
 const UNDO_PATIENCE: Duration = Duration::from_secs(10);

@@ -15,7 +15,7 @@ use super::janitor::{Janitor, Made, began};
 use super::links::Host;
 use super::namespace::Namespace;
 use super::proxy::NodeProcessIds;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The polling interval while waiting for a process to exit.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 #[derive(Debug, Default)]
 struct FaultyNodes {

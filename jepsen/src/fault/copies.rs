@@ -11,10 +11,10 @@ use protocol::api::{Claim, ClaimTarget, CopyHeartbeat, CopyKind};
 use protocol::batch::{BatchError, Compression, Record, RecordBatch};
 use tokio::time::{Instant, sleep};
 
-use super::strike::RECOVERY_PATIENCE;
+use super::injection::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
 use crate::history::{Key, Promise};
-use crate::patience::{Patience, stretched};
+use crate::timeouts::{Patience, stretched};
 
 /// The chunk size, which is small so that there are many chunks.
 const PIECE_BYTES: u64 = 4 << 10;

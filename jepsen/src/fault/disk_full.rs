@@ -11,7 +11,7 @@ use super::{Effect, Strike, Trouble};
 use crate::cluster::Cluster;
 use crate::environment::Volume;
 use crate::history::Promise;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The free space at which writes must be rejected: below the server's threshold, but enough for it to reclaim space.
 const REFUSED_BYTES: u64 = 15 << 20;

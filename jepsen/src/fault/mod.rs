@@ -4,7 +4,7 @@
 //! in the history, and measures its effect externally: terms advanced, bytes lost, packets dropped or system calls
 //! failed. A fault without a measured effect proves nothing.
 
-mod attacked;
+mod bit_flip;
 mod budget;
 mod clock;
 mod copies;
@@ -13,34 +13,34 @@ mod descriptors;
 mod disk_full;
 mod effect;
 mod flap;
-mod flip;
-mod guest;
+mod idle;
+mod injection;
 mod kill;
 mod link;
 mod moves;
+mod non_member;
 mod partition;
 mod pause;
 mod power;
 mod quorum;
-mod rest;
 mod restart;
-mod stranger;
-mod strike;
+mod security_target;
 mod sync;
+mod temporary_node;
 mod topics;
 mod torn;
-mod trespass;
+mod unauthorized;
 mod wipe;
 
 use std::fmt;
 use std::str::FromStr;
 
-pub use attacked::{Attacked, Broke, Login};
 pub use budget::{Budget, Claim};
 pub use effect::Effect;
-pub use stranger::speak_as_stranger;
-pub use strike::{FaultContext, Strike, Trouble};
-pub use trespass::trespass;
+pub use injection::{FaultContext, Strike, Trouble};
+pub use non_member::speak_as_stranger;
+pub use security_target::{Attacked, Broke, Login};
+pub use unauthorized::trespass;
 
 use crate::doctor::Need;
 
@@ -162,23 +162,23 @@ kinds! {
     /// Garbage is written past the end of a killed node's logs, as a torn write would leave it.
     TornTail          = "torn-tail"           "data"      [Segments]  torn::strike;
     /// A bit is flipped in a log of a killed follower.
-    BitFlip           = "bit-flip"            "data"      [Segments]  flip::strike;
+    BitFlip           = "bit-flip"            "data"      [Segments]  bit_flip::strike;
     /// A node restarts with an empty disk under its old id.
     Wipe              = "wipe"                "data"      []          wipe::strike;
     /// A node's clock jumps forward and back.
     ClockJump         = "clock-jump"          "clock"     [Clock]     clock::jump;
     /// Hundreds of partitions are left idle, without any fault; none may change its leader.
-    Rest              = "rest"                "rest"      []          rest::strike;
+    Rest              = "rest"                "rest"      []          idle::strike;
     /// A non-member that knows the cluster secret sends vote requests, appends and malformed messages.
-    Stranger          = "stranger"            "stranger"  [Open]      stranger::speaks;
+    Stranger          = "stranger"            "stranger"  [Open]      non_member::speaks;
     /// Clients of a secured cluster attempt operations that they are not authorized for.
-    Trespass          = "trespass"            "trespass"  [Closed]    trespass::tries;
+    Trespass          = "trespass"            "trespass"  [Closed]    unauthorized::tries;
     /// A partition moves from node to node while nodes involved in the move are killed.
     Move              = "move"                "moves"     []          moves::strike;
     /// A partition is reassigned before its previous move completes, over slow links, while its leaders are killed.
     MoveAgain         = "move-again"          "moves"     []          moves::again;
     /// A node joins, receives a replica while paused, leaves permanently, and tries to rejoin.
-    Guest             = "guest"               "moves"     [Open]      guest::strike;
+    Guest             = "guest"               "moves"     [Open]      temporary_node::strike;
     /// A node's partitions and coordinators move to other nodes while it and another node are killed.
     Empty             = "empty-node"          "moves"     [FiveNodes] moves::empty;
     /// A partition is copied to another topic, each chunk twice, while the destination's leader is killed.

@@ -5,11 +5,11 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use super::strike::RECOVERY_PATIENCE;
+use super::injection::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
 use crate::environment::{Host, Layer};
 use crate::history::Key;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The number of reassignments that `move-again` requests.
 const ORDERS: u32 = 8;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Effect, Strike, Trouble};
 use crate::history::Promise;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// How long a node may take to detect the loss of quorum. The server's own tests check the tighter bound of two seconds
 /// on an idle machine.

@@ -2,10 +2,10 @@
 //!
 //! Measured effect: clean shutdowns and terms advanced.
 
-use super::strike::RECOVERY_PATIENCE;
+use super::injection::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
 use crate::cluster::name_of;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 pub(super) async fn leader(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, term) = stage.a_led_partition().await?;

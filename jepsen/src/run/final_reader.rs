@@ -15,8 +15,8 @@ use crate::fault::Trouble;
 use crate::history::{
     Committed, Detail, Key, Kind, Micro, Operation, Process, ReadMode, Replica, Sent,
 };
-use crate::patience::Patience;
 use crate::recorder::Recorder;
+use crate::timeouts::Patience;
 use crate::workload::{dice, with};
 
 /// How long a healthy partition may take to accept a write or to serve a page.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::client::{Client, Failure, Wanted};
 use crate::history::{Key, ReadMode};
 use crate::index::Act;
-use crate::patience::Patience;
 use crate::recorder::Recorder;
+use crate::timeouts::Patience;
 use crate::workload::{GROUPS, Workload};
 
 /// How long the clients may take to reach the goals, beyond the run's duration.

@@ -13,15 +13,15 @@
 //! the cluster does not recover.
 
 mod dump;
+mod executor;
+mod final_phase;
 mod final_reader;
-mod finale;
 mod goals;
 mod observer;
 mod profile;
 mod progress;
 mod scenario;
 pub mod schedule;
-mod strikes;
 
 use std::fs;
 use std::io;
@@ -38,8 +38,8 @@ pub use profile::Profile;
 pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
 
+pub(crate) use executor::strike;
 pub(crate) use progress::say;
-pub(crate) use strikes::strike;
 
 use crate::client::{Client, Failure};
 use crate::cluster::{Cluster, Product};
@@ -47,12 +47,12 @@ use crate::environment::{Environment, Host, Janitor, Kind, Plan};
 use crate::fault::{self, Budget, FaultContext, Trouble};
 use crate::history::{Header, Key};
 use crate::index::Act;
-use crate::patience::Patience;
 use crate::recorder::{Recorder, Tally};
+use crate::timeouts::Patience;
 use crate::workload::{Load, Rules, Workload};
-use finale::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
+use executor::FaultExecutor;
+use final_phase::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
 use progress::{PULSE, pulse};
-use strikes::FaultExecutor;
 
 /// The topic that the workload uses.
 const TOPIC: &str = "jepsen";

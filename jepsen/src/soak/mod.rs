@@ -1,7 +1,7 @@
 //! Soak tests: repeated runs that accumulate thousands of faults, over any number of invocations.
 //!
 //! ```text
-//!   Goals ──── remaining faults ─────▶ Plan of the next run ──▶ run, check ──▶ Entry, a line of the ledger
+//!   Goals ──── remaining faults ─────▶ Plan of the next run ──▶ run, check ──▶ Entry, a line of the file
 //!     ▲                                                                            │
 //!     └──────────────────────────────── Ledger (runs.ndjson) ◀─────────────────────┘
 //! ```
@@ -10,9 +10,9 @@
 //! the next run depends on earlier results, so a soak test can be stopped at any time and resumed later.
 
 mod goals;
-mod ledger;
 mod plan;
+mod results;
 
 pub use goals::{Goals, Progress};
-pub use ledger::{Entry, Ledger, Totals};
 pub use plan::{Intensity, Plan};
+pub use results::{Entry, Ledger, Totals};

@@ -11,8 +11,10 @@
 //! completes. Few records are held, because each producer has only one request in flight.
 
 use super::consumer::FinalEndOffsets;
-use crate::bench::verify::ledger::{ConsumedTallies, WriteOutcomeSnapshot, WriteOutcomeTracker};
 use crate::bench::verify::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX};
+use crate::bench::verify::write_outcomes::{
+    ConsumedTallies, WriteOutcomeSnapshot, WriteOutcomeTracker,
+};
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::record::{self, Tally};
 use crate::bench::wire::target::Target;
@@ -192,7 +194,7 @@ impl AuditTallies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::verify::ledger::Comparison;
+    use crate::bench::verify::write_outcomes::Comparison;
     use crate::bench::wire::record::RecordWriter;
 
     #[test]

@@ -139,7 +139,8 @@ impl ScanConsumer {
 
     async fn partition(
         &self,
-        partition: u32, held: PartitionDigest,
+        partition: u32,
+        held: PartitionDigest,
         fetcher: &mut Fetcher<'_>,
         scanned: &mut ScanTotals,
     ) -> Result<(), Failure> {

@@ -10,7 +10,7 @@
 use super::recorder::Recorder;
 use super::schedule::{Pace, Schedule};
 use crate::bench::options::WritePath;
-use crate::bench::verify::ledger::WriteOutcomeTracker;
+use crate::bench::verify::write_outcomes::WriteOutcomeTracker;
 use crate::bench::wire::connection::{BrokerResponse, Connection};
 use crate::bench::wire::kafka;
 use crate::bench::wire::request::{Request, RequestEncoder};

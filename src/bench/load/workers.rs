@@ -7,8 +7,8 @@ use super::recorder::Recorder;
 use super::schedule::{Pace, Schedule};
 use super::subscriber::Subscriber;
 use crate::bench::options::{Load, WritePath};
-use crate::bench::verify::ledger::{ConsumedTallies, WriteOutcomeTracker};
 use crate::bench::verify::readback::PartitionDigest;
+use crate::bench::verify::write_outcomes::{ConsumedTallies, WriteOutcomeTracker};
 use crate::bench::wire::record::{RecordWriter, Tally};
 use crate::bench::wire::request::RequestEncoder;
 use crate::bench::wire::target::Target;
@@ -71,7 +71,9 @@ impl Workers {
     /// Starts the producers. Their record numbers use producer numbers starting at `first`.
     pub(in crate::bench) fn produce(
         &mut self,
-        first: u32, goal: ProducerStopCondition, ahead_bytes_max: Option<u64>,
+        first: u32,
+        goal: ProducerStopCondition,
+        ahead_bytes_max: Option<u64>,
         ledger: &Arc<WriteOutcomeTracker>,
         recorder: &Arc<Recorder>,
     ) {

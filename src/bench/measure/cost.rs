@@ -84,7 +84,9 @@ impl ResourceSnapshot {
     pub(in crate::bench) fn since(
         &self,
         before: &Self,
-        done: &Interval, window: Duration, replicas: u32,
+        done: &Interval,
+        window: Duration,
+        replicas: u32,
         nodes: Option<&TemporaryCluster>,
         timeline: Vec<Sample>,
     ) -> ResourceCost {
@@ -136,7 +138,8 @@ impl Usage {
     pub(in crate::bench) fn sample(
         &self,
         before: &Self,
-        second: Duration, took: Duration,
+        second: Duration,
+        took: Duration,
         nodes: Option<&TemporaryCluster>,
     ) -> Sample {
         let seconds = took.as_secs_f64().max(1e-6);

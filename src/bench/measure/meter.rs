@@ -81,7 +81,8 @@ impl Meter {
 /// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
 pub(in crate::bench) async fn watch(
     schedule: &Schedule,
-    target: &Target, nodes: Option<&TemporaryCluster>,
+    target: &Target,
+    nodes: Option<&TemporaryCluster>,
     meters: &mut [&mut Meter],
     output: &Output,
 ) -> Result<ResourceCost, Failure> {

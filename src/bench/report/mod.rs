@@ -8,7 +8,7 @@ use super::measure::baseline::{Baseline, BaselineFractions};
 use super::measure::cost::ResourceCost;
 use super::measure::flow::TrafficStats;
 use super::options::Load;
-use super::verify::ledger::Comparison;
+use super::verify::write_outcomes::Comparison;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::{Count, Size, whole};

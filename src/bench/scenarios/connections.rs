@@ -8,7 +8,7 @@ use crate::bench::load::workers::Workers;
 use crate::bench::nodes::{ClusterAuthMode, TemporaryCluster};
 use crate::bench::options::{ConnectionsArgs, Handshakes, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::WriteOutcomeTracker;
+use crate::bench::verify::write_outcomes::WriteOutcomeTracker;
 use crate::bench::wire::connection::Connection;
 use crate::bench::wire::request;
 use crate::bench::wire::target::{self, Target};

@@ -12,8 +12,8 @@ use crate::bench::measure::baseline;
 use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::{DecommissionArgs, DecommissionedNodeState, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback;
+use crate::bench::verify::write_outcomes::{Comparison, WriteOutcomeTracker};
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -121,9 +121,11 @@ pub(in crate::bench) async fn run(
 
 /// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
 async fn fill(
-    bytes: u64, partitions: u32,
+    bytes: u64,
+    partitions: u32,
     ledger: &Arc<WriteOutcomeTracker>,
-    nodes: &TemporaryCluster, client: &Client,
+    nodes: &TemporaryCluster,
+    client: &Client,
     output: &Output,
 ) -> Result<Target, Failure> {
     output.note(format!("writing {} to each of three nodes", Size(bytes)));

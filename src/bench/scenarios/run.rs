@@ -20,8 +20,8 @@ use crate::bench::measure::meter::{self, Meter, MeterDirection};
 use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::{DurationArgs, Load, WritePath};
 use crate::bench::report::{ConsumerDeliveryStats, Report};
-use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback::{self, PartitionDigest, Readback};
+use crate::bench::verify::write_outcomes::{Comparison, WriteOutcomeTracker};
 use crate::bench::wire::record::Tally;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
@@ -225,7 +225,9 @@ impl SharedRunState {
             match (job.kind, meter.side) {
                 (_, MeterDirection::Written) => {
                     workers.produce(
-                        0, ProducerStopCondition::Time, job.kind.keep(),
+                        0,
+                        ProducerStopCondition::Time,
+                        job.kind.keep(),
                         &self.ledger,
                         recorder,
                     );

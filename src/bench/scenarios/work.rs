@@ -11,7 +11,7 @@ use crate::bench::measure::counts::{FLUSHES, FRAMES, counters};
 use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::{Load, WritePath};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::WriteOutcomeTracker;
+use crate::bench::verify::write_outcomes::WriteOutcomeTracker;
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;

@@ -1,4 +1,4 @@
 //! Verification that the topic contains exactly the acknowledged records.
 
-pub(super) mod ledger;
 pub(super) mod readback;
+pub(super) mod write_outcomes;

@@ -1,6 +1,6 @@
 //! Reads an entire topic back, record by record, for comparison with the acknowledged records.
 
-use super::ledger::{ConsumedTallies, IndeterminateRecords};
+use super::write_outcomes::{ConsumedTallies, IndeterminateRecords};
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;

@@ -102,7 +102,8 @@ impl<'a> Fetcher<'a> {
     async fn ask(
         &mut self,
         broker: &str,
-        partition: u32, offset: u64,
+        partition: u32,
+        offset: u64,
         wait: Duration,
     ) -> io::Result<Result<Page, FetchFailure>> {
         let connection = match self.connections.remove(broker) {

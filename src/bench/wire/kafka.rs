@@ -22,7 +22,8 @@ pub(in crate::bench) fn produce(
     topic: &TopicName,
     partition: u32,
     batch: Bytes,
-    acks: Acks, timeout: Duration,
+    acks: Acks,
+    timeout: Duration,
 ) -> Bytes {
     let partition =
         produce::PartitionProduceData { index: number(partition), records: Some(batch) };
@@ -76,8 +77,10 @@ pub(in crate::bench) async fn send(
 pub(in crate::bench) async fn fetch(
     connection: Connection,
     topic: &TopicName,
-    partition: u32, offset: u64,
-    bytes_max: u64, wait: Duration,
+    partition: u32,
+    offset: u64,
+    bytes_max: u64,
+    wait: Duration,
 ) -> io::Result<(fetch::PartitionData, Connection)> {
     let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
     let partition = fetch::Partition {

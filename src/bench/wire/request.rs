@@ -62,7 +62,8 @@ impl RequestEncoder {
             WritePath::Raw => self.batch(due_us),
             WritePath::Kafka => {
                 let (_, batch, tally) = self.batch(due_us);
-                let bytes = kafka::produce(&self.topic, partition, batch, self.load.acks, self.timeout);
+                let bytes =
+                    kafka::produce(&self.topic, partition, batch, self.load.acks, self.timeout);
                 return Request { bytes, tally, numbers: first..self.pen.next() };
             }
             WritePath::Json | WritePath::Single | WritePath::Keyless => self.json(due_us),

@@ -22,7 +22,7 @@ use protocol::kafka::{
 use super::super::{Failure, Share};
 use super::{KafkaClient, NODES_MAX, as_read, number, words};
 use crate::history::Key;
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 
 /// The last `FindCoordinator` version that queries a single group.
 const FIND_COORDINATOR: i16 = 3;

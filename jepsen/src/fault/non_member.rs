@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::{Attacked, Broke, Effect, Strike, Trouble};
 use crate::cluster::name_of;
 use crate::history::Promise;
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 
 /// The node id of the non-member, which no real node in a run has.
 const STRANGER: u64 = 99;

@@ -14,7 +14,7 @@ use super::Settings;
 use super::progress::say;
 use super::schedule::Planned;
 use crate::fault::{FaultContext, Kind, Strike, Trouble};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 use crate::workload::dice;
 
 /// How long to wait for faults that are still active at the end of the schedule. Each also has its own timeouts.

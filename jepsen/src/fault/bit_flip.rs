@@ -11,10 +11,10 @@ use std::path::Path;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::strike::RECOVERY_PATIENCE;
+use super::injection::RECOVERY_PATIENCE;
 use super::torn::last_segments;
 use super::{Effect, Strike, Trouble};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// The minimum log size. A shorter log may consist entirely of frames that are not yet known to be durable.
 const CONTENT_BYTES_MIN: usize = 16 << 10;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::{Effect, Strike, Trouble};
 use crate::cluster::Cluster;
 use crate::history::{Key, Promise};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// Enough partitions that each of three nodes leads more than fit into one burst of heartbeats.
 const PARTITIONS: u32 = 400;

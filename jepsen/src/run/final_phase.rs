@@ -11,7 +11,7 @@ use super::progress::say;
 use crate::cluster::{Cluster, name_of};
 use crate::environment::Life;
 use crate::fault::Trouble;
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_PATIENCE: Duration = Duration::from_mins(1);

@@ -19,12 +19,12 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::stranger::hello_to;
+use super::non_member::hello_to;
 use super::{Attacked, Broke, Effect, Strike, Trouble};
 use crate::client::tls::trusting;
 use crate::cluster::name_of;
 use crate::history::Promise;
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 
 /// The password of the test users.
 const PASSWORD: &str = "a password of the harness";

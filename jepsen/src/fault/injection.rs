@@ -14,8 +14,8 @@ use super::{Budget, Claim, Kind};
 use crate::cluster::{Cluster, name_of};
 use crate::environment::{Host, Layer, Life};
 use crate::history::{Detail, Fault, FaultStage, Key, Operation, Process, Promise};
-use crate::patience::Patience;
 use crate::recorder::Recorder;
+use crate::timeouts::Patience;
 use crate::workload::GROUPS;
 
 /// How long a fault waits to claim its nodes.
@@ -198,7 +198,7 @@ impl Strike {
         let begun = self.begun.take();
         match (outcome, begun) {
             (Ok(effect), Some((nodes, keys))) => {
-                self.tell(FaultStage::Heal, nodes, keys, effect, "")
+                self.tell(FaultStage::Heal, nodes, keys, effect, "");
             }
             (Ok(effect), None) => {
                 self.tell(FaultStage::Once, Vec::new(), Vec::new(), effect, "");

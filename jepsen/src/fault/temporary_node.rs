@@ -11,12 +11,12 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::json;
 
+use super::injection::RECOVERY_PATIENCE;
 use super::moves::{order, until_nothing_moves};
-use super::strike::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
 use crate::cluster::{Cluster, PartitionView, name_of};
 use crate::history::{Key, Promise};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 
 /// How long a partition may take to accept a record while two nodes that it does not need are paused.
 const SERVE_PATIENCE: Duration = Duration::from_secs(20);
