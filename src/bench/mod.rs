@@ -181,14 +181,14 @@ async fn measure(
     let (mut runs, mut ended, output) = (Vec::<Run>::new(), Ok(()), &*results.output);
     for step in plan.steps {
         if plan.is_series {
-            output.note(format!("== {}", step.name));
+            output.note(format!("== {}", step.label));
         }
         let done = match step.job(runs.last().map(|run| &run.report)) {
             Ok(job) => one(&job, &plan.nodes, client, output, stop).await,
             Err(failure) => Err(failure),
         };
         ended = done.and_then(|(report, removed)| {
-            runs.push(Run::new(step.name, step.percent, report));
+            runs.push(Run::new(step.name, step.label, step.percent, report));
             removed
         });
         // Stop here, but still report the runs that completed.

@@ -223,7 +223,7 @@ fn doubts(
 ) -> Vec<String> {
     let mut doubts = Vec::new();
     if let Tail::Torn { bytes } = index.tail {
-        doubts.push(format!("the history ends with {bytes} bytes of a torn line"));
+        doubts.push(format!("the history ends with {bytes} bytes of an incomplete line"));
     }
     if acknowledged == 0 {
         doubts.push("nothing was acknowledged".to_owned());
@@ -236,7 +236,7 @@ fn doubts(
     }
     let header = &index.header;
     if header.compacted.is_some() && header.final_replicas > 0 && compacted_away(index) == 0 {
-        doubts.push("nothing was compacted away".to_owned());
+        doubts.push("compaction removed no records".to_owned());
     }
     for name in &header.required_faults {
         if faults.get(name).is_none_or(|coverage| coverage.injected == 0) {

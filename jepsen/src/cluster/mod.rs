@@ -84,8 +84,9 @@ impl Cluster {
     pub fn prepare(environment: &mut Environment, product: Product) -> io::Result<Self> {
         let source = environment.source(Host::Admin);
         let sites = std::mem::take(&mut environment.sites);
-        let guest =
-            environment.guest.take().ok_or_else(|| io::Error::other("no guest site left"))?;
+        let guest = environment.guest.take().ok_or_else(|| {
+            io::Error::other("the environment has no address left for a temporary node")
+        })?;
         let node = |site: Site, host| Node {
             server: Mutex::new(environment.server(host)),
             site,

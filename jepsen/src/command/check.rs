@@ -166,7 +166,7 @@ fn tell(index: &Index, summary: &Summary) {
         say(format_args!("  {} writes with a stale producer epoch were fenced", summary.fenced));
     }
     if summary.compacted_away > 0 {
-        say(format_args!("  {} records were compacted away", summary.compacted_away));
+        say(format_args!("  {} records were removed by compaction", summary.compacted_away));
     }
     for reason in &summary.reasons {
         say(format_args!("  inconclusive: {reason}"));

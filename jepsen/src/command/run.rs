@@ -181,7 +181,10 @@ impl CommonArguments {
             Kind::ALL.iter().copied().partition(allowed);
         for kind in impossible {
             let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
-            say(format_args!("not possible here: {kind} (needs {})", needs.join(" and ")));
+            say(format_args!(
+                "not supported in this environment: {kind} (needs {})",
+                needs.join(" and ")
+            ));
         }
         Ok(SupportedFaults { ground, kinds })
     }
@@ -321,7 +324,9 @@ pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
         let schedule = scenario.schedule(seed);
         let kinds = schedule.kinds();
         if let Some(lacking) = kinds.iter().find(|kind| !possible.kinds.contains(kind)) {
-            return Err(io::Error::other(format!("{lacking} is not possible here")));
+            return Err(io::Error::other(format!(
+                "{lacking} is not supported in this environment"
+            )));
         }
         let time = common.time.unwrap_or(Duration::ZERO);
         common.settings(possible.ground, seed, time, schedule)

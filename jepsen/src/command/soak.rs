@@ -92,7 +92,8 @@ impl<'a> Slice<'a> {
         };
         let possible = CommonArguments::of_soak(arguments.environment).possible()?;
         if let Some(kind) = arguments.goals.kinds().find(|kind| !possible.kinds.contains(kind)) {
-            let message = format!("{kind} is not possible here: leave it out of --goals");
+            let message =
+                format!("{kind} is not supported in this environment; remove it from --goals");
             return Err(io::Error::other(message));
         }
         let server = identity(&binary)?;
@@ -146,7 +147,7 @@ impl<'a> Slice<'a> {
         if entry.verdict == Verdict::Valid {
             std::fs::remove_dir_all(&dir)?;
         } else {
-            say(format_args!("{}: kept in {}", entry.verdict, dir.display()));
+            say(format_args!("{}: history and logs kept in {}", entry.verdict, dir.display()));
         }
         Ok(entry)
     }
@@ -187,7 +188,7 @@ fn tell(arguments: &Arguments, ledger: &Ledger) -> io::Result<()> {
     let Totals { runs, hours, acknowledged, lost, faults, servers } = &totals;
     let runs: Vec<String> = runs.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let runs = if runs.is_empty() { "none".to_owned() } else { runs.join(", ") };
-    say(format_args!("runs: {runs}; {hours:.1} hours of load, {} builds", servers.len()));
+    say(format_args!("runs: {runs}; {hours:.1} hours of load, {} server builds", servers.len()));
     say(format_args!("acknowledged {acknowledged}, lost {lost}"));
     for (kind, progress) in arguments.goals.progress(faults) {
         let times = ledger.entries().iter().filter_map(|it| it.failovers_ms.get(kind.name()));

@@ -37,6 +37,7 @@ use std::str::FromStr;
 
 pub use budget::{Budget, Claim};
 pub use effect::Effect;
+pub(crate) use effect::describe_counter;
 pub use injection::{FaultContext, Strike, Trouble};
 pub use non_member::speak_as_stranger;
 pub use security_target::{Attacked, Broke, Login};

@@ -26,22 +26,24 @@ const REFUSAL_PATIENCE: Duration = Duration::from_secs(20);
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
     if nodes.len() < 3 {
-        return Err(Trouble::Impossible("requires three nodes besides the guest".to_owned()));
+        return Err(Trouble::Impossible(
+            "requires three nodes besides the temporary node".to_owned(),
+        ));
     }
     let _claim = stage.claim_alone(&nodes).await?;
     let cluster = Arc::clone(&stage.arena.cluster);
-    let used_up = || Trouble::Impossible("the guest ids are exhausted".to_owned());
+    let used_up = || Trouble::Impossible("no node id is left for a temporary node".to_owned());
     let guest = cluster.next_guest().ok_or_else(used_up)?;
     let topic = format!("visited-{guest}");
     stage.begins(&[], &[]);
     order(stage, "create topic", async || cluster.admin.create_topic(&topic, 1, 3).await).await?;
     cluster.start(guest).await?;
-    order(stage, "join the guest", async || cluster.admin.has_joined(guest).await).await?;
+    order(stage, "add the temporary node", async || cluster.admin.has_joined(guest).await).await?;
     move_to(stage, guest, &topic).await?;
 
     let leaving = json!({"state": "leaving"});
     let path = format!("/v1/brokers/{guest}");
-    order(stage, "remove the guest", async || {
+    order(stage, "remove the temporary node", async || {
         cluster.admin.order(Method::PATCH, &path, &leaving).await
     })
     .await?;
@@ -69,7 +71,7 @@ async fn move_to(stage: &mut Strike, guest: u8, topic: &str) -> Result<(), Troub
     let placed = patience.until(async || placed(&cluster, topic).await);
     let [leader, stays, goes] = placed.await.map_err(Trouble::Lasting)?;
     // Request the move before the other nodes detect that the guest is paused.
-    order(stage, "move a replica to the guest", async || {
+    order(stage, "move a replica to the temporary node", async || {
         cluster.pause(guest).await.map_err(|error| error.to_string())?;
         let asked = cluster.admin.move_partition(topic, 0, &[leader, stays, guest]).await;
         if asked.is_err() {

@@ -79,9 +79,11 @@ fn words(event: &Event) -> String {
             let (count, start, end) =
                 (replica.records.len(), replica.log_start, replica.high_watermark);
             match event.kind {
-                Kind::Invoke => format!("the copy of {key} on {node}, round {round}"),
+                Kind::Invoke => format!("replica of partition {key} on {node}, round {round}"),
                 Kind::Ok | Kind::Fail | Kind::Info => {
-                    format!("{count} records of {key} on {node} in {start}..{end}, round {round}")
+                    format!(
+                        "{count} records of partition {key} on {node}, offsets {start}..{end}, round {round}"
+                    )
                 }
             }
         }
@@ -91,7 +93,7 @@ fn words(event: &Event) -> String {
         },
     };
     if !event.detail.high_watermarks.is_empty() {
-        words.push_str("; high watermarks");
+        words.push_str("; high watermarks (partition:offset)");
     }
     for (key, told) in &event.detail.high_watermarks {
         words.extend([" ".to_owned(), key.to_string(), ":".to_owned(), told.to_string()]);
@@ -102,8 +104,10 @@ fn words(event: &Event) -> String {
 fn micro(micro: &Micro) -> String {
     match micro {
         Micro::Send(key, sent) => match sent.offset {
-            Some(offset) => format!("send {} to {key} at {offset}", sent.value),
-            None => format!("send {} to {key}", sent.value),
+            Some(offset) => {
+                format!("send value {} to partition {key} at offset {offset}", sent.value)
+            }
+            None => format!("send value {} to partition {key}", sent.value),
         },
         Micro::Poll(None) => "poll".to_owned(),
         Micro::Poll(Some(polled)) => {
@@ -113,9 +117,9 @@ fn micro(micro: &Micro) -> String {
                     shown.map(|seen| format!("{}:{}", seen.offset, seen.value)).collect();
                 let more = records.len().saturating_sub(RECORDS_MAX);
                 let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-                format!("{key} [{}{more}]", shown.join(" "))
+                format!("partition {key} [{}{more}]", shown.join(" "))
             });
-            format!("polled {}", keys.collect::<Vec<_>>().join(", "))
+            format!("polled (offset:value) {}", keys.collect::<Vec<_>>().join(", "))
         }
     }
 }

@@ -9,7 +9,7 @@ use super::availability::{Gap, gaps, seconds, spans};
 use super::failover::{Failovers, failovers};
 use super::{Report, chart, palette, timeline};
 use crate::check::{Anomaly, Name, Summary, Verdict};
-use crate::fault::Kind;
+use crate::fault::{Kind, describe_counter};
 use crate::history::{NodeState, Outcome};
 use crate::index::Index;
 
@@ -109,9 +109,8 @@ fn faults(summary: &Summary) -> Markup {
                         th.n { "with effect" } th.n { "skipped" } th { "measured effect" }
                     }
                     @for (name, fault) in &summary.faults {
-                        @let effects = fault.effect.iter().map(|(effect, amount)| {
-                            format!("{amount} {}", effect.replace('_', " "))
-                        });
+                        @let effects = fault.effect.iter();
+                        @let effects = effects.map(|(name, value)| describe_counter(name, *value));
                         @let effects = effects.chain(fault.reasons.iter().cloned());
                         tr.bad[fault.injected > 0 && fault.effective == 0] {
                             td { (name) }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Settings;
 use super::progress::say;
 use super::schedule::Planned;
-use crate::fault::{FaultContext, Kind, Strike, Trouble};
+use crate::fault::{FaultContext, Kind, Strike, Trouble, describe_counter};
 use crate::timeouts::Patience;
 use crate::workload::dice;
 
@@ -158,8 +158,11 @@ pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> InjectionOutcome {
     let took = began.elapsed().as_secs_f32();
     match &outcome {
         Ok(effect) => {
-            let amounts: Vec<String> =
-                effect.amounts().iter().map(|(name, amount)| format!("{amount} {name}")).collect();
+            let amounts: Vec<String> = effect
+                .amounts()
+                .iter()
+                .map(|(name, amount)| describe_counter(name, *amount))
+                .collect();
             say(&recorder, format_args!("{kind} ({took:.1} s): {}", amounts.join(", ")));
         }
         Err(Trouble::Skipped(why) | Trouble::Impossible(why)) => {

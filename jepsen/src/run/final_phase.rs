@@ -28,13 +28,16 @@ pub(super) struct FinalPhase {
 
 impl FinalPhase {
     pub(super) async fn play(mut self) -> Result<(), Trouble> {
-        say(&self.reader.recorder, "finale: heal, write, read through every node");
+        say(
+            &self.reader.recorder,
+            "final phase: healing all faults, then writing and reading through every node",
+        );
         self.heal().await?;
         self.reader.accept_all().await?;
         self.reader.read_all(0).await?;
-        say(&self.reader.recorder, "finale: stop all nodes, compare the disks");
+        say(&self.reader.recorder, "final phase: stopping all nodes and reading their disks");
         self.compare_disks().await?;
-        say(&self.reader.recorder, "finale: restart all nodes, read again");
+        say(&self.reader.recorder, "final phase: restarting all nodes and reading again");
         self.heal().await?;
         self.reader.read_all(1).await
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   environment ─▶ cluster ─▶ topic ─┬─ workload ────────────┐
-//!                                    ├─ schedule of faults ──┼─▶ finale ─▶ history on disk
+//!                                    ├─ schedule of faults ──┼─▶ final phase ─▶ history on disk
 //!                                    └─ observer ────────────┘
 //! ```
 //!
@@ -200,7 +200,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
     let values = load.stop().await;
     let client = (client.fresh(source)?, source);
     let recording = Arc::clone(&recorder);
-    let finale = FinalPhase {
+    let final_phase = FinalPhase {
         cluster: Arc::clone(&cluster),
         reader: FinalReader::new(
             settings.seed,
@@ -211,7 +211,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
         ),
         patience: if lasting.is_empty() { HEAL_PATIENCE } else { BROKEN_PATIENCE },
     };
-    match finale.play().await {
+    match final_phase.play().await {
         Ok(()) => {}
         Err(Trouble::Harness(error)) => return Err(error),
         Err(other) => lasting.push(other.to_string()),

@@ -59,7 +59,7 @@ pub(super) enum XAxis {
     Seconds,
     /// A percentile, given as its number of nines: 1 is 90 %, 2 is 99 %, and 3 is 99.9 %.
     Nines,
-    /// The number of an injected fault, counted from 1.
+    /// The position of an injected fault in a bar chart, counted from 1.
     Faults,
 }
 
@@ -91,7 +91,7 @@ impl XAxis {
         match self {
             Self::Seconds => "time (s)",
             Self::Nines => "percentile",
-            Self::Faults => "fault number",
+            Self::Faults => "injected faults, by kind and then by gap",
         }
     }
 

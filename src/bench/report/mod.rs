@@ -217,7 +217,7 @@ impl Report {
             "p99.9",
             "max",
             "REQUESTS",
-            "REFUSED",
+            "REJECTED",
         ];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6, 7, 8, 9]);
         let flows = [("written", &self.written), ("read", &self.read)];
@@ -262,7 +262,7 @@ impl Report {
         };
         let of_file = |of| part(of, |of| Some(of.file));
         row(
-            "one file, fdatasync after each round of requests".to_owned(),
+            "plain file, fdatasync after each round of requests".to_owned(),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second),
@@ -272,10 +272,7 @@ impl Report {
         );
         let of_each = |of| part(of, |of| Some(of.file_each_copy));
         row(
-            format!(
-                "the file's share for each of {} replicas, if they share the disk",
-                self.replicas
-            ),
+            format!("plain file, divided among {} replicas on one disk", self.replicas),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second_each_copy),
@@ -286,13 +283,13 @@ impl Report {
         if let Some(echo) = baseline.echo_records_per_second {
             let of_http = part(written, |of| of.http);
             row(
-                "bare HTTP server: the same requests, echoed".to_owned(),
+                "minimal HTTP server: the same requests, echoed".to_owned(),
                 [whole(echo), dash(), of_http, dash()],
             );
         }
         if let Some(pages) = baseline.pages_megabytes_per_second {
             row(
-                "bare HTTP server: pages of 4 MiB from memory".to_owned(),
+                "minimal HTTP server: pages of 4 MiB from memory".to_owned(),
                 [dash(), megabytes(pages), dash(), part(read, |of| of.http)],
             );
         }
@@ -306,7 +303,7 @@ impl Report {
         let size = |bytes| Size(bytes).to_string();
         let over_time = cost.resident_bytes();
         let over_time = over_time.map(|(first, last)| format!("{} → {}", Size(first), Size(last)));
-        let mut table = Table::new(["COST", ""]).numbers([1]);
+        let mut table = Table::new(["RESOURCE USAGE", ""]).numbers([1]);
         let done = if self.written.is_some() { "written" } else { "read" };
         let disk = [
             ("disk bytes per payload byte, all replicas", cost.disk_bytes_per_payload_byte),
@@ -315,18 +312,15 @@ impl Report {
         let (brokers, client) =
             (cost.broker_cpu_seconds_per_million, cost.client_cpu_seconds_per_million);
         let mut rows = vec![
-            (format!("CPU s per million records {done}, brokers"), shown(brokers)),
-            (format!("CPU s per million records {done}, client"), shown(client)),
+            (format!("CPU seconds per million records {done}, brokers"), shown(brokers)),
+            (format!("CPU seconds per million records {done}, client"), shown(client)),
         ];
         let of_disk = disk.into_iter().filter(|(_, value)| value.is_some());
         rows.extend(of_disk.map(|(name, value)| (name.to_owned(), shown(value))));
         rows.extend(
             [
                 ("flushes per second, all brokers", shown(cost.flushes_per_second)),
-                (
-                    "memory, largest broker, at the start and the end",
-                    over_time.unwrap_or_else(dash),
-                ),
+                ("memory, largest broker, start → end", over_time.unwrap_or_else(dash)),
                 ("memory, largest broker, peak", resident.map_or_else(dash, size)),
                 ("memory, client, peak", size(cost.client_resident_bytes_max)),
             ]

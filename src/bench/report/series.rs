@@ -22,6 +22,9 @@ pub(in crate::bench) struct SeriesReport {
 pub(in crate::bench) struct Run {
     /// The unique name of the run.
     pub(in crate::bench) name: String,
+    /// The description of the run in text output.
+    #[serde(skip)]
+    label: String,
     /// The write rate as a percentage of the throughput of the preceding run.
     pub(in crate::bench) percent: Option<u32>,
     /// The CPU time in µs and the flushes of all brokers combined, per record written, or per record delivered if the
@@ -34,7 +37,12 @@ pub(in crate::bench) struct Run {
 
 impl Run {
     /// Wraps a run's report and computes its cost per record.
-    pub(in crate::bench) fn new(name: String, percent: Option<u32>, report: Report) -> Self {
+    pub(in crate::bench) fn new(
+        name: String,
+        label: String,
+        percent: Option<u32>,
+        report: Report,
+    ) -> Self {
         let (written, read) = (&report.written, &report.read);
         let first = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
         let last = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
@@ -44,7 +52,14 @@ impl Run {
             report.cost.broker_cpu_seconds_per_million.zip(each).map(|(cpu, each)| cpu * each);
         let flushes = report.cost.flushes_per_second.filter(|_| last > 0);
         let flushes = flushes.map(|flushes| flushes * report.seconds / rounded(last));
-        Self { name, percent, broker_cpu_us_per_record: cpu, flushes_per_record: flushes, report }
+        Self {
+            name,
+            label,
+            percent,
+            broker_cpu_us_per_record: cpu,
+            flushes_per_record: flushes,
+            report,
+        }
     }
 
     /// Formats the figures of the run as table cells.
@@ -88,11 +103,11 @@ impl SeriesReport {
         let Baseline { file_megabytes_per_second: file, echo_records_per_second: echo, .. } =
             self.runs.first()?.report.baseline.as_ref()?;
         let echo = echo.map_or_else(String::new, |echo| {
-            format!(", and a bare HTTP server echoes {} records/s", whole(echo))
+            format!(", and a minimal HTTP server echoes {} records/s", whole(echo))
         });
-        let load = &self.runs.first()?.name;
+        let load = &self.runs.first()?.label;
         Some(format!(
-            "Baseline of this machine under the load of “{load}”: a file reaches {file:.2} MB/s with fdatasync{echo}."
+            "Baseline of this machine under the load of “{load}”: a plain file reaches {file:.2} MB/s with fdatasync{echo}."
         ))
     }
 }
@@ -132,7 +147,7 @@ impl Comparable for SeriesReport {
         let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
         for run in &self.runs {
             let [records, p50, p99, p999, cpu, flushes] = run.cells();
-            table.row([run.name.clone(), records, p50, p99, p999, cpu, flushes]);
+            table.row([run.label.clone(), records, p50, p99, p999, cpu, flushes]);
         }
         let mut parts = vec![self.title(), table.lines()];
         parts.push("CPU and flushes are summed over all brokers.".to_owned());

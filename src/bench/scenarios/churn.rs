@@ -72,7 +72,7 @@ pub(in crate::bench) async fn run(
         let most = Size(resident_bytes.iter().copied().max().unwrap_or_default());
         let seconds = began.elapsed().as_secs();
         output.note(format!(
-            "{seconds} s: {topics} topics created and deleted, the largest node uses {most}"
+            "{seconds} s: {topics} topics created and deleted, highest memory usage of a node: {most}"
         ));
         let idempotency_keys = topics * KEYS_A_TOPIC;
         looks.push(ChurnMemorySample { seconds, topics, idempotency_keys, resident_bytes });

@@ -97,7 +97,7 @@ pub(in crate::bench) async fn run(
     let client = &client.to(&nodes.addresses_but(LEAVES), client.timeout());
     let measured = measure(args, nodes, client, output).await?;
 
-    output.note("reading everything back");
+    output.note("reading all records back for verification");
     let (acknowledged, unknown) = ledger.close();
     let moved = Target::open(client, filled.topic).await?;
     let back = readback::read(&moved, &unknown, output).await?;
@@ -233,7 +233,7 @@ impl Comparable for DecommissionReport {
         let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.shown());
         format!(
             "decommission: node {LEAVES} of {NODES} temporary nodes on one disk, engine={}\n\n\
-             {} moved in {:.0} s: {:.1} MB/s; the limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
+             {} moved in {:.0} s: {:.1} MB/s; the rate limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
              {} writes per second, before the move: {}\n\
              {} writes per second, during the move: {}\n{}",
             self.engine,

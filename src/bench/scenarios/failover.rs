@@ -129,7 +129,7 @@ pub(in crate::bench) async fn run(
         Some(ended) => return Err(failed(ended)),
         None => 0,
     };
-    output.note("reading everything back");
+    output.note("reading all records back for verification");
     let (lost, duplicated) = count(&target, sent).await?;
     Ok(FailoverReport {
         bench: "failover",
@@ -234,7 +234,7 @@ async fn leader(client: &Client, target: &Target) -> Option<u64> {
 }
 
 fn no_leader(when: &str) -> Failure {
-    Failure::new(Exit::Unavailable, format!("no other leader within {RECOVERY_MAX:?} {when}"))
+    Failure::new(Exit::Unavailable, format!("no new leader within {RECOVERY_MAX:?} {when}"))
 }
 
 /// Returns how many of the first `sent` records are missing, and the number of duplicates.
@@ -309,7 +309,7 @@ impl FailoverReport {
 
     /// Returns the result table and its notes.
     pub(in crate::bench) fn figures(&self) -> String {
-        let titles = ["THE LEADER GOES BY", "TIMES", "p50 ms", "p90", "max"];
+        let titles = ["FAULT", "COUNT", "p50 ms", "p90", "max"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
         for AckGapDistribution { fault, p50_ms, p90_ms, max_ms, gaps_ms } in &self.faults {
             let times = gaps_ms.len().to_string();
@@ -319,7 +319,7 @@ impl FailoverReport {
         let steady = self.steady_ms.map_or_else(String::new, |steady| steady.shown());
         format!(
             "{}\n\nplanned transfer: the cluster transfers leadership back to a recovered node\n\
-             all requests: {steady}\n{} acknowledged, {} lost, {} duplicated",
+             latency of all requests: {steady}\n{} acknowledged, {} lost, {} duplicated",
             table.lines(),
             Count(self.acknowledged),
             self.lost,

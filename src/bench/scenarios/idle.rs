@@ -194,11 +194,11 @@ impl Comparable for IdleReport {
     fn shown(&self) -> String {
         let titles = [
             "NODE",
-            "EMPTY: CPU %",
+            "NO PARTITIONS: CPU %",
             "MEMORY",
             "WITH PARTITIONS: CPU %",
             "MEMORY",
-            "EACH",
+            "PER PARTITION",
             "THREADS",
         ];
         let mut table = Table::new(titles).numbers([0, 1, 2, 3, 4, 5, 6]);

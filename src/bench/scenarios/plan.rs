@@ -29,6 +29,8 @@ pub(in crate::bench) struct Plan {
 pub(in crate::bench) struct Step {
     /// The unique name of the run, which also matches it with runs in earlier results.
     pub(in crate::bench) name: String,
+    /// The description of the run in text output. Unlike the name, it may change between releases.
+    pub(in crate::bench) label: String,
     pub(in crate::bench) job: Job,
     /// The write rate as a percentage of the throughput of the preceding run.
     pub(in crate::bench) percent: Option<u32>,
@@ -88,7 +90,8 @@ impl Plan {
                 // The machine's baseline needs to be measured only once.
                 baseline: !args.result.no_baseline && steps.is_empty(),
             };
-            let step = Step { name: counted(partitions, "partition"), job, percent: None };
+            let name = counted(partitions, "partition");
+            let step = Step { label: name.clone(), name, job, percent: None };
             steps.push(step.clone());
             steps.extend(percent.map(|percent| step.at(percent)));
         }
@@ -101,7 +104,8 @@ impl Step {
     /// Returns a step with the same load at `percent` of the throughput that this step reaches.
     pub(in crate::bench) fn at(&self, percent: u32) -> Self {
         let job = Job { baseline: false, ..self.job.clone() };
-        Self { name: format!("{}, at {percent} %", self.name), job, percent: Some(percent) }
+        let [name, label] = [&self.name, &self.label].map(|text| format!("{text}, at {percent} %"));
+        Self { name, label, job, percent: Some(percent) }
     }
 
     /// Returns the job to run, resolving a percentage rate against the report of the preceding run.
@@ -114,7 +118,7 @@ impl Step {
         if records == 0 {
             let why = format!(
                 "{}: the preceding run wrote {reached} records, too few to derive a rate",
-                self.name
+                self.label
             );
             return Err(Failure::new(Exit::Failed, why));
         }

@@ -143,7 +143,7 @@ pub(in crate::bench) async fn run(
     let back = if job.kind.keep().is_some() {
         Readback { consumed: came_to.audited, ..Readback::default() }
     } else {
-        place.output.note("reading everything back");
+        place.output.note("reading all records back for verification");
         readback::read(&stage.target, &unknown, place.output).await?
     };
     let comparison = Comparison::new(acknowledged, &unknown, &back.consumed);
@@ -297,7 +297,9 @@ async fn baseline(
     if !job.baseline {
         return Ok(None);
     }
-    place.output.note("measuring the baseline: a bare file and a bare HTTP server on this machine");
+    place
+        .output
+        .note("measuring the baseline: a plain file and a minimal HTTP server on this machine");
     let elsewhere = std::env::temp_dir();
     let directory = place.nodes.map_or(elsewhere.as_path(), TemporaryCluster::data);
     let writes = !matches!(job.kind, WorkloadKind::Consume(_));

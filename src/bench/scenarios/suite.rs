@@ -24,20 +24,27 @@ const SUBSCRIBED_PER_SECOND: u64 = 1000;
 pub(in crate::bench) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
     let span = DurationArgs { duration: args.duration, warm_up: WARM_UP };
     span.check()?;
-    let step = |name: String, kind, (load, readers)| {
+    let step = |name: String, label: String, kind, load, readers| {
         let job = Job { kind, load, readers, span, baseline: false };
-        Step { name, job, percent: None }
+        Step { name, label, job, percent: None }
     };
     let produce = WorkloadKind::Produce { keep: None };
-    let mut steps = vec![step("one record after the other".to_owned(), produce, (alone(), 0))];
-    for (name, load) in [
-        (format!("{CALLERS} callers, a record each"), callers()),
-        (format!("{BATCH_PRODUCERS} producers, batches of 64 KiB"), batches()),
+    let (name, label) = ("one record after the other", "1 producer, single records");
+    let mut steps = vec![step(name.to_owned(), label.to_owned(), produce, alone(), 0)];
+    let batched = format!("{BATCH_PRODUCERS} producers, batches of 64 KiB");
+    for (name, label, load) in [
+        (
+            format!("{CALLERS} callers, a record each"),
+            format!("{CALLERS} producers, single records"),
+            callers(),
+        ),
+        (batched.clone(), batched, batches()),
     ] {
         for partitions in PARTITIONS {
-            let name = format!("{name}, {}", counted(partitions, "partition"));
+            let count = counted(partitions, "partition");
             let load = Load { partitions, ..load.clone() };
-            let full = step(name, produce, (load, 0));
+            let full =
+                step(format!("{name}, {count}"), format!("{label}, {count}"), produce, load, 0);
             let half = (partitions == SHARED_PARTITIONS).then(|| full.at(SHARE_PERCENT));
             steps.push(full);
             steps.extend(half);
@@ -47,7 +54,7 @@ pub(in crate::bench) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
         let name = format!("{SUBSCRIBED_PER_SECOND} records/s to {subscribers} subscribers");
         let rate = Some(SUBSCRIBED_PER_SECOND);
         let load = Load { partitions: 1, records_per_second: rate, ..callers() };
-        steps.push(step(name, WorkloadKind::Subscribe, (load, subscribers)));
+        steps.push(step(name.clone(), name, WorkloadKind::Subscribe, load, subscribers));
     }
     if let Some(first) = steps.first_mut() {
         first.job.baseline = true;

@@ -45,7 +45,11 @@ pub(in crate::bench) struct WorkReport {
 /// One way of sending records, and the work that it causes.
 #[derive(Debug, Clone, Serialize)]
 struct WorkScenario {
+    /// The name that matches the case with one in an earlier result.
     name: &'static str,
+    /// The description of the case in text output.
+    #[serde(skip)]
+    label: &'static str,
     #[serde(skip)]
     load: Load,
     /// The number of requests of all producers combined.
@@ -86,7 +90,7 @@ pub(in crate::bench) async fn run(
     other.http.brokers.retain(|broker| *broker != leader.http.leader(0));
     let mut cases = cases();
     for case in &mut cases {
-        output.note(format!("{}: {} requests", case.name, case.requests));
+        output.note(format!("{}: {} requests", case.label, case.requests));
         let target = Arc::new(if case.is_forwarded { other.clone() } else { leader.clone() });
         send(case, REQUESTS_BEFORE, &target).await?;
         let (idle, began) = (OperationCounts::so_far(&leader, nodes).await?, Instant::now());
@@ -106,8 +110,9 @@ pub(in crate::bench) async fn run(
 }
 
 fn cases() -> Vec<WorkScenario> {
-    let case = |name, requests, load| WorkScenario {
+    let case = |name, label, requests, load| WorkScenario {
         name,
+        label,
         load,
         requests,
         is_forwarded: false,
@@ -118,13 +123,18 @@ fn cases() -> Vec<WorkScenario> {
     let callers = Load { producers: 64, ..alone.clone() };
     let single = Load { path: WritePath::Single, ..alone.clone() };
     vec![
-        case("a record alone", 400, alone),
+        case("a record alone", "1 record, 1 producer", 400, alone),
         WorkScenario {
             is_forwarded: true,
-            ..case("a record alone, by another broker", 400, single)
+            ..case(
+                "a record alone, by another broker",
+                "1 record, 1 producer, via a non-leader",
+                400,
+                single,
+            )
         },
-        case("a batch of 64 KiB alone", 200, batch),
-        case("a record of 64 callers", 6400, callers),
+        case("a batch of 64 KiB alone", "64 KiB batch, 1 producer", 200, batch),
+        case("a record of 64 callers", "1 record, 64 producers", 6400, callers),
     ]
 }
 
@@ -140,7 +150,7 @@ async fn send(case: &WorkScenario, requests: u64, target: &Arc<Target>) -> Resul
         lost => {
             let why = format!(
                 "{}: cannot count the work, because {lost} requests have an unknown outcome",
-                case.name
+                case.label
             );
             Err(Failure::new(Exit::Unavailable, why))
         }
@@ -191,9 +201,9 @@ impl Comparable for WorkReport {
     fn shown(&self) -> String {
         let titles = ["REQUEST", "FLUSHES", "FRAMES", "DISK BYTES", "READS", "WRITES", "WAITS"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
-        for WorkScenario { name, work, .. } in &self.cases {
+        for WorkScenario { label, work, .. } in &self.cases {
             table.row([
-                (*name).to_owned(),
+                (*label).to_owned(),
                 format!("{:.2}", work.flushes),
                 format!("{:.2}", work.frames),
                 format!("{:.0}", work.disk_bytes),
