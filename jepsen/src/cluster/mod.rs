@@ -19,7 +19,7 @@ use crate::environment::{
     Environment, GUEST_FIRST, Host, Janitor, Launch, Life, Links, Server, Site,
 };
 use crate::history::{Header, Key, Leadership, Partition};
-use crate::patience::Patience;
+use crate::timeouts::Patience;
 use ::client::Security;
 
 /// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.
@@ -84,8 +84,9 @@ impl Cluster {
     pub fn prepare(environment: &mut Environment, product: Product) -> io::Result<Self> {
         let source = environment.source(Host::Admin);
         let sites = std::mem::take(&mut environment.sites);
-        let guest =
-            environment.guest.take().ok_or_else(|| io::Error::other("no guest site left"))?;
+        let guest = environment.guest.take().ok_or_else(|| {
+            io::Error::other("the environment has no address left for a temporary node")
+        })?;
         let node = |site: Site, host| Node {
             server: Mutex::new(environment.server(host)),
             site,

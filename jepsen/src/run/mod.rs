@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   environment ─▶ cluster ─▶ topic ─┬─ workload ────────────┐
-//!                                    ├─ schedule of faults ──┼─▶ finale ─▶ history on disk
+//!                                    ├─ schedule of faults ──┼─▶ final phase ─▶ history on disk
 //!                                    └─ observer ────────────┘
 //! ```
 //!
@@ -13,15 +13,15 @@
 //! the cluster does not recover.
 
 mod dump;
+mod executor;
+mod final_phase;
 mod final_reader;
-mod finale;
 mod goals;
 mod observer;
 mod profile;
 mod progress;
 mod scenario;
 pub mod schedule;
-mod strikes;
 
 use std::fs;
 use std::io;
@@ -38,8 +38,8 @@ pub use profile::Profile;
 pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
 
+pub(crate) use executor::strike;
 pub(crate) use progress::say;
-pub(crate) use strikes::strike;
 
 use crate::client::{Client, Failure};
 use crate::cluster::{Cluster, Product};
@@ -47,12 +47,12 @@ use crate::environment::{Environment, Host, Janitor, Kind, Plan};
 use crate::fault::{self, Budget, FaultContext, Trouble};
 use crate::history::{Header, Key};
 use crate::index::Act;
-use crate::patience::Patience;
 use crate::recorder::{Recorder, Tally};
+use crate::timeouts::Patience;
 use crate::workload::{Load, Rules, Workload};
-use finale::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
+use executor::FaultExecutor;
+use final_phase::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
 use progress::{PULSE, pulse};
-use strikes::FaultExecutor;
 
 /// The topic that the workload uses.
 const TOPIC: &str = "jepsen";
@@ -200,7 +200,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
     let values = load.stop().await;
     let client = (client.fresh(source)?, source);
     let recording = Arc::clone(&recorder);
-    let finale = FinalPhase {
+    let final_phase = FinalPhase {
         cluster: Arc::clone(&cluster),
         reader: FinalReader::new(
             settings.seed,
@@ -211,7 +211,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
         ),
         patience: if lasting.is_empty() { HEAL_PATIENCE } else { BROKEN_PATIENCE },
     };
-    match finale.play().await {
+    match final_phase.play().await {
         Ok(()) => {}
         Err(Trouble::Harness(error)) => return Err(error),
         Err(other) => lasting.push(other.to_string()),

@@ -8,7 +8,7 @@ use crate::bench::load::workers::Workers;
 use crate::bench::nodes::{ClusterAuthMode, TemporaryCluster};
 use crate::bench::options::{ConnectionsArgs, Handshakes, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::WriteOutcomeTracker;
+use crate::bench::verify::write_outcomes::WriteOutcomeTracker;
 use crate::bench::wire::connection::Connection;
 use crate::bench::wire::request;
 use crate::bench::wire::target::{self, Target};
@@ -129,7 +129,7 @@ async fn round(
         Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
     let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<WriteOutcomeTracker>::default());
     let mut workers = Workers::new(target, load, schedule);
-    workers.produce((0, ProducerStopCondition::Time, None), &ledger, &recorder);
+    workers.produce(0, ProducerStopCondition::Time, None, &ledger, &recorder);
     let opened = Arc::<AtomicU64>::default();
     // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
     let mut opening = Vec::new();

@@ -12,8 +12,8 @@ use crate::bench::measure::baseline;
 use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::{DecommissionArgs, DecommissionedNodeState, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback;
+use crate::bench::verify::write_outcomes::{Comparison, WriteOutcomeTracker};
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -88,7 +88,7 @@ pub(in crate::bench) async fn run(
 
     client.set_broker_state(EMPTY, "draining").await?;
     let ledger: Arc<WriteOutcomeTracker> = Arc::default();
-    let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
+    let filled = fill(args.size, args.partitions, &ledger, nodes, client, output).await?;
     client.set_broker_state(EMPTY, "active").await?;
     if args.node == DecommissionedNodeState::Dead {
         nodes.signal(LEAVES, Signal::KILL);
@@ -97,7 +97,7 @@ pub(in crate::bench) async fn run(
     let client = &client.to(&nodes.addresses_but(LEAVES), client.timeout());
     let measured = measure(args, nodes, client, output).await?;
 
-    output.note("reading everything back");
+    output.note("reading all records back for verification");
     let (acknowledged, unknown) = ledger.close();
     let moved = Target::open(client, filled.topic).await?;
     let back = readback::read(&moved, &unknown, output).await?;
@@ -121,9 +121,11 @@ pub(in crate::bench) async fn run(
 
 /// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
 async fn fill(
-    (bytes, partitions): (u64, u32),
+    bytes: u64,
+    partitions: u32,
     ledger: &Arc<WriteOutcomeTracker>,
-    (nodes, client): (&TemporaryCluster, &Client),
+    nodes: &TemporaryCluster,
+    client: &Client,
     output: &Output,
 ) -> Result<Target, Failure> {
     output.note(format!("writing {} to each of three nodes", Size(bytes)));
@@ -141,7 +143,7 @@ async fn fill(
     let requests = bytes.div_ceil(request * u64::from(PRODUCERS));
     let mut workers = Workers::new(&target, &Arc::new(load), Schedule::now());
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, ProducerStopCondition::Requests(requests), None), ledger, &recorder);
+    workers.produce(0, ProducerStopCondition::Requests(requests), None, ledger, &recorder);
     let mut ended = pin!(workers.ended());
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     loop {
@@ -182,7 +184,7 @@ async fn measure(
     let schedule = Schedule { began, from: began, until: began + FAR };
     let mut workers = Workers::new(&target, &Arc::new(load), schedule);
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, ProducerStopCondition::Time, None), &Arc::default(), &recorder);
+    workers.produce(0, ProducerStopCondition::Time, None, &Arc::default(), &recorder);
     let leaving = async {
         sleep(SETTLE).await;
         drop(recorder.take());
@@ -231,7 +233,7 @@ impl Comparable for DecommissionReport {
         let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.shown());
         format!(
             "decommission: node {LEAVES} of {NODES} temporary nodes on one disk, engine={}\n\n\
-             {} moved in {:.0} s: {:.1} MB/s; the limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
+             {} moved in {:.0} s: {:.1} MB/s; the rate limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
              {} writes per second, before the move: {}\n\
              {} writes per second, during the move: {}\n{}",
             self.engine,

@@ -20,8 +20,8 @@ use crate::bench::measure::meter::{self, Meter, MeterDirection};
 use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::{DurationArgs, Load, WritePath};
 use crate::bench::report::{ConsumerDeliveryStats, Report};
-use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback::{self, PartitionDigest, Readback};
+use crate::bench::verify::write_outcomes::{Comparison, WriteOutcomeTracker};
 use crate::bench::wire::record::Tally;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
@@ -143,7 +143,7 @@ pub(in crate::bench) async fn run(
     let back = if job.kind.keep().is_some() {
         Readback { consumed: came_to.audited, ..Readback::default() }
     } else {
-        place.output.note("reading everything back");
+        place.output.note("reading all records back for verification");
         readback::read(&stage.target, &unknown, place.output).await?
     };
     let comparison = Comparison::new(acknowledged, &unknown, &back.consumed);
@@ -180,9 +180,9 @@ impl SharedRunState {
         let each = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
         let requests = records.div_ceil(each * u64::from(self.load.producers));
         let mut workers = Workers::new(&self.target, &self.load, Schedule::now());
-        let goal = (self.load.producers, ProducerStopCondition::Requests(requests), None);
+        let goal = ProducerStopCondition::Requests(requests);
         let recorder: Arc<Recorder> = Arc::default();
-        workers.produce(goal, &self.ledger, &recorder);
+        workers.produce(self.load.producers, goal, None, &self.ledger, &recorder);
         let mut ended = pin!(workers.ended());
         let (mut every, mut written) = (interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY), 0);
         loop {
@@ -225,7 +225,9 @@ impl SharedRunState {
             match (job.kind, meter.side) {
                 (_, MeterDirection::Written) => {
                     workers.produce(
-                        (0, ProducerStopCondition::Time, job.kind.keep()),
+                        0,
+                        ProducerStopCondition::Time,
+                        job.kind.keep(),
                         &self.ledger,
                         recorder,
                     );
@@ -246,9 +248,8 @@ impl SharedRunState {
                 }
             }
         }
-        let at = (&*self.target, place.nodes);
         let cost = tokio::select! {
-            cost = meter::watch(&schedule, at, &mut meters, place.output) => cost?,
+            cost = meter::watch(&schedule, &self.target, place.nodes, &mut meters, place.output) => cost?,
             failure = workers.failure() => return Err(failure),
         };
         workers.produced().await?;
@@ -296,7 +297,9 @@ async fn baseline(
     if !job.baseline {
         return Ok(None);
     }
-    place.output.note("measuring the baseline: a bare file and a bare HTTP server on this machine");
+    place
+        .output
+        .note("measuring the baseline: a plain file and a minimal HTTP server on this machine");
     let elsewhere = std::env::temp_dir();
     let directory = place.nodes.map_or(elsewhere.as_path(), TemporaryCluster::data);
     let writes = !matches!(job.kind, WorkloadKind::Consume(_));

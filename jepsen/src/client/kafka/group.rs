@@ -22,7 +22,7 @@ use protocol::kafka::{
 use super::super::{Failure, Share};
 use super::{KafkaClient, NODES_MAX, as_read, number, words};
 use crate::history::Key;
-use crate::patience::stretched;
+use crate::timeouts::stretched;
 
 /// The last `FindCoordinator` version that queries a single group.
 const FIND_COORDINATOR: i16 = 3;
@@ -240,7 +240,8 @@ impl KafkaClient {
         &self,
         first: u8,
         group: &str,
-        (member, generation): (&str, u64),
+        member: &str,
+        generation: u64,
     ) -> Result<(), Failure> {
         let request = heartbeat::Request {
             group_id: group.to_owned(),
@@ -273,7 +274,8 @@ impl KafkaClient {
         &self,
         first: u8,
         group: &str,
-        (member, generation): (&str, u64),
+        member: &str,
+        generation: u64,
         offsets: &BTreeMap<Key, u64>,
     ) -> Result<(), Failure> {
         let row = |(key, offset): (&Key, &u64)| offset_commit::RequestPartition {
