@@ -6,13 +6,16 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use server::config::SettingsFile;
 use server::fuzzing::kafka::{read_bearer, read_plain};
 use server::security::scram::{Exchange, FirstMessage};
-use server::security::signed::{self, Expected, KeySet};
+use server::security::jwt::{self, Expected, KeySet};
 use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use std::path::Path;
 use std::sync::LazyLock;
 
 /// The memory bound for an authentication message, which is copied a few times as it is split and decoded.
 const MESSAGE: Bound = Bound { per_byte: 100, besides: 64 << 10 };
+/// The memory bound for a JWT or a key set. `jsonwebtoken` keeps unknown members as JSON trees, and serde buffers them
+/// once more for each flattened or untagged type that contains them.
+const TOKEN: Bound = Bound { per_byte: 400, besides: 64 << 10 };
 /// The memory bound for the configuration file. Each key is compared with all flags, and an error includes the usage
 /// text.
 const SETTINGS: Bound = Bound { per_byte: 2000, besides: 8 << 20 };
@@ -58,7 +61,7 @@ fn base64(bytes: &[u8]) -> String {
 /// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is signed unchanged with a
 /// trusted key. If the token is accepted, the reference JSON parser must find the same issuer and subject.
 pub fn tokens(input: &[u8]) {
-    drop(MESSAGE.hold(input.len(), || serde_json::from_slice::<KeySet>(input)));
+    drop(TOKEN.hold(input.len(), || serde_json::from_slice::<KeySet>(input)));
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
     let (Some(head), Some(claims)) = (parts.next(), parts.next()) else { return };
     let (pair, keys) = &*PROVIDER;
@@ -66,7 +69,7 @@ pub fn tokens(input: &[u8]) {
     let token = format!("{message}.{}", base64(pair.sign(message.as_bytes()).as_ref()));
     let text = |text: &str| text.to_owned();
     let expected = Expected { issuer: text("i"), audience: text("a"), user_claim: text("sub") };
-    let read = MESSAGE.hold(token.len(), || signed::check(&token, keys, &expected, NOW));
+    let read = TOKEN.hold(token.len(), || jwt::check(&token, keys, &expected, NOW));
     let Ok(signed) = read else { return };
     let Ok(JsonValue::Object(claims)) = JsonValue::parse(claims, false) else {
         panic!("accepted claims that are not a JSON object");

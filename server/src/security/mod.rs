@@ -7,7 +7,7 @@
 //!   rights       the compiled permissions of one principal
 //!   quota        client rate limits
 //!   token        API tokens for programs
-//!   signed       JWTs from an identity provider
+//!   jwt          JWTs from an identity provider
 //!   certificate  issuing and parsing node and user certificates
 //!   mapping      user names for certificates from external CAs
 //!   folder       the directory layout of a secured cluster
