@@ -6,6 +6,7 @@
 //!     ├── routing  ── finds the leader of a group; typed calls between brokers
 //!     ├── copies   ── sessions of mirrors and restores; keeps other writers out of their topics
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
+//!     ├── read     ── fetches from several partitions, and topic search
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
@@ -25,6 +26,7 @@ mod groups;
 mod memory;
 mod metrics;
 mod monitor;
+mod read;
 mod replicas;
 mod routing;
 mod service;
@@ -51,6 +53,10 @@ pub use groups::{
 pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
+pub(crate) use read::{
+    PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep, TopicFetch,
+    TopicSearch,
+};
 pub use replicas::{
     Append, AppendResult, AppendTerms, AppendedHere, Durability, Fetch, Fetched, Idempotence,
     NewRecord, PartitionHere, Produce, ProduceHere, Produced, ReadHere, ReadLimits, RecordResult,

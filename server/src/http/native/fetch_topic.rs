@@ -1,13 +1,9 @@
 //! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: a fetch from several partitions in one request.
-//!
-//! Available records are returned immediately. The request waits only if no partition has records, and then returns as
-//! soon as one does. Each page, limited by `max_bytes`, starts with a different partition, so that a busy partition
-//! cannot starve the others.
 
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
 use super::seen::StreamPosition;
-use crate::broker::{Fetch, FetchFrom, Fetched};
+use crate::broker::{Fetch, FetchFrom, Fetched, PartitionReadResult, TopicFetch};
 use crate::callers::{Budget, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
@@ -15,19 +11,16 @@ use crate::http::codec::offset;
 use crate::http::codec::record::shape::{TopicPage, V2Fetched};
 use crate::http::codec::record::{JsonRecordFormat, native, v2};
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::records::{PageBounds, comma, fill, wait};
+use crate::http::records::{PageBounds, comma, fill};
 use crate::http::response::typed;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use bytes::BufMut;
-use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde_json::json;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use utoipa::IntoParams;
 
 const OFFERED: &[Media] = &[
@@ -38,10 +31,6 @@ const OFFERED: &[Media] = &[
     Media::V2Binary,
     Media::V2Text,
 ];
-/// The number of partitions that are read concurrently.
-const AT_ONCE: usize = 8;
-/// The round-robin counter that selects the first partition of a page.
-static TURN: AtomicUsize = AtomicUsize::new(0);
 
 /// The query parameters of a multi-partition fetch.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -137,103 +126,23 @@ pub(super) async fn fetch(
         let wanted = FollowStreamOptions { framing, fetches, whole, seen, records_max, budget };
         return wanted.start(state).await;
     }
-    let mut reads = now(&state, &fetches).await;
-    if let Some(first) = all_failed(&reads) {
-        return Err(first.clone());
-    }
-    let waits = fetches.first().is_some_and(|fetch| fetch.wait > Duration::ZERO);
-    if waits && reads.iter().all(|read| read.records() == 0) {
-        first_to_come(&state, &fetches, &mut reads).await?;
-    }
-    Ok(answer(&state, (media, &budget), &topic, &reads, (&each, most)))
-}
-
-/// The result of reading one partition.
-struct PartitionReadResult {
-    partition: PartitionId,
-    result: Result<Fetched, Error>,
-}
-
-impl PartitionReadResult {
-    fn records(&self) -> usize {
-        let with_records =
-            |fetched: &Fetched| fetched.batches.iter().filter(|b| b.record_count() > 0).count();
-        self.result.as_ref().map_or(0, with_records)
-    }
-}
-
-/// Reads all partitions without waiting, and keeps batches until `max_bytes` is reached.
-async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<PartitionReadResult> {
-    let turn = TURN.fetch_add(1, Ordering::Relaxed) % fetches.len().max(1);
-    let order: Vec<Fetch> =
-        fetches.iter().skip(turn).chain(fetches.iter().take(turn)).cloned().collect();
-    let bytes_max = fetches.first().map_or(0, |fetch| fetch.bytes_max);
-    let mut reads = stream::iter(order)
-        .map(|fetch| async move {
-            let partition = fetch.partition;
-            let at_once = Fetch { wait: Duration::ZERO, ..fetch };
-            PartitionReadResult { partition, result: state.broker.replicas().fetch(at_once).await }
-        })
-        .buffered(AT_ONCE);
-    let mut done = Vec::with_capacity(fetches.len());
-    let mut bytes = 0;
-    while let Some(mut read) = reads.next().await {
-        if let Ok(fetched) = &mut read.result {
-            if bytes >= bytes_max {
-                fetched.batches.clear();
-            }
-            bytes += fetched.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
-        }
-        done.push(read);
-    }
-    done
-}
-
-/// Waits until any partition has records.
-async fn first_to_come(
-    state: &HttpState,
-    fetches: &[Fetch],
-    reads: &mut [PartitionReadResult],
-) -> Result<(), Error> {
-    let mut waiting: FuturesUnordered<_> = reads
-        .iter()
-        .enumerate()
-        .filter_map(|(at, read)| {
-            let from = FetchFrom::Offset(read.result.as_ref().ok()?.from);
-            let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
-            // Use the resolved offset, so that `latest` means the end at the time of the request.
-            let fetch = Fetch { from, ..fetch.clone() };
-            Some(async move { (at, wait(state, fetch).await) })
-        })
-        .collect();
-    while let Some((at, result)) = waiting.next().await {
-        if result.as_ref().is_err_and(|error| error.kind == ErrorKind::ShuttingDown) {
-            return result.map(drop);
-        }
-        let some = result.as_ref().is_ok_and(|fetched| !fetched.batches.is_empty());
-        if some {
-            drop(waiting);
-            if let Some(read) = reads.get_mut(at) {
-                read.result = result;
-            }
-            return Ok(());
-        }
-    }
-    Ok(())
-}
-
-fn all_failed(reads: &[PartitionReadResult]) -> Option<&Error> {
-    let mut errors = reads.iter().map(|read| read.result.as_ref().err());
-    let first = errors.next()??;
-    errors.all(|error| error.is_some()).then_some(first)
+    let available = TopicFetch::start(state.broker.replicas(), &fetches).await?;
+    let reads = tokio::select! {
+        biased;
+        reads = available.finish() => reads?,
+        () = state.stopping.cancelled() => return Err(HttpState::closing()),
+    };
+    Ok(answer(&state, media, &budget, &topic, &reads, &each, most))
 }
 
 fn answer(
     state: &HttpState,
-    (media, budget): (Media, &Budget),
+    media: Media,
+    budget: &Budget,
     topic: &TopicName,
     reads: &[PartitionReadResult],
-    (asks, of_each): (&FetchParams, u64),
+    asks: &FetchParams,
+    of_each: u64,
 ) -> Response {
     let to = ResponseBuffer::new(budget);
     let mut page = TopicResponseBuilder { topic, media, to, places: Vec::new(), records: 0 };

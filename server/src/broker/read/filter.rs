@@ -1,0 +1,156 @@
+//! The filter that selects the records of a search.
+
+use crate::error::{Error, ErrorKind};
+use memchr::memmem::Finder;
+use protocol::batch::RecordRef;
+use protocol::timestamp;
+use serde_json::Value;
+
+/// The conditions of a search, as the user wrote them. A record matches if it meets all given conditions.
+#[derive(Debug, Default)]
+pub(crate) struct SearchConditions {
+    /// Text that the key or the value must contain.
+    pub(crate) contains: Option<String>,
+    /// The exact key.
+    pub(crate) key: Option<String>,
+    /// A header, as `name=value` or only a name.
+    pub(crate) header: Option<String>,
+    /// A field of a JSON value, as `pointer=value` with a JSON pointer (RFC 6901).
+    pub(crate) json: Option<String>,
+    /// The earliest timestamp, as RFC 3339 or milliseconds since the Unix epoch.
+    pub(crate) since: Option<String>,
+    /// The timestamp at which the scan of a partition stops, in the same formats as `since`.
+    pub(crate) until: Option<String>,
+}
+
+/// The search conditions, parsed once so that they can be applied to many records.
+#[derive(Debug)]
+pub(crate) struct RecordFilter {
+    contains: Option<Finder<'static>>,
+    key: Option<String>,
+    header: Option<(String, Option<String>)>,
+    json: Option<(String, String)>,
+    /// The start of the time range, in milliseconds since the Unix epoch.
+    pub(crate) since: Option<i64>,
+    /// The end of the time range, in milliseconds since the Unix epoch.
+    pub(super) until: Option<i64>,
+}
+
+impl RecordFilter {
+    /// Parses and validates the conditions.
+    pub(crate) fn new(conditions: &SearchConditions) -> Result<Self, Error> {
+        let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+        let time = |name: &str, text: Option<&String>| {
+            let read = |text: &String| {
+                timestamp::parse(text).map_err(|why| refuse(format!("{name} {text:?}: {why}")))
+            };
+            text.map(read).transpose()
+        };
+        let json = conditions.json.as_ref().map(|json| {
+            let pair = json.split_once('=').filter(|(pointer, _)| pointer.starts_with('/'));
+            let pair = pair.map(|(pointer, value)| (pointer.to_owned(), value.to_owned()));
+            pair.ok_or_else(|| refuse(format!("json {json:?} is not /POINTER=VALUE")))
+        });
+        let header = conditions.header.as_ref().map(|header| match header.split_once('=') {
+            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            None => (header.clone(), None),
+        });
+        Ok(Self {
+            contains: conditions
+                .contains
+                .as_ref()
+                .map(|text| Finder::new(text.as_bytes()).into_owned()),
+            key: conditions.key.clone(),
+            header,
+            json: json.transpose()?,
+            since: time("since", conditions.since.as_ref())?,
+            until: time("until", conditions.until.as_ref())?,
+        })
+    }
+
+    /// Returns whether a record matches. The cheapest conditions are checked first.
+    pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
+        let has = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
+            bytes.is_some_and(|bytes| finder.find(bytes).is_some())
+        };
+        self.since.is_none_or(|since| record.timestamp >= since)
+            && self.key.as_ref().is_none_or(|key| record.key == Some(key.as_bytes()))
+            && self.header.as_ref().is_none_or(|(name, value)| {
+                record.headers().any(|(its_name, its_value)| {
+                    *its_name == **name
+                        && value.as_ref().is_none_or(|value| its_value == Some(value.as_bytes()))
+                })
+            })
+            && self
+                .contains
+                .as_ref()
+                .is_none_or(|text| has(text, record.value) || has(text, record.key))
+            && self.json.as_ref().is_none_or(|(pointer, wanted)| {
+                let document = record.value.and_then(|value| serde_json::from_slice(value).ok());
+                let found = document.as_ref().and_then(|value: &Value| value.pointer(pointer));
+                let text = |found: &Value| match found.as_str() {
+                    Some(text) => text.to_owned(),
+                    None => found.to_string(),
+                };
+                found.map(text).as_ref() == Some(wanted)
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::{BatchBuilder, Compression};
+
+    /// Returns whether the filter matches a record with key `k`, this value, header `source: web` and timestamp 1000.
+    fn matches(conditions: &SearchConditions, value: &str) -> bool {
+        let filter = RecordFilter::new(conditions).unwrap();
+        let mut builder = BatchBuilder::new();
+        let header = ("source", Some(b"web".as_slice()));
+        builder.push(1000, Some(b"k"), Some(value.as_bytes()), [header]);
+        let records = builder.finish(Compression::None).decode(1 << 20).unwrap();
+        records.iter().any(|record| filter.matches(&record.unwrap()))
+    }
+
+    #[test]
+    fn a_record_matches_only_if_it_satisfies_all_filters() {
+        let text = |text: &str| Some(text.to_owned());
+        let value = r#"{"customer": {"id": 17, "name": "Ada"}, "paid": true}"#;
+        let none = SearchConditions::default;
+        let rows = [
+            (none(), true),
+            (SearchConditions { contains: text("Ada"), ..none() }, true),
+            (SearchConditions { contains: text("ada"), ..none() }, false),
+            (SearchConditions { contains: text("k"), ..none() }, true),
+            (SearchConditions { key: text("k"), ..none() }, true),
+            (SearchConditions { key: text(""), ..none() }, false),
+            (SearchConditions { header: text("source"), ..none() }, true),
+            (SearchConditions { header: text("source=web"), ..none() }, true),
+            (SearchConditions { header: text("source=app"), ..none() }, false),
+            (SearchConditions { header: text("other"), ..none() }, false),
+            (SearchConditions { json: text("/customer/id=17"), ..none() }, true),
+            (SearchConditions { json: text("/customer/name=Ada"), ..none() }, true),
+            (SearchConditions { json: text("/paid=true"), ..none() }, true),
+            (SearchConditions { json: text("/paid=false"), ..none() }, false),
+            (SearchConditions { since: text("1000"), ..none() }, true),
+            (SearchConditions { since: text("1001"), ..none() }, false),
+            (SearchConditions { key: text("k"), contains: text("Bob"), ..none() }, false),
+        ];
+        for (conditions, expected) in rows {
+            assert_eq!(matches(&conditions, value), expected, "{conditions:?}");
+        }
+        assert!(!matches(&SearchConditions { json: text("/a=1"), ..none() }, "no JSON"));
+    }
+
+    #[test]
+    fn invalid_search_filters_are_rejected() {
+        let text = |text: &str| Some(text.to_owned());
+        for conditions in [
+            SearchConditions { json: text("customer=17"), ..SearchConditions::default() },
+            SearchConditions { json: text("/customer"), ..SearchConditions::default() },
+            SearchConditions { since: text("yesterday"), ..SearchConditions::default() },
+        ] {
+            assert_eq!(RecordFilter::new(&conditions).unwrap_err().kind, ErrorKind::InvalidRequest);
+        }
+    }
+}

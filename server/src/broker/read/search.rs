@@ -1,0 +1,210 @@
+//! A scan of a topic for the records that match a filter.
+//!
+//! The partitions are read one page at a time, in round-robin order, up to the end that each had when the search began.
+//! After each page the search sleeps for as long as the page took, so that it does not delay producers.
+
+use super::filter::RecordFilter;
+use crate::broker::replicas::{Fetch, Fetched, Replicas};
+use crate::error::{Error, ErrorKind};
+use crate::partition::{FetchFrom, Freshness};
+use futures::future::try_join_all;
+use protocol::batch::RecordRef;
+use protocol::{PartitionId, TopicName};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+/// The bytes of batches fetched per page.
+const PAGE_BYTES: usize = 1024 * 1024;
+
+/// A running search.
+pub(crate) struct TopicSearch {
+    filter: RecordFilter,
+    /// The partitions, in round-robin order.
+    partitions: Vec<PartitionScan>,
+    matches_max: u64,
+    totals: SearchTotals,
+}
+
+/// The work that a search has done so far.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct SearchTotals {
+    pub(crate) scanned_records: u64,
+    /// The stored size of the scanned batches.
+    pub(crate) scanned_bytes: u64,
+    pub(crate) matches: u64,
+}
+
+/// The outcome of one step of a search.
+pub(crate) enum SearchStep {
+    /// A page was scanned.
+    Scanned,
+    /// The next records were trimmed before they were scanned, so the search skipped them.
+    Skipped,
+    /// All partitions have been scanned to their end.
+    Complete,
+    /// The fetch was cancelled.
+    Cancelled,
+}
+
+/// The scan state of one partition.
+struct PartitionScan {
+    fetch: Fetch,
+    next: u64,
+    /// The offset at which the scan stops.
+    end: u64,
+}
+
+/// Selects the matching records of one page.
+pub(crate) struct PageMatcher<'a> {
+    filter: &'a RecordFilter,
+    partition: PartitionId,
+    end: u64,
+    /// The number of matches that the search may still return.
+    matches_left: u64,
+    scanned_records: u64,
+    /// The offset of the first match beyond the limit. A follow-up search resumes there.
+    first_omitted: Option<u64>,
+}
+
+impl TopicSearch {
+    /// Resolves the start and end offset of each partition. The search ends after `matches_max` matches.
+    pub(crate) async fn open(
+        replicas: &Replicas,
+        topic: &TopicName,
+        starts: Vec<(PartitionId, FetchFrom)>,
+        filter: RecordFilter,
+        matches_max: u64,
+    ) -> Result<Self, Error> {
+        let scans = starts.into_iter().map(|(partition, from)| {
+            let fetch = Fetch {
+                topic: topic.clone(),
+                partition,
+                from,
+                bytes_max: PAGE_BYTES,
+                bytes_min: 0,
+                wait: Duration::ZERO,
+                freshness: Freshness::Leader,
+            };
+            PartitionScan::open(replicas, fetch, filter.until)
+        });
+        let partitions = try_join_all(scans).await?;
+        Ok(Self { filter, partitions, matches_max, totals: SearchTotals::default() })
+    }
+
+    /// Fetches and scans the next page. After an error, the next step retries the same page.
+    ///
+    /// `decode` passes the page's records to the matcher in order, and returns the offset after the last one that it
+    /// consumed. It may stop early, for example when its response is full.
+    pub(crate) async fn step(
+        &mut self,
+        replicas: &Replicas,
+        cancel: &CancellationToken,
+        decode: impl FnOnce(&Fetched, &mut PageMatcher<'_>) -> Result<u64, Error>,
+    ) -> Result<SearchStep, Error> {
+        let began = Instant::now();
+        let mut scans = self.partitions.iter_mut().enumerate();
+        let Some((index, scan)) = scans.find(|(_, scan)| scan.next < scan.end) else {
+            return Ok(SearchStep::Complete);
+        };
+        let fetch = Fetch { from: FetchFrom::Offset(scan.next), ..scan.fetch.clone() };
+        let step = match cancel.run_until_cancelled(replicas.fetch(fetch)).await {
+            None => return Ok(SearchStep::Cancelled),
+            Some(Ok(fetched)) => {
+                self.scan_page(index, &fetched, decode).map(|()| SearchStep::Scanned)
+            }
+            Some(Err(Error {
+                kind: ErrorKind::OffsetOutOfRange, range: Some((start, _)), ..
+            })) => {
+                scan.next = start.max(scan.next + 1);
+                Ok(SearchStep::Skipped)
+            }
+            Some(Err(error)) => Err(error),
+        };
+        sleep(began.elapsed()).await;
+        step
+    }
+
+    fn scan_page(
+        &mut self,
+        index: usize,
+        fetched: &Fetched,
+        decode: impl FnOnce(&Fetched, &mut PageMatcher<'_>) -> Result<u64, Error>,
+    ) -> Result<(), Error> {
+        let scan = self.partitions.get_mut(index).expect("the caller passes a valid index");
+        let mut matcher = PageMatcher {
+            filter: &self.filter,
+            partition: scan.fetch.partition,
+            end: scan.end,
+            matches_left: self.matches_max - self.totals.matches,
+            scanned_records: 0,
+            first_omitted: None,
+        };
+        let next = decode(fetched, &mut matcher)?;
+        // No progress means that the log was trimmed in the meantime, so nothing is left to scan.
+        scan.next = matcher.first_omitted.unwrap_or(if next > scan.next { next } else { scan.end });
+        self.totals.matches = self.matches_max - matcher.matches_left;
+        self.totals.scanned_records += matcher.scanned_records;
+        let bytes = fetched.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        self.totals.scanned_bytes += u64::try_from(bytes).unwrap_or(0);
+        self.partitions.rotate_left(index + 1);
+        Ok(())
+    }
+
+    pub(crate) fn totals(&self) -> SearchTotals {
+        self.totals
+    }
+
+    /// Returns whether the search has found as many matches as it may return.
+    pub(crate) fn has_reached_limit(&self) -> bool {
+        self.totals.matches >= self.matches_max
+    }
+
+    /// Returns the approximate number of records left to scan.
+    pub(crate) fn remaining_records(&self) -> u64 {
+        self.partitions.iter().map(|scan| scan.end.saturating_sub(scan.next)).sum()
+    }
+
+    /// Returns the offsets from which another search can resume this one, in partition order.
+    pub(crate) fn positions(&self) -> Vec<(PartitionId, u64)> {
+        let mut positions: Vec<_> =
+            self.partitions.iter().map(|scan| (scan.fetch.partition, scan.next)).collect();
+        positions.sort_unstable();
+        positions
+    }
+}
+
+impl PartitionScan {
+    async fn open(replicas: &Replicas, fetch: Fetch, until: Option<i64>) -> Result<Self, Error> {
+        let probe = |from| Fetch { from, bytes_max: 1, ..fetch.clone() };
+        let opened = replicas.fetch(probe(fetch.from)).await?;
+        let end = match until {
+            Some(until) => replicas.fetch(probe(FetchFrom::Timestamp(until))).await?.from,
+            None => opened.tail.high_watermark,
+        };
+        Ok(Self { next: opened.from, end, fetch })
+    }
+}
+
+impl PageMatcher<'_> {
+    /// Returns the partition that the page belongs to.
+    pub(crate) fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    /// Counts the next record of the page, and returns whether it belongs in the result.
+    pub(crate) fn accept(&mut self, record: &RecordRef<'_>) -> bool {
+        let offset = u64::try_from(record.offset).unwrap_or(u64::MAX);
+        if self.first_omitted.is_some() || offset >= self.end {
+            return false;
+        }
+        let is_match = self.filter.matches(record);
+        if is_match && self.matches_left == 0 {
+            self.first_omitted = Some(offset);
+            return false;
+        }
+        self.scanned_records += 1;
+        self.matches_left -= u64::from(is_match);
+        is_match
+    }
+}
