@@ -5,6 +5,7 @@
 //! ```text
 //!   7  server                 starts and stops the node, and owns every task
 //!   6  http kafka             translate requests to broker calls, and results to responses
+//!      metrics                the node's Prometheus metrics
 //!   5  broker                 the single interface to the cluster, on any node
 //!   4  metadata coordinator   topics and their replica placement; consumer groups
 //!   3  partition              one log to produce to and fetch from
@@ -32,6 +33,8 @@ pub mod http;
 #[cfg(not(fuzzing))]
 pub mod kafka;
 pub mod metadata;
+#[cfg(not(fuzzing))]
+mod metrics;
 pub mod partition;
 pub mod process;
 pub mod producers;
@@ -55,6 +58,9 @@ mod http;
 #[cfg(fuzzing)]
 #[allow(dead_code, unused_imports, unreachable_pub, reason = "fuzzing only calls decoders")]
 mod kafka;
+#[cfg(fuzzing)]
+#[allow(dead_code, unused_imports, reason = "fuzzing only calls decoders")]
+mod metrics;
 
 /// Entry points for the fuzzer (`fuzz`).
 #[cfg(fuzzing)]

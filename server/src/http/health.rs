@@ -2,10 +2,10 @@
 //! probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and `/ready` (Strimzi).
 
 use super::boxed::routes;
-use super::metrics::partitions;
 use super::response::{json, typed};
 use super::state::HttpState;
 use crate::error::{Error, ErrorKind};
+use crate::metrics::partitions;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

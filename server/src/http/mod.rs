@@ -16,7 +16,7 @@
 //!   codec                media types, offsets, records as JSON, and decompression
 //!   records              produce, fetch and poll, shared by the three APIs
 //!   streaming            sharing and pacing of record streams
-//!   metrics              the contents of `/metrics`
+//!   metrics              the request, connection and traffic counters
 //!   response, openapi    error responses, and the OpenAPI description
 //!   boxed                type erasure for handlers
 //!   bare                 a server without a broker, as a benchmark baseline

@@ -3,16 +3,13 @@
 use super::console::Console;
 use super::host::Access;
 use super::limits::Limits;
+use crate::metrics::MemoryReporter;
 use crate::security::Tls;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
-use storage::MemoryPart;
 
 /// A callback that registers the metrics of another component of the node.
 pub(super) type RegisterMetrics = Box<dyn FnOnce(&mut Registry) + Send>;
-
-/// A callback that reports the memory usage of another component of the node.
-pub(super) type MemoryReporter = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
 
 /// The metrics that another component of the node contributes to `/metrics`.
 pub struct OtherMetrics {

@@ -10,7 +10,7 @@ const LAYERS: &[(u32, &[&str])] = &[
     (3, &["partition", "retention", "producers", "compaction", "security"]),
     (4, &["metadata", "coordinator"]),
     (5, &["broker"]),
-    (6, &["http", "kafka"]),
+    (6, &["http", "kafka", "metrics"]),
     (7, &["server"]),
 ];
 

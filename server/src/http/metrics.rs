@@ -1,24 +1,11 @@
-//! The HTTP and broker metrics that `/metrics` exposes in the `OpenMetrics` text format.
-
-mod memory;
-mod mirrors;
-mod node;
-mod partitions;
-mod process;
-mod topics;
-
-pub(super) use partitions::partitions;
+//! The request, connection and traffic counters of the HTTP interface.
 
 use super::options::OtherMetrics;
 use crate::broker::Broker;
 use crate::callers::Budget;
+use crate::metrics::{self, MemoryReporter};
 use crate::security::Tls;
 use axum::http::Method;
-use jiff::Timestamp;
-use memory::NodeMemory;
-use mirrors::MirrorMetrics;
-use node::NodeMetrics;
-use process::ProcessMetrics;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -28,14 +15,13 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use topics::TopicMetrics;
 
 /// Latency histogram buckets, in seconds. The slowest responses are long polls.
 const BUCKETS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0];
 
 /// The counters of the HTTP interface.
-pub(in crate::http) struct HttpMetrics {
+pub(super) struct HttpMetrics {
     registry: Registry,
     requests: Family<RequestDurationLabels, Histogram>,
     in_flight: Gauge,
@@ -58,7 +44,7 @@ struct RequestDurationLabels {
 }
 
 /// A guard that increments a gauge until it is dropped.
-pub(in crate::http) struct GaugeGuard(Gauge);
+pub(super) struct GaugeGuard(Gauge);
 
 impl GaugeGuard {
     fn new(gauge: &Gauge) -> Self {
@@ -75,16 +61,13 @@ impl Drop for GaugeGuard {
 
 impl HttpMetrics {
     /// Creates the registry with all counters at zero. Broker metrics and budget usage are read at each scrape.
-    pub(in crate::http) fn new(
+    pub(super) fn new(
         broker: &Broker,
         bodies: &Budget,
         answers: &Budget,
         others: Option<OtherMetrics>,
         tls: Option<Arc<Tls>>,
     ) -> Self {
-        let mut root = Registry::default();
-        root.register_collector(Box::new(ProcessMetrics { started: Timestamp::now().as_second() }));
-        let registry = root.sub_registry_with_prefix("ottla");
         let requests = Family::<RequestDurationLabels, Histogram>::new_with_constructor(|| {
             Histogram::new(BUCKETS)
         });
@@ -92,46 +75,51 @@ impl HttpMetrics {
         let connections = Gauge::default();
         let (produced_records, produced_bytes) = (Counter::default(), Counter::default());
         let (fetched_records, fetched_bytes) = (Counter::default(), Counter::default());
-        registry.register_with_unit(
-            "http_request_duration",
-            "Request duration by route, method and status class",
-            Unit::Seconds,
-            requests.clone(),
-        );
-        registry.register("http_requests_in_flight", "HTTP requests in flight", in_flight.clone());
-        registry.register("http_connections", "Open connections", connections.clone());
-        registry.register(
-            "http_produced_records",
-            "Records produced over HTTP",
-            produced_records.clone(),
-        );
-        registry.register(
-            "http_produced_batch_bytes",
-            "Bytes of the record batches produced over HTTP",
-            produced_bytes.clone(),
-        );
-        registry.register(
-            "http_fetched_records",
-            "Records fetched over HTTP",
-            fetched_records.clone(),
-        );
-        registry.register(
-            "http_fetched_batch_bytes",
-            "Bytes of the record batches read for HTTP fetches",
-            fetched_bytes.clone(),
-        );
-        registry.register_collector(Box::new(NodeMetrics { broker: broker.clone(), tls }));
-        registry.register_collector(Box::new(TopicMetrics(broker.clone())));
-        registry.register_collector(Box::new(MirrorMetrics(broker.clone())));
-        let (register, other_memory) = others.map(|others| (others.metrics, others.memory)).unzip();
-        let budgets = (bodies.clone(), answers.clone());
-        let memory = NodeMemory::new(broker.clone(), budgets, other_memory);
-        registry.register_collector(Box::new(memory));
-        if let Some(register) = register {
-            register(registry);
-        }
+        let (register_others, other_memory) =
+            others.map(|others| (others.metrics, others.memory)).unzip();
+        let (bodies, answers) = (bodies.clone(), answers.clone());
+        let own_memory: MemoryReporter =
+            Box::new(move || vec![bodies.memory("http_bodies"), answers.memory("http_answers")]);
+        let reporters = std::iter::once(own_memory).chain(other_memory).collect();
+        let registry = metrics::registry(broker, tls, reporters, |registry| {
+            registry.register_with_unit(
+                "http_request_duration",
+                "Request duration by route, method and status class",
+                Unit::Seconds,
+                requests.clone(),
+            );
+            registry.register(
+                "http_requests_in_flight",
+                "HTTP requests in flight",
+                in_flight.clone(),
+            );
+            registry.register("http_connections", "Open connections", connections.clone());
+            registry.register(
+                "http_produced_records",
+                "Records produced over HTTP",
+                produced_records.clone(),
+            );
+            registry.register(
+                "http_produced_batch_bytes",
+                "Bytes of the record batches produced over HTTP",
+                produced_bytes.clone(),
+            );
+            registry.register(
+                "http_fetched_records",
+                "Records fetched over HTTP",
+                fetched_records.clone(),
+            );
+            registry.register(
+                "http_fetched_batch_bytes",
+                "Bytes of the record batches read for HTTP fetches",
+                fetched_bytes.clone(),
+            );
+            if let Some(register) = register_others {
+                register(registry);
+            }
+        });
         Self {
-            registry: root,
+            registry,
             requests,
             in_flight,
             connections,
@@ -143,13 +131,7 @@ impl HttpMetrics {
     }
 
     /// Records the duration of a completed request.
-    pub(in crate::http) fn answered(
-        &self,
-        route: &str,
-        method: &Method,
-        status: u16,
-        took: Duration,
-    ) {
+    pub(super) fn answered(&self, route: &str, method: &Method, status: u16, took: Duration) {
         let answered = RequestDurationLabels {
             route: route.to_owned(),
             method: known(method),
@@ -159,29 +141,29 @@ impl HttpMetrics {
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(in crate::http) fn request(&self) -> GaugeGuard {
+    pub(super) fn request(&self) -> GaugeGuard {
         GaugeGuard::new(&self.in_flight)
     }
 
     /// Counts a connection as open until the returned guard is dropped.
-    pub(in crate::http) fn connection(&self) -> GaugeGuard {
+    pub(super) fn connection(&self) -> GaugeGuard {
         GaugeGuard::new(&self.connections)
     }
 
     /// Counts produced records and their batch bytes.
-    pub(in crate::http) fn produced(&self, records: usize, bytes: usize) {
+    pub(super) fn produced(&self, records: usize, bytes: usize) {
         self.produced_records.inc_by(u64::try_from(records).unwrap_or(u64::MAX));
         self.produced_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
     /// Counts fetched records and their batch bytes.
-    pub(in crate::http) fn fetched(&self, records: u64, bytes: usize) {
+    pub(super) fn fetched(&self, records: u64, bytes: usize) {
         self.fetched_records.inc_by(records);
         self.fetched_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
     /// Encodes all metrics as text.
-    pub(in crate::http) fn text(&self) -> Result<String, fmt::Error> {
+    pub(super) fn text(&self) -> Result<String, fmt::Error> {
         let mut to = String::new();
         text::encode(&mut to, &self.registry)?;
         Ok(to)

@@ -52,7 +52,7 @@ const FIGURES: [TopicMetricSpec; 7] = [
 
 /// A collector that reads the node's topic and consumer group metrics at each scrape.
 #[derive(Debug)]
-pub(in crate::http) struct TopicMetrics(pub(in crate::http) Broker);
+pub(super) struct TopicMetrics(pub(super) Broker);
 
 /// Returns the busiest topics, plus one entry that aggregates the rest.
 fn bounded(mut topics: Vec<TopicActivity>) -> Vec<TopicActivity> {

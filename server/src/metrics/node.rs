@@ -17,9 +17,9 @@ use storage::{DURATION_BOUNDS_US, DiskSpace, DiskState, DurationCounts, Fault};
 
 /// A collector for the metrics of one node.
 #[derive(Debug)]
-pub(in crate::http) struct NodeMetrics {
-    pub(in crate::http) broker: Broker,
-    pub(in crate::http) tls: Option<Arc<Tls>>,
+pub(super) struct NodeMetrics {
+    pub(super) broker: Broker,
+    pub(super) tls: Option<Arc<Tls>>,
 }
 
 impl Collector for NodeMetrics {

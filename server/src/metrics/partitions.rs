@@ -27,7 +27,7 @@ const FIGURES: [PartitionMetricSpec; 5] = [
 struct Partitions(Vec<LedPartition>);
 
 /// Encodes the metrics of the partitions that this node leads in the `OpenMetrics` text format.
-pub(in crate::http) fn partitions(led: Vec<LedPartition>) -> Result<String, fmt::Error> {
+pub(crate) fn partitions(led: Vec<LedPartition>) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("ottla");
     registry.register_collector(Box::new(Partitions(led)));
     let mut to = String::new();

@@ -1,8 +1,6 @@
 //! Memory metrics of the node: the usage and limit of each cache and bounded queue.
 
 use crate::broker::Broker;
-use crate::callers::Budget;
-use crate::http::options::MemoryReporter;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -10,30 +8,14 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 use storage::MemoryPart;
 
+/// A callback that reports the memory usage of a component of the node.
+pub(crate) type MemoryReporter = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
+
 /// A collector that reads the memory usage of the node's components at each scrape.
-pub(in crate::http) struct NodeMemory {
-    broker: Broker,
-    bodies: Budget,
-    answers: Budget,
-    others: Option<MemoryReporter>,
-}
-
-impl NodeMemory {
-    /// Creates a collector for the broker, the request and response budgets, and the components that `others` reports.
-    pub(in crate::http) fn new(
-        broker: Broker,
-        (bodies, answers): (Budget, Budget),
-        others: Option<MemoryReporter>,
-    ) -> Self {
-        Self { broker, bodies, answers, others }
-    }
-
-    fn parts(&self) -> Vec<MemoryPart> {
-        let mut parts = self.broker.memory();
-        parts.extend([self.bodies.memory("http_bodies"), self.answers.memory("http_answers")]);
-        parts.extend(self.others.iter().flat_map(|tell| tell()));
-        parts
-    }
+pub(super) struct NodeMemory {
+    pub(super) broker: Broker,
+    /// The components outside the broker.
+    pub(super) reporters: Vec<MemoryReporter>,
 }
 
 impl fmt::Debug for NodeMemory {
@@ -44,7 +26,8 @@ impl fmt::Debug for NodeMemory {
 
 impl Collector for NodeMemory {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let parts = self.parts();
+        let mut parts = self.broker.memory();
+        parts.extend(self.reporters.iter().flat_map(|report| report()));
         let help = "Bytes used by a cache or queue of this node, measured or estimated";
         let taken = parts.iter().map(|part| (part.name, part.bytes));
         family(&mut to, "memory_bytes", help, taken)?;

@@ -36,7 +36,7 @@ const FIGURES: [MirrorGauge; 5] = [
 
 /// Reads the status of mirrored topics at each scrape.
 #[derive(Debug)]
-pub(in crate::http) struct MirrorMetrics(pub(in crate::http) Broker);
+pub(super) struct MirrorMetrics(pub(super) Broker);
 
 #[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "Prometheus stores floats")]
 fn count(value: u64) -> f64 {

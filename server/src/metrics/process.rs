@@ -11,9 +11,9 @@ use std::fmt;
 
 /// A collector that reads the kernel's statistics for this process at each scrape.
 #[derive(Debug)]
-pub(in crate::http) struct ProcessMetrics {
+pub(super) struct ProcessMetrics {
     /// The start time of the process, in seconds since the Unix epoch.
-    pub(in crate::http) started: i64,
+    pub(super) started: i64,
 }
 
 impl Collector for ProcessMetrics {
