@@ -34,10 +34,10 @@ mod start;
 mod upkeep;
 
 pub use crate::partition::{FetchFrom, Freshness, LogEnds};
-pub(crate) use access::is_private;
 pub use access::{
     Access, AccessOptions, AuditOutcome, Identity, LoginPolicy, Meter, Proof, Requester, hashed,
 };
+pub(crate) use access::{Principal, is_private};
 pub use cluster::note_recovery;
 pub use cluster::{
     Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,

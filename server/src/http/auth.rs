@@ -4,19 +4,19 @@ use super::connection::attributes::ConnectionInfo;
 use super::extract::NamedPathParams;
 use super::permissions::RequiredPermission;
 use super::state::HttpState;
-use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Proof, Requester};
+use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Principal};
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
-use crate::security::{Operation, ResourceKind, Rights};
+use crate::security::Operation;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use protocol::api::{GroupView, MemberView, TopicView};
-use protocol::{TopicName, TopicPartition};
+use protocol::TopicName;
+use protocol::api::{GroupView, TopicView};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::ops::Deref;
 
 /// The `WWW-Authenticate` challenge for a request without credentials.
 pub(super) const CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
@@ -27,23 +27,26 @@ const BASIC: &str = "basic ";
 /// The prefix of a bearer token in `Authorization` (RFC 6750).
 const BEARER: &str = "bearer ";
 
-/// The authenticated principal of a request and its permissions.
+/// The authenticated principal of a request. The broker's [`Principal`] makes the authorization decisions.
 #[derive(Debug, Clone)]
-pub(super) struct RequestPrincipal {
-    pub(super) identity: Identity,
-    pub(super) ip: IpAddr,
-    rights: Arc<Rights>,
+pub(super) struct RequestPrincipal(Principal);
+
+impl Deref for RequestPrincipal {
+    type Target = Principal;
+    fn deref(&self) -> &Principal {
+        &self.0
+    }
 }
 
 impl RequestPrincipal {
     /// Looks up the current permissions of an authenticated client.
     pub(super) fn new(state: &HttpState, identity: Identity, ip: IpAddr) -> Self {
-        Self { rights: state.broker.access().rights_of(&identity, ip), identity, ip }
+        Self(Principal::new(state.broker.access(), identity, ip))
     }
 
     /// Returns the same client with the permissions that it has now.
     pub(super) fn refreshed(&self, state: &HttpState) -> Self {
-        Self::new(state, self.identity.clone(), self.ip)
+        Self(self.0.refreshed(state.broker.access()))
     }
 
     /// Describes a topic. Its settings are included only if the client has `DescribeConfigs` on it.
@@ -52,41 +55,16 @@ impl RequestPrincipal {
         state: &HttpState,
         name: &TopicName,
     ) -> Result<TopicView, Error> {
-        let mut view = state.broker.cluster().describe(name).await?;
-        if !self.rights.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
-            view.config.clear();
-        }
-        Ok(view)
+        Ok(self.visible_topic(name, state.broker.cluster().describe(name).await?))
     }
 
-    /// Returns whether the caller may describe a resource.
-    pub(super) fn sees(&self, resource: ResourceKind, name: &str) -> bool {
-        self.rights.may(Operation::Describe, resource, name)
-    }
-
-    /// Checks that the caller may create a topic.
-    pub(super) fn check_create(&self, topic: &str) -> Result<(), Error> {
-        let may = self.rights.may_create_topic(topic);
-        if may { Ok(()) } else { Err(self.refused(Operation::Create, &format!("topic {topic:?}"))) }
-    }
-
-    /// Returns the identity under which the caller's topic changes are made.
-    pub(super) fn requester(&self) -> Requester<'_> {
-        Requester { user: self.identity.user.as_str(), client_id: "", can_be_refused: true }
-    }
-
-    /// Checks that the caller may read the topics that a subscription names.
-    ///
-    /// The coordinator limits a pattern to the topics that the member's user may describe. Below feature level 2 it may run
-    /// a release that does not, so a pattern then requires permission to read all topics.
-    pub(super) fn check_reads(&self, state: &HttpState, wants: &Subscription) -> Result<(), Error> {
-        if let Subscription::Manual(partitions) = wants {
-            return self.check_partitions(Operation::Read, partitions);
-        }
-        if wants.pattern().is_some() && !state.broker.cluster().metadata().has_level(2) {
-            self.check_topic(Operation::Read, "*")?;
-        }
-        self.check_topics(Operation::Read, wants.named().into_iter().flatten())
+    /// Describes a consumer group, without the topics that the caller may not describe.
+    pub(super) async fn group(
+        &self,
+        state: &HttpState,
+        name: &GroupName,
+    ) -> Result<GroupView, Error> {
+        Ok(self.visible_group(state.broker.groups().describe(name).await?))
     }
 
     /// Records the caller as the user who adds a member.
@@ -94,31 +72,21 @@ impl RequestPrincipal {
         join.with_origin(&self.identity, self.ip)
     }
 
-    /// Checks that the caller may perform an operation on each of these topics.
-    pub(super) fn check_topics<'a>(
+    /// Checks that the caller may read the topics that a subscription names.
+    pub(super) fn check_reads(
         &self,
-        operation: Operation,
-        topics: impl IntoIterator<Item = &'a TopicName>,
+        state: &HttpState,
+        subscription: &Subscription,
     ) -> Result<(), Error> {
-        topics.into_iter().try_for_each(|topic| self.check_topic(operation, topic.as_str()))
-    }
-
-    /// Checks that the caller may perform an operation on the topic of each of these partitions.
-    pub(super) fn check_partitions<'a>(
-        &self,
-        operation: Operation,
-        partitions: impl IntoIterator<Item = &'a TopicPartition>,
-    ) -> Result<(), Error> {
-        self.check_topics(operation, partitions.into_iter().map(|at| &at.topic))
+        self.check_subscription(&state.broker.cluster().metadata(), subscription)
     }
 
     /// Checks against the current ACLs that the caller may read all topics of a polled member. The check at join time
     /// is not enough: ACLs change, a pattern can match denied topics, and other users may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
         let read = polled.partitions.iter().map(|partition| &partition.at);
-        let mut partitions = read.chain(&polled.assignment.assigned);
-        let who = self.refreshed(state);
-        partitions.try_for_each(|at| who.check_assigned(at.topic.as_str()))
+        let partitions = read.chain(&polled.assignment.assigned);
+        self.refreshed(state).check_assigned(partitions.map(|at| at.topic.as_str()))
     }
 
     /// Checks that the caller may read all topics assigned to a member.
@@ -132,61 +100,7 @@ impl RequestPrincipal {
             return Ok(());
         }
         let assigned = state.broker.groups().member(group, member).await?.assigned;
-        assigned.iter().try_for_each(|at| self.check_assigned(&at.topic))
-    }
-
-    /// Checks that the caller may read a topic that a member is assigned. The error does not name a hidden topic.
-    fn check_assigned(&self, topic: &str) -> Result<(), Error> {
-        self.check_topic(Operation::Read, topic).map_err(|error| {
-            if self.sees(ResourceKind::Topic, topic) {
-                return error;
-            }
-            self.refused(Operation::Read, "a topic that is assigned to this member")
-        })
-    }
-
-    /// Removes the topics that the caller may not describe from the description of a member.
-    pub(super) fn visible(&self, mut member: MemberView) -> MemberView {
-        member.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
-        for partitions in [&mut member.manual, &mut member.assigned, &mut member.target] {
-            partitions.retain(|at| self.sees(ResourceKind::Topic, &at.topic));
-        }
-        member
-    }
-
-    /// Describes a consumer group, without the topics that the caller may not describe.
-    pub(super) async fn group(
-        &self,
-        state: &HttpState,
-        name: &GroupName,
-    ) -> Result<GroupView, Error> {
-        let mut view = state.broker.groups().describe(name).await?;
-        let hidden = view.offsets.extract_if(.., |row| !self.sees(ResourceKind::Topic, &row.topic));
-        view.lag = view.lag.saturating_sub(hidden.filter_map(|row| row.lag).sum());
-        view.members = view.members.into_iter().map(|member| self.visible(member)).collect();
-        Ok(view)
-    }
-
-    /// Checks that the caller may perform an operation on a group.
-    pub(super) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
-        let may = self.rights.may(operation, ResourceKind::Group, group);
-        if may { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
-    }
-
-    /// Returns whether the caller may perform an operation on the cluster.
-    pub(super) fn may_cluster(&self, operation: Operation) -> bool {
-        self.rights.may_cluster(operation)
-    }
-
-    /// Returns the number of resources that a response leaves out, if the caller may know it.
-    pub(super) fn hidden_count(&self, count: usize) -> Option<u64> {
-        u64::try_from(count).ok().filter(|_| self.may_cluster(Operation::Describe))
-    }
-
-    /// Checks that the caller may perform an operation on a topic.
-    pub(super) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
-        let may = self.rights.may(operation, ResourceKind::Topic, topic);
-        if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
+        self.check_assigned(assigned.iter().map(|at| at.topic.as_str()))
     }
 
     /// Checks the permission that a route requires.
@@ -195,46 +109,20 @@ impl RequestPrincipal {
         need: RequiredPermission,
         named: &NamedPathParams,
     ) -> Result<(), Error> {
-        let one = |operation, resource, what: &str| {
-            let name = named.get(what)?;
-            if self.rights.may(operation, resource, name) {
-                return Ok(());
-            }
-            Err(self.refused(operation, &format!("{what} {name:?}")))
-        };
         match need {
             RequiredPermission::Nothing | RequiredPermission::Login => Ok(()),
-            RequiredPermission::Topic(operation) => one(operation, ResourceKind::Topic, "topic"),
-            RequiredPermission::Copy => one(Operation::Alter, ResourceKind::Topic, "topic"),
-            RequiredPermission::Group(operation) => one(operation, ResourceKind::Group, "group"),
+            RequiredPermission::Topic(operation) => {
+                self.check_topic(operation, named.get("topic")?)
+            }
+            RequiredPermission::Copy => self.check_topic(Operation::Alter, named.get("topic")?),
+            RequiredPermission::Group(operation) => {
+                self.check_group(operation, named.get("group")?)
+            }
             RequiredPermission::NewTopic => self.check_create(named.get("topic")?),
-            RequiredPermission::Cluster(operation) if self.rights.may_cluster(operation) => Ok(()),
-            RequiredPermission::Cluster(operation) => Err(self.refused(operation, "the cluster")),
-            RequiredPermission::Producer
-                if self.rights.may_some(Operation::Write, ResourceKind::Topic) =>
-            {
-                Ok(())
-            }
-            RequiredPermission::Producer => Err(self.refused(Operation::Write, "any topic")),
-            RequiredPermission::Copier
-                if self.rights.may_some(Operation::Alter, ResourceKind::Topic) =>
-            {
-                Ok(())
-            }
-            RequiredPermission::Copier => Err(self.refused(Operation::Alter, "any topic")),
+            RequiredPermission::Cluster(operation) => self.check_cluster(operation),
+            RequiredPermission::Producer => self.check_any_topic(Operation::Write),
+            RequiredPermission::Copier => self.check_any_topic(Operation::Alter),
         }
-    }
-
-    /// Returns the authorization error. Its text does not reveal whether the resource exists.
-    fn refused(&self, operation: Operation, what: &str) -> Error {
-        let verb = format!("{operation:?}").to_lowercase();
-        let hint = if matches!(self.identity.proof, Proof::Signed { .. }) {
-            "; users of the identity provider get permissions only from ACLs and --oidc-admin"
-        } else {
-            ""
-        };
-        let message = format!("user {} is not allowed: {verb} on {what}{hint}", self.identity.user);
-        Error::new(ErrorKind::NotAllowed, message)
     }
 }
 

@@ -7,14 +7,18 @@
 //!     ├── partitions ── topic creation and deletion, throttled by the mutation quota
 //!     ├── audit ── the audit log
 //!     ├── identity ── the authenticated user and its credential
+//!     ├── principal ── a client's permissions, and the checks on topics, groups and the cluster
+//!     ├── groups ── the topics that a group member may read, and that a group's description reveals
 //!     ├── provider ── the keys of an identity provider that signs tokens
 //!     └── logins ── password checks on blocking threads; failures are counted per address
 //! ```
 
 mod audit;
+mod groups;
 mod identity;
 mod logins;
 mod partitions;
+mod principal;
 mod provider;
 mod quotas;
 
@@ -45,6 +49,7 @@ use tokio::time::Instant;
 pub use audit::AuditOutcome;
 pub use identity::{Identity, Proof};
 pub use partitions::Requester;
+pub(crate) use principal::Principal;
 pub(crate) use provider::is_private;
 pub use quotas::Meter;
 

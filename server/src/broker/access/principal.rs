@@ -1,0 +1,120 @@
+//! An authenticated client with its permissions, and the authorization checks on topics and on the cluster.
+
+use super::{Access, Identity, Proof, Requester};
+use crate::error::{Error, ErrorKind};
+use crate::security::{Operation, ResourceKind, Rights};
+use protocol::api::TopicView;
+use protocol::{TopicName, TopicPartition};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// An authenticated client, and the permissions that it had when this value was created.
+#[derive(Debug, Clone)]
+pub(crate) struct Principal {
+    pub(crate) identity: Identity,
+    pub(crate) ip: IpAddr,
+    rights: Arc<Rights>,
+}
+
+impl Principal {
+    /// Looks up the current permissions of an authenticated client.
+    pub(crate) fn new(access: &Access, identity: Identity, ip: IpAddr) -> Self {
+        Self { rights: access.rights_of(&identity, ip), identity, ip }
+    }
+
+    /// Returns the same client with the permissions that it has now.
+    pub(crate) fn refreshed(&self, access: &Access) -> Self {
+        Self::new(access, self.identity.clone(), self.ip)
+    }
+
+    /// Returns the identity under which the client's topic changes are made.
+    pub(crate) fn requester(&self) -> Requester<'_> {
+        Requester { user: self.identity.user.as_str(), client_id: "", can_be_refused: true }
+    }
+
+    /// Returns whether the client may describe a resource.
+    pub(crate) fn sees(&self, resource: ResourceKind, name: &str) -> bool {
+        self.rights.may(Operation::Describe, resource, name)
+    }
+
+    /// Returns whether the client may perform an operation on the cluster.
+    pub(crate) fn may_cluster(&self, operation: Operation) -> bool {
+        self.rights.may_cluster(operation)
+    }
+
+    /// Returns the number of resources that a response leaves out, if the client may know it.
+    pub(crate) fn hidden_count(&self, count: usize) -> Option<u64> {
+        u64::try_from(count).ok().filter(|_| self.may_cluster(Operation::Describe))
+    }
+
+    /// Removes the settings from the description of a topic, unless the client has `DescribeConfigs` on it.
+    pub(crate) fn visible_topic(&self, name: &TopicName, mut view: TopicView) -> TopicView {
+        if !self.rights.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
+            view.config.clear();
+        }
+        view
+    }
+
+    /// Checks that the client may perform an operation on the cluster.
+    pub(crate) fn check_cluster(&self, operation: Operation) -> Result<(), Error> {
+        if self.may_cluster(operation) {
+            Ok(())
+        } else {
+            Err(self.refused(operation, "the cluster"))
+        }
+    }
+
+    /// Checks that the client may create a topic.
+    pub(crate) fn check_create(&self, topic: &str) -> Result<(), Error> {
+        let may = self.rights.may_create_topic(topic);
+        if may { Ok(()) } else { Err(self.refused(Operation::Create, &format!("topic {topic:?}"))) }
+    }
+
+    /// Checks that the client may perform an operation on a topic.
+    pub(crate) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
+        let may = self.rights.may(operation, ResourceKind::Topic, topic);
+        if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
+    }
+
+    /// Checks that the client may perform an operation on at least one topic.
+    pub(crate) fn check_any_topic(&self, operation: Operation) -> Result<(), Error> {
+        let may = self.rights.may_some(operation, ResourceKind::Topic);
+        if may { Ok(()) } else { Err(self.refused(operation, "any topic")) }
+    }
+
+    /// Checks that the client may perform an operation on each of these topics.
+    pub(crate) fn check_topics<'a>(
+        &self,
+        operation: Operation,
+        topics: impl IntoIterator<Item = &'a TopicName>,
+    ) -> Result<(), Error> {
+        topics.into_iter().try_for_each(|topic| self.check_topic(operation, topic.as_str()))
+    }
+
+    /// Checks that the client may perform an operation on the topic of each of these partitions.
+    pub(crate) fn check_partitions<'a>(
+        &self,
+        operation: Operation,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) -> Result<(), Error> {
+        self.check_topics(operation, partitions.into_iter().map(|at| &at.topic))
+    }
+
+    /// Checks that the client may perform an operation on a group.
+    pub(crate) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
+        let may = self.rights.may(operation, ResourceKind::Group, group);
+        if may { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
+    }
+
+    /// Returns the authorization error. Its text does not reveal whether the resource exists.
+    pub(super) fn refused(&self, operation: Operation, what: &str) -> Error {
+        let verb = format!("{operation:?}").to_lowercase();
+        let hint = if matches!(self.identity.proof, Proof::Signed { .. }) {
+            "; users of the identity provider get permissions only from ACLs and --oidc-admin"
+        } else {
+            ""
+        };
+        let message = format!("user {} is not allowed: {verb} on {what}{hint}", self.identity.user);
+        Error::new(ErrorKind::NotAllowed, message)
+    }
+}
