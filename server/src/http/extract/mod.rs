@@ -9,9 +9,16 @@ use axum::extract::{FromRequestParts, Query, RawPathParams};
 use axum::http::request::Parts;
 use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
+use utoipa::IntoParams;
 
-/// The topic in the request path.
-pub(super) struct TopicPath(pub(super) TopicName);
+/// The topic in the request path. Every route with a `{topic}` lists this type among its OpenAPI parameters.
+#[derive(IntoParams)]
+#[into_params(names("topic"), parameter_in = Path)]
+pub(super) struct TopicPath(
+    /// The topic
+    #[param(value_type = String, pattern = "^[a-zA-Z0-9._-]{1,249}$")]
+    pub(super) TopicName,
+);
 
 /// The topic and partition in the request path.
 pub(super) struct PartitionPath(pub(super) TopicName, pub(super) PartitionId);

@@ -46,7 +46,7 @@ pub(super) struct Promotion {
 /// claim, the request waits until that session sends heartbeats (409) or expires.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}/origin", tag = "copies",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     request_body = Claim,
     responses((status = 200, description = "The topic is claimed, or could be (validate_only)", body = TopicSummary))
 )]
@@ -74,7 +74,7 @@ pub(super) async fn claim(
 /// Records newer leader epochs of the source of a claimed topic.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}/origin", tag = "copies",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     request_body = EpochsUpdate,
     responses((status = 204, description = "The epochs are recorded"))
 )]

@@ -24,7 +24,7 @@ pub(super) struct Settings {
 /// Returns a topic's settings.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/config", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$")),
+    params(TopicPath),
     responses((status = 200, description = "All settings", body = Settings))
 )]
 pub(super) async fn show(
@@ -37,7 +37,7 @@ pub(super) async fn show(
 /// Changes a topic's settings; `null` resets one to its default.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}/config", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All settings after the change", body = Settings))
 )]

@@ -4,7 +4,7 @@ use super::trim::Ends;
 use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::extract::body;
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::{Request, State};
@@ -35,7 +35,7 @@ pub(super) struct CopyParams {
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         CopyParams
     ),

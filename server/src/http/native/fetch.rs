@@ -13,7 +13,7 @@ use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::{PageBounds, PageEnd, PartitionRecords, comma, fill, v2_page, wait};
 use crate::http::response::typed;
 use crate::http::state::HttpState;
@@ -138,7 +138,7 @@ impl FetchParams {
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         ("Last-Event-ID" = Option<String>, Header, description = "Resume a stream after this event"),
         FetchParams

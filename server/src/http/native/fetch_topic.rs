@@ -75,7 +75,7 @@ pub(super) struct TopicParams {
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/records", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("Last-Event-ID" = Option<String>, Header, description = "Resume a stream after this event"),
         TopicParams
     ),

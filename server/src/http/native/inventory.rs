@@ -3,7 +3,7 @@
 use crate::broker::LoginPolicy;
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::PartitionPath;
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
@@ -46,7 +46,7 @@ pub(super) async fn inventory(
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/history", tag = "copies",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
     ),
     responses((status = 200, description = "The history", body = PartitionHistory))

@@ -82,7 +82,7 @@ pub(in crate::http) struct ProduceParams {
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
         ProduceParams
     ),
@@ -128,7 +128,7 @@ pub(super) async fn to_topic(
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         ("If-Match" = Option<String>, Header, description = "The last record's offset, quoted"),
         ("Producer-Id" = Option<String>, Header, description = "An id from POST /v1/producers, or a non-numeric name of 1 to 128 bytes"),

@@ -95,7 +95,7 @@ struct SearchStream {
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         SearchParams
     ),
     responses((status = 200, description = "Matching records and progress lines", body = String, content_type = "application/x-ndjson"))

@@ -2,7 +2,7 @@
 
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::body::Body;
 use axum::extract::State;
@@ -28,7 +28,7 @@ pub(super) struct TailParams {
 #[utoipa::path(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         TailParams
     ),

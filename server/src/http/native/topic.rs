@@ -65,7 +65,7 @@ pub(in crate::http) struct TimeParams {
 /// `config` is empty unless the caller has `DescribeConfigs` on the topic.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$")),
+    params(TopicPath),
     responses((status = 200, description = "The topic", body = TopicView))
 )]
 pub(super) async fn describe(
@@ -81,7 +81,7 @@ pub(super) async fn describe(
 /// The request is idempotent: it returns 200 if the topic already exists with exactly these settings.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     request_body = TopicToMake,
     responses(
         (status = 201, description = "The topic was created", body = TopicSummary),
@@ -110,7 +110,7 @@ pub(super) async fn create(
 /// Changes a topic's settings, partition count or replication factor.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     request_body = TopicChange,
     responses((status = 200, description = "The topic was changed", body = TopicSummary))
 )]
@@ -151,7 +151,7 @@ pub(super) fn plain(
 /// Deletes a topic and all its records.
 #[utoipa::path(
     delete, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
+    params(TopicPath, TimeParams),
     responses((status = 204, description = "The topic was deleted"))
 )]
 pub(super) async fn delete(

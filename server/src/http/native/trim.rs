@@ -4,7 +4,7 @@ use super::topic::TimeParams;
 use crate::broker::LogEnds;
 use crate::error::Error;
 use crate::http::extract::document::Document;
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -39,7 +39,7 @@ impl Ends {
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/trim", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         TimeParams
     ),

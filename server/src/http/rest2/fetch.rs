@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::V2Fetched;
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::{PageBounds, PartitionRecords, v2_page, wait};
 use crate::http::response::typed;
 use crate::http::state::{HttpState, ResponseBudget};
@@ -40,7 +40,7 @@ pub(super) struct FetchParams {
 #[utoipa::path(
     get, path = "/topics/{topic}/partitions/{partition}/records", tag = "v2",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         FetchParams
     ),

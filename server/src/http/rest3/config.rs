@@ -88,7 +88,7 @@ fn find(state: &HttpState, topic: &TopicName, name: &str) -> Result<SettingView,
     get, path = "/v3/clusters/{cluster}/topics/{topic}/configs", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     responses((status = 200, description = "A KafkaTopicConfigList", body = Value))
 )]
@@ -107,7 +107,7 @@ pub(super) async fn list(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("name" = String, Path, description = "The setting"),
     ),
     responses((status = 200, description = "A KafkaTopicConfig", body = Value))
@@ -127,7 +127,7 @@ pub(super) async fn show(
     put, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("name" = String, Path, description = "The setting"),
     ),
     request_body = UpdateConfigRequest,
@@ -147,7 +147,7 @@ pub(super) async fn set(
     delete, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("name" = String, Path, description = "The setting"),
     ),
     responses((status = 204, description = "The setting was reset to its default"))
@@ -179,7 +179,7 @@ async fn change_one(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/configs:alter", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body = AlterConfigBatchRequest,
     responses((status = 204, description = "The settings were changed"))

@@ -4,7 +4,7 @@
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::{GroupPath, NamedPathParams};
+use crate::http::extract::{GroupPath, NamedPathParams, TopicPath};
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
 use axum::Json;
@@ -230,7 +230,7 @@ pub(super) async fn assignments(
         ("cluster" = String, Path, description = "The cluster's id"),
         ("group" = String, Path, description = "The group"),
         ("consumer" = String, Path, description = "The consumer"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
     ),
     responses((status = 200, description = "A KafkaConsumerAssignment", body = Value))

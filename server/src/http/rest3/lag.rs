@@ -5,7 +5,7 @@ use super::group::path;
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::{GroupPath, NamedPathParams};
+use crate::http::extract::{GroupPath, NamedPathParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -106,7 +106,7 @@ pub(super) async fn list(
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
         ("group" = String, Path, description = "The group"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
     ),
     responses((status = 200, description = "A KafkaConsumerLag", body = Value))

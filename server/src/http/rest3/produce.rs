@@ -67,7 +67,7 @@ pub(super) struct ProduceBatchRequest {
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body(description = "One record, or several concatenated JSON documents", content((Entry = "application/json"))),
     responses((status = 200, description = "One result document per record", body = Value))
@@ -102,7 +102,7 @@ pub(super) async fn stream(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records:batch", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body = ProduceBatchRequest,
     responses((status = 207, description = "The result of each record, identified by its id", body = Value))

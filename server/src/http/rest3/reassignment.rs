@@ -47,7 +47,7 @@ pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Js
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/-/reassignment", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     responses((status = 200, description = "A KafkaReassignmentList", body = Value))
 )]
@@ -67,7 +67,7 @@ pub(super) async fn list(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
     ),
     responses((status = 200, description = "A KafkaReassignment", body = Value))

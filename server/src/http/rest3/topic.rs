@@ -171,7 +171,7 @@ pub(super) async fn create(
     get, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     responses((status = 200, description = "A KafkaTopic", body = Value))
 )]
@@ -188,7 +188,7 @@ pub(super) async fn show(
     patch, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body = UpdatePartitionCountRequest,
     responses((status = 200, description = "A KafkaTopic", body = Value))
@@ -212,7 +212,7 @@ pub(super) async fn alter(
     delete, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     responses((status = 204, description = "The topic was deleted"))
 )]
