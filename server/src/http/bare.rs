@@ -1,5 +1,5 @@
-//! A minimal HTTP server, the baseline of `ottla bench`. It lives in this crate so that it is compiled with the same
-//! settings as the broker's HTTP server, not with those of the CLI.
+//! A minimal HTTP server, the baseline of `ottla bench`. It uses the same HTTP libraries as the broker's server, and is
+//! part of this crate's public API.
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
