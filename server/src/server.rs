@@ -118,7 +118,7 @@ impl Server {
         // Open the store before writing any file, because on a full disk this releases the reserved space.
         let store = store.await?;
         if let Some(path) = &config.addresses_file {
-            write_addresses(path, config.node_id, (http_address, peer_address), &kafka)?;
+            write_addresses(path, config.node_id, http_address, peer_address, &kafka)?;
         }
         if Identity::read(store.state())?.is_none() {
             check_alone(&config)?;
@@ -139,10 +139,14 @@ impl Server {
             .iter()
             .map(|listener| (listener.name.clone(), listener.advertised.clone()))
             .collect();
-        let reached_at = (advertise_http, advertise_peer, advertise_kafka);
+        let advertised = AdvertisedAddresses {
+            http: advertise_http,
+            peer: advertise_peer,
+            kafka: advertise_kafka,
+        };
         let live = LiveConfig::new(config.clone());
         let options =
-            broker_options(&live, store.clone(), reached_at, (secret, takes_unproven), &secured);
+            broker_options(&live, store.clone(), advertised, secret, takes_unproven, &secured);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
@@ -260,15 +264,24 @@ impl Server {
     }
 }
 
+/// The addresses at which clients and peers reach this node.
+struct AdvertisedAddresses {
+    http: String,
+    peer: String,
+    kafka: Listeners,
+}
+
 /// Builds the broker's options from the configuration, the advertised addresses, the cluster secret, and whether peers
 /// are accepted without proof of that secret.
 fn broker_options(
     live: &LiveConfig,
     store: Store,
-    (http, peer, listeners): (String, String, Listeners),
-    (secret, takes_unproven): (ClusterSecret, bool),
+    advertised: AdvertisedAddresses,
+    secret: ClusterSecret,
+    takes_unproven: bool,
     secured: &NodeSecurity,
 ) -> BrokerOptions {
+    let AdvertisedAddresses { http, peer, kafka: listeners } = advertised;
     let config = live.now();
     BrokerOptions {
         id: NodeId(config.node_id),

@@ -135,15 +135,31 @@ impl Broker {
             planning,
         ));
         let tasks = Tasks::new();
-        let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let access = Arc::new(Access::new(above, options.access, &tasks));
-        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let (delay, live) = (options.rebalance_delay, options.live.clone());
-        let groups = ConsumerGroups::new(below, Arc::clone(&access), delay, live, tasks.clone());
-        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let groups = Arc::new(groups);
+        let access = Arc::new(Access::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            options.access,
+            &tasks,
+        ));
+        let groups = Arc::new(ConsumerGroups::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&access),
+            options.rebalance_delay,
+            options.live.clone(),
+            tasks.clone(),
+        ));
+        let monitor = Arc::new(Monitor::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&groups),
+            options.live.clone(),
+        ));
         let parts = Arc::new(BrokerComponents {
-            monitor: Arc::new(Monitor::new(below, Arc::clone(&groups), options.live.clone())),
+            monitor,
             access,
             router,
             replicas,

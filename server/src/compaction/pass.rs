@@ -350,7 +350,8 @@ mod tests {
     fn comes_to_its_model(
         engine: EngineKind,
         batches: &Batches,
-        (goals, keys_max): (&[(usize, usize)], usize),
+        goals: &[(usize, usize)],
+        keys_max: usize,
     ) {
         let dir = tempfile::tempdir().unwrap();
         let (_store, log) = log(dir.path(), engine, batches);
@@ -386,7 +387,7 @@ mod tests {
             goals in prop::collection::vec((0_usize..70, 0_usize..70), 1..4),
             keys_max in 1_usize..16,
         ) {
-            comes_to_its_model(EngineKind::Segment, &batches, (&goals, keys_max));
+            comes_to_its_model(EngineKind::Segment, &batches, &goals, keys_max);
         }
 
         #[test]
@@ -422,6 +423,6 @@ mod tests {
     fn compaction_on_sled_matches_the_model() {
         let batches: Batches =
             (0..60_u8).map(|at| vec![(at % 7, at % 5 > 0), (at % 4, true)]).collect();
-        comes_to_its_model(EngineKind::Sled, &batches, (&[(20, 5), (50, 30)], 3));
+        comes_to_its_model(EngineKind::Sled, &batches, &[(20, 5), (50, 30)], 3);
     }
 }

@@ -67,7 +67,7 @@ pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router)
                 continue;
             }
         };
-        let serving = serve_one((stream, from), state.clone(), router.clone(), graceful.watcher());
+        let serving = serve_one(stream, from, state.clone(), router.clone(), graceful.watcher());
         connections.spawn(async move {
             serving.await;
             drop(place);
@@ -96,7 +96,8 @@ async fn accept(
 }
 
 async fn serve_one(
-    (stream, from): (Connection, SocketAddr),
+    stream: Connection,
+    from: SocketAddr,
     state: HttpState,
     router: Router,
     watcher: Watcher,
@@ -145,14 +146,16 @@ async fn serve_one(
         biased;
         why = invalid => tracing::info!(%from, "closed a connection: {why}"),
         () = evicted.cancelled() => tracing::debug!(%from, "evicted an unauthenticated connection"),
-        () = serve_requests((wire, stream), (from, caller), &state, router, watcher) => {}
+        () = serve_requests(wire, stream, from, caller, &state, router, watcher) => {}
     }
 }
 
 /// Serves the requests of a connection until it closes.
 async fn serve_requests(
-    (wire, stream): (DeliveryTracker, Secured<TrackedSocket>),
-    (from, caller): (SocketAddr, Caller),
+    wire: DeliveryTracker,
+    stream: Secured<TrackedSocket>,
+    from: SocketAddr,
+    caller: Caller,
     state: &HttpState,
     router: Router,
     watcher: Watcher,

@@ -30,7 +30,8 @@ impl Client {
     pub(super) fn decided(
         &self,
         operation: Operation,
-        (kind, name): (ResourceKind, &str),
+        kind: ResourceKind,
+        name: &str,
         may: bool,
     ) -> bool {
         let key = self.answering.load(Ordering::Relaxed);

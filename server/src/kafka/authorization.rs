@@ -45,7 +45,7 @@ impl Client {
     }
 
     fn may(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        self.decided(operation, (kind, name), self.rights().may(operation, kind, name))
+        self.decided(operation, kind, name, self.rights().may(operation, kind, name))
     }
 
     /// Checks that the client may perform `operation` on the cluster.
@@ -63,7 +63,8 @@ impl Client {
     pub(super) fn topic(
         &self,
         image: &Image,
-        (name, id): (&str, Uuid),
+        name: &str,
+        id: Uuid,
         operation: Operation,
     ) -> Result<ResolvedTopic, ErrorCode> {
         let refused = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);

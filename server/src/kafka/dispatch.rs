@@ -84,20 +84,22 @@ macro_rules! handlers {
 pub(super) async fn answer(
     client: &Client,
     header: RequestHeader,
-    (body, frame): (Bytes, Frame),
+    body: Bytes,
+    frame: Frame,
     order: produce::ProduceOrdering,
 ) -> Result<EncodedResponse, CloseReason> {
     let stages = RequestTiming::begin(client, &frame);
     let name = find_api(header.key).map_or("unknown", |api: &ApiRow| api.name);
     let number = header.correlation_id;
     client.answering.store(header.key, Ordering::Relaxed);
-    let answer = stages.follow(respond(client, (header, name), body, order)).await?;
+    let answer = stages.follow(respond(client, header, name, body, order)).await?;
     Ok(EncodedResponse { request: Some(RequestTiming::answered(stages, name, number)), ..answer })
 }
 
 async fn respond(
     client: &Client,
-    (header, name): (RequestHeader, &'static str),
+    header: RequestHeader,
+    name: &'static str,
     body: Bytes,
     order: produce::ProduceOrdering,
 ) -> Result<EncodedResponse, CloseReason> {

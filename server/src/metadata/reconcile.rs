@@ -58,10 +58,10 @@ impl Plan {
     pub fn new(image: &Image, node: NodeId, here: &Holdings, commands: Tuning) -> Self {
         let mut plan = Self::default();
         for (topic, placed) in image.hosted_by(node) {
-            plan.keep(image, node, here, (placed, topic.settings.tuning()));
+            plan.keep(image, node, here, placed, topic.settings.tuning());
         }
         for placed in image.coordinators_on(node) {
-            plan.keep(image, node, here, (placed, commands));
+            plan.keep(image, node, here, placed, commands);
         }
         let left = |group: GroupId| {
             let is_news = here.arrival(group).revision <= image.revision();
@@ -82,7 +82,8 @@ impl Plan {
         image: &Image,
         node: NodeId,
         here: &Holdings,
-        (placed, tuning): (&Placement, Tuning),
+        placed: &Placement,
+        tuning: Tuning,
     ) {
         let group = placed.group;
         let incarnation = image.member(group, node).incarnation;

@@ -162,7 +162,8 @@ pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<
 pub(super) fn write_addresses(
     path: &Path,
     node: u64,
-    (http, peer): (SocketAddr, SocketAddr),
+    http: SocketAddr,
+    peer: SocketAddr,
     kafka: &[SocketAddr],
 ) -> io::Result<()> {
     let addresses = serde_json::json!({"node": node, "http": http, "peer": peer, "kafka": kafka});
@@ -243,7 +244,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("addresses.json");
         let (http, peer) = (address("127.0.0.1:1"), address("127.0.0.1:2"));
-        write_addresses(&path, 3, (http, peer), &[address("127.0.0.1:3")]).unwrap();
+        write_addresses(&path, 3, http, peer, &[address("127.0.0.1:3")]).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         let value: serde_json::Value = serde_json::from_str(&text).unwrap();
         let expected = serde_json::json!({

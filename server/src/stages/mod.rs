@@ -256,11 +256,7 @@ pub(crate) fn join(trace: Trace) {
 
 /// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
 /// so the network time is assumed to be equal in both directions.
-pub(crate) fn note_elsewhere(
-    (node, group): (NodeId, GroupId),
-    asked: Instant,
-    there: &RemoteStages,
-) {
+pub(crate) fn note_elsewhere(node: NodeId, group: GroupId, asked: Instant, there: &RemoteStages) {
     let take_over = |stages: &Stages| {
         let on_the_way = asked.elapsed().saturating_sub(there.took);
         let arrived = asked.saturating_duration_since(stages.0.began) + on_the_way / 2;
@@ -446,7 +442,7 @@ mod tests {
             took: Duration::from_millis(2),
         };
         let there = RemoteStages { took: Duration::ZERO, span: Some(7), parts: vec![part] };
-        stages.within(|| note_elsewhere((NodeId(3), GroupId::new(7)), began, &there));
+        stages.within(|| note_elsewhere(NodeId(3), GroupId::new(7), began, &there));
         assert_eq!((stages.parts()[0].stage, stages.parts()[0].span), (Stage::Serve, Some(7)));
         let noted = stages.parts()[1];
         assert_eq!((noted.node, noted.took), (Some(NodeId(3)), part.took));

@@ -113,7 +113,8 @@ impl Audit {
 
     pub(super) fn note(
         &self,
-        (user, from): (&UserName, IpAddr),
+        user: &UserName,
+        from: IpAddr,
         interface: &'static str,
         mut action: String,
         outcome: AuditOutcome,
@@ -228,7 +229,7 @@ mod tests {
         let (user, from) = (UserName::new("eve").unwrap(), "10.0.0.1".parse().unwrap());
         for number in 0..=QUEUE_MAX {
             let action = format!("delete topic {number}");
-            audit.note((&user, from), "http", action, AuditOutcome::Denied);
+            audit.note(&user, from, "http", action, AuditOutcome::Denied);
         }
         drop(audit);
         while !tasks.running().is_empty() {

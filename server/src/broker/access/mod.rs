@@ -133,7 +133,9 @@ static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::of_admin
 
 impl Access {
     pub(super) fn new(
-        (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
         options: AccessOptions,
         tasks: &Tasks,
     ) -> Self {
@@ -173,12 +175,14 @@ impl Access {
         action: String,
         outcome: AuditOutcome,
     ) {
-        self.audit.note(who, interface, action, outcome);
+        let (user, from) = who;
+        self.audit.note(user, from, interface, action, outcome);
     }
 
     /// Returns the meter for a user and client ID, or `None` if no quota applies to them.
     pub fn meter(&self, who: (&str, &str), measured: Measured) -> Option<Meter> {
-        self.quotas.meter(self.router.image().access(), who, measured)
+        let (user, client_id) = who;
+        self.quotas.meter(self.router.image().access(), user, client_id, measured)
     }
 
     /// Counts a connection from an address. If the address exceeds its quota, fails with the time until the next

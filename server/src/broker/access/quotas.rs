@@ -43,7 +43,8 @@ impl Quotas {
     pub(super) fn meter(
         self: &Arc<Self>,
         table: &AccessTable,
-        (user, client_id): (&str, &str),
+        user: &str,
+        client_id: &str,
         measured: Measured,
     ) -> Option<Meter> {
         if !table.has_quotas() {
@@ -155,11 +156,11 @@ mod tests {
         set(of_users, Measured::Produced, 1024);
         set(QuotaOwner::of_address([9; 4].into())[1].clone(), Measured::Connections, 1);
         let (quotas, table) = (Arc::new(Quotas::default()), image.access());
-        let meter = |user| quotas.meter(table, (user, "app"), Measured::Produced).unwrap();
+        let meter = |user| quotas.meter(table, user, "app", Measured::Produced).unwrap();
         meter("greedy").take(1 << 20);
         assert!(meter("greedy").claim(1).is_err());
         assert_eq!(meter("modest").claim(1), Ok(()));
-        assert!(quotas.meter(table, ("greedy", "app"), Measured::Fetched).is_none());
+        assert!(quotas.meter(table, "greedy", "app", Measured::Fetched).is_none());
 
         // An IPv6 client controls its whole network, so the network shares one quota.
         let connect = |ip: &str| quotas.of_address(table, ip.parse().unwrap()).unwrap().claim(2);

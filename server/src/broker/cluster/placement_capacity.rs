@@ -76,7 +76,8 @@ impl PlacementCapacity {
     pub(super) fn place(
         &self,
         image: &Image,
-        (what, growing): (&str, Option<&Topic>),
+        what: &str,
+        growing: Option<&Topic>,
         partitions: usize,
         factor: usize,
     ) -> Result<Vec<Vec<NodeId>>, Error> {
@@ -197,23 +198,23 @@ mod tests {
     #[test]
     fn unresponsive_broker_gets_no_replica() {
         let placed =
-            room(&[1, 2, 4], 100).place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
+            room(&[1, 2, 4], 100).place(&Image::with_brokers(4), "topic t", None, 12, 3).unwrap();
         assert!(placed.iter().flatten().all(|node| *node != NodeId(3)));
     }
 
     #[test]
     fn broker_with_a_full_disk_gets_replicas_only_as_a_last_resort() {
         let room = PlacementCapacity { full: vec![NodeId(2)], ..room(&[1, 2, 3, 4], 100) };
-        let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
+        let placed = room.place(&Image::with_brokers(4), "topic t", None, 12, 3).unwrap();
         assert!(placed.iter().flatten().all(|node| *node != NodeId(2)));
-        let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 4).unwrap();
+        let placed = room.place(&Image::with_brokers(4), "topic t", None, 12, 4).unwrap();
         assert!(placed.iter().all(|replicas| replicas.contains(&NodeId(2))));
     }
 
     #[test]
     fn too_few_responsive_brokers_is_a_retriable_error() {
         let error =
-            room(&[1, 2], 100).place(&Image::with_brokers(3), ("topic t", None), 1, 3).unwrap_err();
+            room(&[1, 2], 100).place(&Image::with_brokers(3), "topic t", None, 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
         assert!(error.message.contains("broker 3 does not respond"), "{error}");
     }
@@ -222,7 +223,7 @@ mod tests {
     fn a_broker_that_has_not_registered_yet_is_waited_for() {
         let room = PlacementCapacity { absent: vec![NodeId(3)], ..room(&[1, 2], 100) };
         assert_eq!(room.brokers(&Image::with_brokers(2)), 3);
-        let error = room.place(&Image::with_brokers(2), ("topic t", None), 1, 3).unwrap_err();
+        let error = room.place(&Image::with_brokers(2), "topic t", None, 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
         assert!(error.message.contains("broker 3 does not respond"), "{error}");
     }
@@ -230,8 +231,8 @@ mod tests {
     #[test]
     fn no_broker_gets_more_replicas_than_it_can_carry() {
         let room = room(&[1, 2, 3], 10);
-        room.place(&Image::with_brokers(3), ("topic t", None), 10, 3).unwrap();
-        let error = room.place(&Image::with_brokers(3), ("topic t", None), 11, 3).unwrap_err();
+        room.place(&Image::with_brokers(3), "topic t", None, 10, 3).unwrap();
+        let error = room.place(&Image::with_brokers(3), "topic t", None, 11, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidSettings);
         assert!(error.message.contains("would get 11 more; replicas-max is 10"), "{error}");
     }

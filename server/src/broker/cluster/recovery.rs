@@ -88,7 +88,7 @@ impl Cluster {
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        Ok(plan(&image, &self.room(&image), lost, (&broken, &ends)))
+        Ok(plan(&image, &self.room(&image), lost, &broken, &ends))
     }
 
     /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas, using a fresh plan.
@@ -184,7 +184,8 @@ fn plan(
     image: &Image,
     room: &PlacementCapacity,
     lost: &[NodeId],
-    (broken, ends): (&[&Placement], &ReplicaLogEnds),
+    broken: &[&Placement],
+    ends: &ReplicaLogEnds,
 ) -> Recovery {
     let mut sites: Vec<Candidate> = room.sites(image, None);
     let (mut survivors, mut views, mut nothing_left) = (Vec::new(), Vec::new(), Vec::new());
@@ -259,8 +260,7 @@ mod tests {
         let of_first = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
         let ends = ReplicaLogEnds::from([(GroupId::new(1), of_first)]);
         let room = PlacementCapacity::of(&[4, 5]);
-        let Recovery { survivors, view } =
-            plan(&image, &room, &nodes(&[1, 2, 3]), (&broken, &ends));
+        let Recovery { survivors, view } = plan(&image, &room, &nodes(&[1, 2, 3]), &broken, &ends);
         assert_eq!(survivors, [NewPlacement { group: GroupId::new(1), replicas: nodes(&[5]) }]);
         assert_eq!((view.survivors[0].survivor, view.survivors[0].end_offset), (5, 9));
         assert_eq!(view.nothing_left, ["t-1"]);

@@ -92,7 +92,7 @@ pub(super) fn plan(
             if *cause != MoveCause::Repair {
                 brokers.iter().chain(to).try_for_each(|broker| check_exists(image, *broker))?;
             }
-            empty(image, room, (brokers, *to), *cause)?
+            empty(image, room, brokers, *to, *cause)?
         }
     };
     plan.retain(|wanted: &NewPlacement| wanted_replicas(image, wanted.group) != wanted.replicas);
@@ -176,7 +176,7 @@ fn resize(
         }
         while replicas.len() < factor {
             let Some(node) = next(&mut sites, room, &replicas, &[]) else {
-                return Err(too_few((&format!("topic {name}"), factor), room, image, &[]));
+                return Err(too_few(&format!("topic {name}"), factor, room, image, &[]));
             };
             replicas.push(node);
         }
@@ -211,7 +211,8 @@ fn call_off(
 fn empty(
     image: &Image,
     room: &PlacementCapacity,
-    (away, to): (&[NodeId], Option<NodeId>),
+    away: &[NodeId],
+    to: Option<NodeId>,
     cause: MoveCause,
 ) -> Result<Vec<NewPlacement>, Error> {
     let mut plan = Vec::new();
@@ -249,7 +250,7 @@ fn empty(
                         continue;
                     }
                     let name = image.name_of(placed.group);
-                    return Err(too_few((&name, replicas.len()), room, image, away));
+                    return Err(too_few(&name, replicas.len(), room, image, away));
                 };
                 added.push(new);
                 // Keep the position in the list, so that preferred leaders stay evenly spread.
@@ -300,7 +301,8 @@ fn next(
 /// Returns the error for a replica that no broker can accept. It is retriable if an unresponsive broker could accept it
 /// later: right after a start, no broker has responded yet.
 fn too_few(
-    (name, factor): (&str, usize),
+    name: &str,
+    factor: usize,
     room: &PlacementCapacity,
     image: &Image,
     away: &[NodeId],

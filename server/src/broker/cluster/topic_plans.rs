@@ -100,7 +100,7 @@ pub(super) fn plan_create(
             assignment.check(image, 0..partitions, factor)?;
             room.place_assigned(image, &what, assignment.replicas().to_vec())?
         }
-        None => room.place(image, (&what, None), count(partitions), count(factor))?,
+        None => room.place(image, &what, None, count(partitions), count(factor))?,
     };
     let id = Uuid::new_v4();
     let created = Created::New(TopicSummary {
@@ -173,7 +173,7 @@ pub(super) fn plan_growth(
             assignment.check(image, have..wanted, factor)?;
             room.place_assigned(image, &what, assignment.replicas().to_vec())?
         }
-        None => room.place(image, (&what, Some(topic)), count(wanted - have), count(factor))?,
+        None => room.place(image, &what, Some(topic), count(wanted - have), count(factor))?,
     };
     let command =
         Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };

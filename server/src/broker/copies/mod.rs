@@ -216,8 +216,12 @@ impl Serve<MirrorSessionHeartbeat> for Copies {
         deadline: Instant,
     ) -> Result<(), NotServed> {
         self.confirm(to, deadline).await?;
-        let beat = (call.session, call.report);
-        Ok(self.sessions()?.hear(&self.router.image(), beat, Instant::now())?)
+        Ok(self.sessions()?.hear(
+            &self.router.image(),
+            call.session,
+            call.report,
+            Instant::now(),
+        )?)
     }
 }
 

@@ -42,7 +42,8 @@ impl Sessions {
     pub(super) fn hear(
         &mut self,
         image: &Image,
-        (session, report): (Uuid, Option<MirrorReport>),
+        session: Uuid,
+        report: Option<MirrorReport>,
         now: Instant,
     ) -> Result<(), Error> {
         if self.known.len() >= SESSIONS_MAX && !self.known.contains_key(&session) {
@@ -191,7 +192,7 @@ mod tests {
         let (image, start, mut sessions) = (image(), Instant::now(), Sessions::default());
         sessions.enter(1, start);
         let report = MirrorReport { lag_ms: 500, ..MirrorReport::default() };
-        sessions.hear(&image, (SESSION, Some(report)), start).unwrap();
+        sessions.hear(&image, SESSION, Some(report), start).unwrap();
         let status = |sessions: &Sessions, seconds| {
             let view = sessions.mirrors(&image, start + Duration::from_secs(seconds)).remove(0);
             (view.state, view.lag_seconds)
@@ -209,10 +210,10 @@ mod tests {
     fn sessions_without_topics_do_not_displace_a_mirror() {
         let (image, now, mut sessions) = (image(), Instant::now(), Sessions::default());
         sessions.enter(1, now);
-        sessions.hear(&image, (SESSION, None), now).unwrap();
+        sessions.hear(&image, SESSION, None, now).unwrap();
         for id in 2..1000 {
             let later = now + Duration::from_secs(1);
-            sessions.hear(&image, (Uuid::from_u128(id), None), later).unwrap();
+            sessions.hear(&image, Uuid::from_u128(id), None, later).unwrap();
         }
         assert_eq!(sessions.known.len(), SESSIONS_MAX);
         assert!(sessions.known.contains_key(&SESSION));

@@ -105,7 +105,9 @@ pub struct ConsumerGroups {
 
 impl ConsumerGroups {
     pub(super) fn new(
-        (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
         access: Arc<Access>,
         rebalance_delay: Duration,
         live: LiveConfig,

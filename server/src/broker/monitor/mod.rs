@@ -73,7 +73,9 @@ pub struct Monitor {
 
 impl Monitor {
     pub(super) fn new(
-        (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
         groups: Arc<ConsumerGroups>,
         live: LiveConfig,
     ) -> Self {

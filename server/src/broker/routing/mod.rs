@@ -180,7 +180,7 @@ impl Router {
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
             if let Some(broker) = search.next(&likely, &target.candidates) {
-                match self.attempt(here, target, &call, (broker, deadline)).await {
+                match self.attempt(here, target, &call, broker, deadline).await {
                     Ok(Ok(reply)) => {
                         self.hints.note(target.group, broker);
                         return Ok(reply);
@@ -221,7 +221,8 @@ impl Router {
         here: &impl Serve<C>,
         target: &Target,
         call: &C,
-        (broker, deadline): (NodeId, Instant),
+        broker: NodeId,
+        deadline: Instant,
     ) -> Result<Result<C::Reply, Error>, (AttemptFailure, Option<NodeId>)> {
         let repeat = repeat(call);
         let answer = if broker == self.id() {
@@ -316,7 +317,7 @@ impl Router {
         let (elsewhere, reply) = call::decode_reply(reply).map_err(|error| {
             CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
         })?;
-        stages::note_elsewhere((to, group), now.into_std(), &elsewhere);
+        stages::note_elsewhere(to, group, now.into_std(), &elsewhere);
         Ok(reply)
     }
 

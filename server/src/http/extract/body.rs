@@ -60,7 +60,7 @@ async fn receive_within(
 ) -> Result<ReceivedBody, Error> {
     let coding = coding(&head.headers)?;
     let mut share = state.bodies(&head.extensions).share();
-    let bytes = read(state, (&head.headers, most.sent), body, &mut share).await?;
+    let bytes = read(state, &head.headers, most.sent, body, &mut share).await?;
     let bytes = match coding {
         None => bytes,
         Some(coding) => decompress::body(coding, &bytes, most.inflated, &mut share)?,
@@ -77,7 +77,8 @@ impl ReceivedBody {
 
 async fn read(
     state: &HttpState,
-    (headers, most): (&HeaderMap, usize),
+    headers: &HeaderMap,
+    most: usize,
     body: Body,
     share: &mut MemoryReservation,
 ) -> Result<Bytes, Error> {

@@ -42,7 +42,7 @@ pub(in crate::http) async fn guard(
 ) -> Response {
     let asked = ErrorRenderContext::of(request.method(), request.version(), request.headers());
     let measured = RequestMeasurement::begin(&state, &request, &asked);
-    let answering = guarded(&state, measured.stages().began(), (asked, request), next);
+    let answering = guarded(&state, measured.stages().began(), asked, request, next);
     let (response, user) = measured.stages().follow(answering).await;
     measured.end(user, response)
 }
@@ -51,7 +51,8 @@ pub(in crate::http) async fn guard(
 async fn guarded(
     state: &HttpState,
     began: Instant,
-    (asked, request): (ErrorRenderContext, Request),
+    asked: ErrorRenderContext,
+    request: Request,
     next: Next,
 ) -> (Response, Option<UserName>) {
     let mut user = None;

@@ -190,7 +190,8 @@ impl RecordDeliveryReport {
         cluster: &str,
         topic: &str,
         entry: &Entry,
-        (partition, offset): (u32, Option<u64>),
+        partition: u32,
+        offset: Option<u64>,
     ) -> Self {
         let AcceptedRecord { timestamp, key_bytes, value_bytes } = entry.taken;
         let value = json!({

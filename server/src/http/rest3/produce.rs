@@ -196,7 +196,8 @@ async fn append(
                 cluster,
                 topic.as_str(),
                 entry,
-                (record.partition, offset),
+                record.partition,
+                offset,
             ),
             Err(error) => RecordDeliveryReport::failed(error),
         }

@@ -130,7 +130,7 @@ pub(in crate::kafka) fn topic_name(
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message));
     }
     let image = client.broker().cluster().metadata();
-    let named = client.topic(&image, (name, uuid::Uuid::nil()), operation);
+    let named = client.topic(&image, name, uuid::Uuid::nil(), operation);
     named.map(|named| named.name).map_err(|code| (code, format!("no topic {name:?}")))
 }
 

@@ -42,7 +42,7 @@ async fn read(client: &Client, request: &Request) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
     let (mut reads, mut places, mut topics) = (Vec::new(), Vec::new(), Vec::new());
     for Topic { topic, topic_id, partitions } in &request.topics {
-        let named = client.topic(&image, (topic, *topic_id), Operation::Read);
+        let named = client.topic(&image, topic, *topic_id, Operation::Read);
         for partition in partitions {
             places.push(match place(client, &named, partition) {
                 Ok(read) => {

@@ -119,7 +119,7 @@ async fn find_or_create(
     let RequestTopic { topic_id, name } = asked;
     let name = name.unwrap_or_default();
     let cluster = client.broker().cluster();
-    let mut found = client.topic(&cluster.metadata(), (&name, topic_id), Operation::Describe);
+    let mut found = client.topic(&cluster.metadata(), &name, topic_id, Operation::Describe);
     if auto_create
         && client.rights().may_create_topic(&name)
         && matches!(found, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))

@@ -49,7 +49,7 @@ pub(in crate::kafka) async fn list_offsets(
         topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index))
     }));
     let topics = request.topics.iter().map(|Topic { name, partitions }| {
-        let named = client.topic(&image, (name, uuid::Uuid::nil()), Operation::Describe);
+        let named = client.topic(&image, name, uuid::Uuid::nil(), Operation::Describe);
         async move {
             let partitions = distinct(partitions.iter().collect(), |asked| asked.partition_index);
             let partitions = partitions.iter().map(|asked| async {
@@ -141,7 +141,7 @@ pub(in crate::kafka) async fn epoch_ends(
     };
     let image = client.broker().cluster().metadata();
     let topics = request.topics.into_iter().map(|OffsetForLeaderTopic { topic, partitions }| {
-        let named = client.topic(&image, (&topic, uuid::Uuid::nil()), Operation::Describe);
+        let named = client.topic(&image, &topic, uuid::Uuid::nil(), Operation::Describe);
         async move {
             let partitions = partitions.iter().map(|asked| async {
                 let mut row = EpochEndOffset { partition: asked.partition, ..Default::default() };
@@ -180,7 +180,7 @@ pub(in crate::kafka) async fn delete_records(
     let deadline = Instant::now() + timeout.clamp(Duration::from_secs(1), TIMEOUT_MAX);
     let image = client.broker().cluster().metadata();
     let topics = request.topics.into_iter().map(|Topic { name, partitions }| {
-        let named = client.topic(&image, (&name, uuid::Uuid::nil()), Operation::Delete);
+        let named = client.topic(&image, &name, uuid::Uuid::nil(), Operation::Delete);
         async move {
             let partitions = partitions.iter().map(|asked| async {
                 let index = asked.partition_index;

@@ -124,8 +124,8 @@ async fn to_topic(
 ) -> TopicProduceResponse {
     let TopicProduceData { name, topic_id, partition_data } = topic;
     let image = client.broker().cluster().metadata();
-    let named = acks
-        .and_then(|acks| Ok((acks, client.topic(&image, (&name, topic_id), Operation::Write)?)));
+    let named =
+        acks.and_then(|acks| Ok((acks, client.topic(&image, &name, topic_id, Operation::Write)?)));
     let partitions = partition_data.into_iter().map(|data| {
         let (named, order) = (&named, Arc::clone(&order));
         async move {
@@ -139,8 +139,7 @@ async fn to_topic(
             let mut response = match named {
                 Ok((acks, named)) => {
                     let batch = records.clone();
-                    match to_partition(client, named, (index, records), (*acks, deadline), order)
-                        .await
+                    match to_partition(client, named, index, records, *acks, deadline, order).await
                     {
                         Ok((at, appended)) => answer(client, &at, &appended),
                         Err((at, why)) => {
@@ -179,8 +178,10 @@ type PartitionProduceError = (Option<PartitionHere>, NotServed);
 async fn to_partition(
     client: &Client,
     named: &ResolvedTopic,
-    (index, records): (i32, Option<Bytes>),
-    (acks, deadline): (Acks, Instant),
+    index: i32,
+    records: Option<Bytes>,
+    acks: Acks,
+    deadline: Instant,
     order: Arc<oneshot::Sender<()>>,
 ) -> Result<(PartitionHere, AppendedHere), PartitionProduceError> {
     let replicas = client.broker().replicas();
@@ -328,7 +329,7 @@ pub(in crate::kafka) async fn describe_producers(
         }
     };
     let topics = request.topics.into_iter().map(|topic| {
-        let named = client.topic(&image, (&topic.name, uuid::Uuid::nil()), Operation::Read);
+        let named = client.topic(&image, &topic.name, uuid::Uuid::nil(), Operation::Read);
         let partitions = topic.partition_indexes.iter().map(|index| partition(&named, *index));
         TopicResponse { partitions: partitions.collect(), name: topic.name }
     });

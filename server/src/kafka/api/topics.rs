@@ -73,7 +73,7 @@ pub(in crate::kafka) async fn create(
     let topics = distinct(request.topics, |topic| topic.name.clone());
     let create = async |topic: CreatableTopic| {
         if !twice.contains(&topic.name) {
-            return create_one((client, requester), topic, validate_only, deadline).await;
+            return create_one(client, requester, topic, validate_only, deadline).await;
         }
         create_topics::CreatableTopicResult {
             name: topic.name,
@@ -94,7 +94,8 @@ fn requester<'a>(client: &'a Client, user: &'a UserName, can_be_refused: bool) -
 }
 
 async fn create_one(
-    (client, requester): (&Client, Requester<'_>),
+    client: &Client,
+    requester: Requester<'_>,
     topic: CreatableTopic,
     validate_only: bool,
     deadline: Instant,
@@ -104,7 +105,7 @@ async fn create_one(
     let cluster = client.broker().cluster();
     let made = async {
         let may = client.rights().may_create_topic(&topic.name);
-        if !client.decided(Operation::Create, (ResourceKind::Topic, &topic.name), may) {
+        if !client.decided(Operation::Create, ResourceKind::Topic, &topic.name, may) {
             let message = format!("not allowed to create topic {:?}", topic.name);
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
         }
@@ -244,7 +245,7 @@ pub(in crate::kafka) async fn delete(
         let found = if is_clear(&asked) {
             {
                 let name = asked.name.as_deref().unwrap_or_default();
-                client.topic(&image, (name, asked.topic_id), Operation::Delete)
+                client.topic(&image, name, asked.topic_id, Operation::Delete)
             }
         } else {
             Err(ErrorCode::INVALID_REQUEST)
@@ -288,7 +289,7 @@ pub(in crate::kafka) async fn create_partitions(
         let grown = if twice.contains(&topic.name) {
             Err((ErrorCode::INVALID_REQUEST, "the request names the topic twice".to_owned()))
         } else {
-            grow((client, requester), &topic, validate_only, deadline).await
+            grow(client, requester, &topic, validate_only, deadline).await
         };
         let (error_code, error_message) =
             grown.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
@@ -303,7 +304,8 @@ pub(in crate::kafka) async fn create_partitions(
 }
 
 async fn grow(
-    (client, requester): (&Client, Requester<'_>),
+    client: &Client,
+    requester: Requester<'_>,
     topic: &create_partitions::Topic,
     validate_only: bool,
     deadline: Instant,
@@ -311,7 +313,7 @@ async fn grow(
     let cluster = client.broker().cluster();
     let image = cluster.metadata();
     let named = client
-        .topic(&image, (&topic.name, uuid::Uuid::nil()), Operation::Alter)
+        .topic(&image, &topic.name, uuid::Uuid::nil(), Operation::Alter)
         .map_err(|code| (code, format!("no topic {:?}", topic.name)))?;
     let have = named.topic.partition_count();
     let count = u32::try_from(topic.count).ok().filter(|count| *count > have).ok_or_else(|| {

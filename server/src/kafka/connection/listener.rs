@@ -98,14 +98,15 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
     }
     let evicted = caller.evicted();
     evicted
-        .run_until_cancelled(Box::pin(serve_caller(stream, (from, caller), listener, state)))
+        .run_until_cancelled(Box::pin(serve_caller(stream, from, caller, listener, state)))
         .await;
 }
 
 /// Performs the TLS handshake, if any, and serves requests until the connection ends.
 async fn serve_caller(
     stream: Socket,
-    (from, caller): (SocketAddr, Caller),
+    from: SocketAddr,
+    caller: Caller,
     listener: Arc<str>,
     state: KafkaState,
 ) {

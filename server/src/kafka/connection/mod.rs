@@ -74,7 +74,7 @@ pub(super) async fn serve(
                 (is_alone, is_waiting) = (!is_produce, WAITING.contains(&header.key));
                 let (order, now_placed) = oneshot::channel();
                 let before = placed.replace(now_placed);
-                let answer = dispatch::answer(client, header, (body, frame), (before, order));
+                let answer = dispatch::answer(client, header, body, frame, (before, order));
                 pending.push_back(answer.boxed());
                 continue;
             }

@@ -145,14 +145,15 @@ fn whole(media: Media, page: GroupPage, delivery: u64) -> bytes::Bytes {
     if matches!(media, Media::Ndjson | Media::EventStream) {
         return records.finish();
     }
-    records.replaced(|records| surrounded(media, &records, &stands, (generation, delivery)))
+    records.replaced(|records| surrounded(media, &records, &stands, generation, delivery))
 }
 
 fn surrounded(
     media: Media,
     records: &[u8],
     stands: &[PartitionPosition],
-    (generation, delivery): (u32, u64),
+    generation: u32,
+    delivery: u64,
 ) -> bytes::Bytes {
     let mut to = bytes::BytesMut::with_capacity(records.len() + 128);
     match media {

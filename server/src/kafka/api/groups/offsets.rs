@@ -33,7 +33,7 @@ pub(in crate::kafka) async fn commit(
     let mut offsets = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let named = client.topic(&image, (&topic.name, Uuid::nil()), Operation::Read);
+        let named = client.topic(&image, &topic.name, Uuid::nil(), Operation::Read);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for row in topic.partitions {
             let partition_index = row.partition_index;
@@ -286,7 +286,7 @@ pub(in crate::kafka) async fn delete(
         let mut partitions = Vec::new();
         for row in topic.partitions {
             let partition = lookup::partition(row.partition_index);
-            let named = client.topic(&image, (&topic.name, Uuid::nil()), Operation::Read);
+            let named = client.topic(&image, &topic.name, Uuid::nil(), Operation::Read);
             let named = named.and_then(|named| match named.topic.partition(partition) {
                 Some(_) => Ok(named.name),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
