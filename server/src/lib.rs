@@ -13,7 +13,7 @@
 //!      security               authentication and authorization
 //!      producers              idempotent producers: a retried batch is appended once
 //!   2  config error process tasks   plain values
-//!      callers                client connections and their memory limits
+//!      client_limits          client connections and their memory limits
 //!      stages                 the latency breakdown of a request
 //!
 //!   raft      (crate)         Raft groups, their roles and connections; independent of topics
@@ -23,7 +23,7 @@
 
 #[cfg(not(fuzzing))]
 pub mod broker;
-mod callers;
+mod client_limits;
 pub mod compaction;
 pub mod config;
 pub mod coordinator;

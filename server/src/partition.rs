@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   append  ── appends batches, deduplicating those of idempotent producers
-//!   find    ── looks up epoch end offsets, the maximum timestamp, and whether records are available
+//!   lookup  ── looks up epoch end offsets, the maximum timestamp, and whether records are available
 //!   machine ── replicated state other than records: producer state and compaction goals
 //! ```
 //!
@@ -10,11 +10,11 @@
 //! requests, so the high watermark that it reports covers every acknowledged record.
 
 mod append;
-mod find;
+mod lookup;
 mod machine;
 
 pub use append::{BatchAppend, Receipt};
-pub use find::EpochEnd;
+pub use lookup::EpochEnd;
 pub use machine::{Command, PartitionMachine, Replicated};
 
 use crate::config::INFLATED_BATCH_BYTES_MAX;

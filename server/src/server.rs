@@ -6,10 +6,10 @@
 //!          → finish requests from other nodes → flush and close the store
 //! ```
 
-mod contact;
-mod listening;
+mod addresses;
+mod connectivity;
+mod node_security;
 mod secret;
-mod secured;
 
 use crate::broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
@@ -21,14 +21,14 @@ use crate::metadata::Listeners;
 use crate::metadata::identity::{self, Identity};
 use crate::security::Tls;
 use crate::tasks::{Tasks, blocking};
-pub use listening::{Endpoints, free_port};
-use listening::{
+pub use addresses::{Endpoints, free_port};
+use addresses::{
     advertised, advertised_peer, check_exposure, kafka_listeners, warn_if_unreachable,
     write_addresses,
 };
+use node_security::NodeSecurity;
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
-use secured::NodeSecurity;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -152,9 +152,9 @@ impl Server {
         let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
         let reload = Arc::default();
         if let Some(tls) = secured.tls {
-            tasks.spawn("certificate", secured::keep_fresh(tls, Arc::clone(&reload)));
+            tasks.spawn("certificate", node_security::keep_fresh(tls, Arc::clone(&reload)));
         }
-        tasks.spawn("contact", contact::watch(broker.clone(), unkept));
+        tasks.spawn("contact", connectivity::watch(broker.clone(), unkept));
         tracing::info!(
             node = config.node_id,
             http = %http_address,

@@ -11,7 +11,7 @@
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
-//!     └── upkeep   ── replica reconciliation, preferred-leader election, retention
+//!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
 //!   service ── dispatches calls from other brokers to the component that handles them
 //!   metrics, memory ── this node's counters and memory accounting
@@ -23,6 +23,7 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod maintenance;
 mod memory;
 mod metrics;
 mod monitor;
@@ -31,7 +32,6 @@ mod replicas;
 mod routing;
 mod service;
 mod start;
-mod upkeep;
 
 pub use crate::partition::{FetchFrom, Freshness, LogEnds};
 pub use access::{
@@ -66,10 +66,10 @@ pub use routing::{Leaders, NotServed, WantedLeader};
 pub use start::{BrokerLimits, BrokerOptions};
 
 use crate::tasks::Tasks;
+use maintenance::MemoryGauge;
 use routing::Router;
 use std::fmt;
 use std::sync::Arc;
-use upkeep::MemoryGauge;
 
 /// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]

@@ -4,13 +4,13 @@ use super::access::{Access, AccessOptions};
 use super::cluster::{Cluster, ControllerPlanning, Founding, NodeStartupOptions, VOTERS_MAX};
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
+use super::maintenance::{
+    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
+};
 use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
-use super::upkeep::{
-    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
-};
 use super::{Broker, BrokerComponents};
 use crate::config::{Bootstrap, Founder, LiveConfig};
 use crate::metadata::settings::Tuning;

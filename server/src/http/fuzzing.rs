@@ -1,7 +1,7 @@
 //! Entry points for the fuzzer (`fuzz`): parsing of produce bodies and scanning of request headers.
 
 use super::codec::record::{IncomingRecord, JsonRecordFormat, Reader};
-use super::connection::lines::{HeaderScanFindings, RequestHeaderScanner};
+use super::connection::line_endings::{HeaderScanFindings, RequestHeaderScanner};
 use crate::http::Limits;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The limits of the HTTP interface. Each has a name, a default and a defined behaviour when it is exceeded.
 
-use crate::callers::CallerLimits;
+use crate::client_limits::CallerLimits;
 use std::time::Duration;
 
 /// The limits of the HTTP interface. A status code in parentheses is the response when the limit is exceeded.

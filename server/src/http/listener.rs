@@ -3,13 +3,13 @@
 
 use super::connection::attributes::ConnectionInfo;
 use super::connection::delivery::{DeliveryTracker, TrackedSocket};
-use super::connection::lines::HeaderScanFindings;
+use super::connection::line_endings::HeaderScanFindings;
 use super::connection::socket::{Socket, SocketLimits};
 use super::limits::Limits;
 use super::middleware::guard::{BareLineFeedMarker, ConnectionRequestLimit};
 use super::state::HttpState;
 use crate::broker::{Identity, LoginPolicy};
-use crate::callers::Caller;
+use crate::client_limits::Caller;
 use crate::security::tls::until_invalid;
 use axum::Router;
 use axum::extract::Request;

@@ -2,7 +2,7 @@
 
 use super::options::OtherMetrics;
 use crate::broker::Broker;
-use crate::callers::Budget;
+use crate::client_limits::Budget;
 use crate::metrics::{self, MemoryReporter};
 use crate::security::Tls;
 use axum::http::Method;

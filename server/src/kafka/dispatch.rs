@@ -9,7 +9,7 @@ use super::frames::Frame;
 use super::measure::RequestTiming;
 use super::output::ResponseBuffers;
 use super::state::Client;
-use crate::callers::{MemoryReservation, timed};
+use crate::client_limits::{MemoryReservation, timed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
@@ -172,7 +172,7 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         describe_groups => groups::describe::describe,
         list_groups => groups::describe::list,
         delete_groups => groups::describe::delete,
-        consumer_group_heartbeat => groups::assigned::heartbeat,
+        consumer_group_heartbeat => groups::consumer_heartbeat::heartbeat,
         consumer_group_describe => groups::describe::describe_consumer,
     }
 }

@@ -2,7 +2,7 @@
 //! announced length.
 
 use super::close_reason::CloseReason;
-use crate::callers::{Budget, MemoryReservation};
+use crate::client_limits::{Budget, MemoryReservation};
 use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -125,7 +125,7 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::callers::{DecompressionLimiter, MemoryPool};
+    use crate::client_limits::{DecompressionLimiter, MemoryPool};
     use std::sync::Arc;
 
     const MOST: usize = 1 << 20;

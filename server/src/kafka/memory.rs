@@ -1,6 +1,6 @@
 //! Memory budgets for Kafka requests and responses.
 
-use crate::callers::{Budget, DecompressionLimiter, MemoryPool};
+use crate::client_limits::{Budget, DecompressionLimiter, MemoryPool};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;

@@ -2,7 +2,7 @@
 
 use super::close_reason::CloseReason;
 use super::measure::RequestTiming;
-use crate::callers::MemoryReservation;
+use crate::client_limits::MemoryReservation;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::IoSlice;

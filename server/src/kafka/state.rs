@@ -6,7 +6,7 @@ use super::memory::{ANSWERS_BYTES_MAX, REQUESTS_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
 use crate::broker::Broker;
-use crate::callers::{Budget, Caller, CallerLimits, Callers};
+use crate::client_limits::{Budget, Caller, CallerLimits, Callers};
 use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
 use std::net::IpAddr;

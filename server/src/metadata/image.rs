@@ -11,7 +11,7 @@
 //! - The coordinators are created by a single command, and their number never changes afterwards.
 
 mod features;
-mod forms;
+mod legacy_formats;
 mod moves;
 
 pub use moves::Move;

@@ -1,6 +1,6 @@
 //! Client quotas, enforced per node. The most specific quota that matches a client applies.
 
-use crate::callers::network;
+use crate::client_limits::network;
 use crate::metadata::AccessTable;
 use crate::security::quota::{Bucket, EACH, Measured, NAME_BYTES_MAX, QuotaOwner, Rate};
 use parking_lot::Mutex;

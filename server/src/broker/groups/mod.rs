@@ -24,6 +24,7 @@ mod classic;
 mod classic_requests;
 mod classic_store;
 mod coordinator;
+mod delivery_outcome;
 mod describe;
 mod origin;
 mod poll;
@@ -31,8 +32,7 @@ mod receipts;
 mod request;
 mod reset;
 mod serve;
-mod settle;
-mod starts;
+mod start_offsets;
 
 pub(super) use bulk::{CommitForward, ExportOffsets};
 pub(super) use calls::{

@@ -23,10 +23,10 @@
 
 mod call;
 mod hints;
+mod leader_search;
 mod leaders;
 mod outcomes;
 mod peers;
-mod search;
 
 pub use call::NotServed;
 pub(in crate::broker) use call::{
@@ -45,10 +45,10 @@ use crate::metadata::{Image, METADATA_GROUP, Placement};
 use crate::stages::{self, Stage};
 use call::CallContext;
 use hints::LeaderHints;
+use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Lane, Node, NodeId, Role};
-use search::{AttemptFailure, LeaderSearch};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! task. Larger data waits for one of a few decompression permits, and is decompressed without blocking other requests
 //! on the thread.
 
-use crate::callers::AT_ONCE_BYTES;
-use crate::callers::{Budget, MemoryReservation};
+use crate::client_limits::AT_ONCE_BYTES;
+use crate::client_limits::{Budget, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch, Records};
@@ -177,8 +177,8 @@ pub(in crate::http) fn records(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::callers::DecompressionLimiter;
-    use crate::callers::MemoryPool;
+    use crate::client_limits::DecompressionLimiter;
+    use crate::client_limits::MemoryPool;
     use protocol::batch::BatchBuilder;
     use std::io::Write;
     use std::sync::Arc;

@@ -2,5 +2,5 @@
 
 pub(super) mod attributes;
 pub(super) mod delivery;
-pub(super) mod lines;
+pub(super) mod line_endings;
 pub(super) mod socket;

@@ -6,7 +6,7 @@
 //!   sent. If a request is incomplete, the socket therefore shuts down its write side first and discards further input,
 //!   up to limits (lingering close, RFC 9112 §9.6).
 
-use super::lines::{HeaderScanFindings, RequestHeaderScanner};
+use super::line_endings::{HeaderScanFindings, RequestHeaderScanner};
 use crate::http::limits::Limits;
 use std::future::Future;
 use std::io;

@@ -1,6 +1,6 @@
 //! Reading and decompressing request bodies within size and time limits.
 
-use crate::callers::MemoryReservation;
+use crate::client_limits::MemoryReservation;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::decompress::{self, ContentEncoding};
 use crate::http::limits::Limits;

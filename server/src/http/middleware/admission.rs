@@ -5,7 +5,7 @@
 
 use super::quota_body::charged;
 use crate::broker::{AuditOutcome, LoginPolicy, Meter};
-use crate::callers::Caller;
+use crate::client_limits::Caller;
 use crate::coordinator::MemberId;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::{RequestPrincipal, identify};

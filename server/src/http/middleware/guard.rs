@@ -5,7 +5,7 @@ use super::admission;
 use super::body_drain::BodyReadTracker;
 use super::event_source::EventSource;
 use super::measure::RequestMeasurement;
-use crate::callers::timed;
+use crate::client_limits::timed;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth;
 use crate::http::connection::attributes::ConnectionInfo;

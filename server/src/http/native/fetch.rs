@@ -5,9 +5,9 @@
 
 use super::follow::{self, FollowStreamOptions};
 use super::redirect;
-use super::seen::StreamPosition;
+use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Budget, ResponseBuffer, counted};
+use crate::client_limits::{Budget, ResponseBuffer, counted};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;

@@ -2,9 +2,9 @@
 
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
-use super::seen::StreamPosition;
+use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, PartitionReadResult, TopicFetch};
-use crate::callers::{Budget, ResponseBuffer};
+use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;

@@ -10,10 +10,10 @@
 //! - A client can resume on any node from the last event that it received.
 
 use super::framing::{Framing, StreamEndReason};
-use super::seen::StreamPosition;
+use super::stream_position::StreamPosition;
 use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
+use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::record::native;

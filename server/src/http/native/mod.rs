@@ -22,7 +22,7 @@ mod quotas;
 mod recovery;
 mod redirect;
 mod search;
-mod seen;
+mod stream_position;
 mod stream_retry;
 mod tail;
 mod topic;

@@ -9,7 +9,7 @@ use super::stream_retry::StreamRetry;
 use crate::broker::{
     Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
 };
-use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
+use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::record::native;
 use crate::http::extract::{QueryParams, TopicPath};

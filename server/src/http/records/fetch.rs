@@ -2,7 +2,7 @@
 
 use super::page::{PageBounds, PageEnd, comma, fill};
 use crate::broker::{Fetch, Fetched};
-use crate::callers::ResponseBuffer;
+use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::codec::record::{JsonRecordFormat, v2};

@@ -2,7 +2,7 @@
 //! reached. If the budget cannot hold the first record, the request fails. At any later record, the page ends instead.
 
 use crate::broker::Fetched;
-use crate::callers::ResponseBuffer;
+use crate::client_limits::ResponseBuffer;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::decompress::{self, RecordDecodeError};
 use bytes::{BufMut, BytesMut};
@@ -116,8 +116,8 @@ fn bytes_of(record: &RecordRef<'_>) -> usize {
 mod tests {
     use super::*;
     use crate::broker::LogEnds;
-    use crate::callers::DecompressionLimiter;
-    use crate::callers::{Budget, MemoryPool};
+    use crate::client_limits::DecompressionLimiter;
+    use crate::client_limits::{Budget, MemoryPool};
     use protocol::batch::{BatchBuilder, Compression, RecordBatch, stamped_head};
     use std::sync::Arc;
     use std::time::Duration;

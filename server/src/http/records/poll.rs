@@ -3,7 +3,7 @@
 
 use super::page::{PageBounds, PageEnd, comma, fill};
 use crate::broker::{Delivered, Poll, Polled, PolledPartition};
-use crate::callers::{Budget, ResponseBuffer};
+use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::Media;

@@ -1,8 +1,8 @@
 //! Parsing of a produce request's body into an append. The body is JSON, one raw value, or record batches.
 
 use crate::broker::Append;
-use crate::callers;
-use crate::callers::Budget;
+use crate::client_limits;
+use crate::client_limits::Budget;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::decompress::{self, RecordDecodeError};
 use crate::http::codec::media::Media;
@@ -30,7 +30,9 @@ pub(in crate::http) fn read_records<'a>(
     headers: &HeaderMap,
     received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
-    callers::beside(received.bytes.len(), || read_now(state, append, media, headers, received))
+    client_limits::beside(received.bytes.len(), || {
+        read_now(state, append, media, headers, received)
+    })
 }
 
 fn read_now<'a>(
@@ -171,7 +173,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_batch_body_panics(body in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
-            let turns = crate::callers::DecompressionLimiter::new(1, std::time::Duration::ZERO);
+            let turns = crate::client_limits::DecompressionLimiter::new(1, std::time::Duration::ZERO);
             let budget = Budget::new(Vec::new(), std::sync::Arc::new(turns));
             let _either = batches(body.into(), 1000, &budget);
         }

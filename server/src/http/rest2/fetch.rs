@@ -3,7 +3,7 @@
 
 use super::fetch_limits;
 use crate::broker::{Fetch, FetchFrom, Freshness};
-use crate::callers::ResponseBuffer;
+use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;

@@ -16,7 +16,7 @@ use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
 use crate::broker::{AppendTerms, Idempotence};
-use crate::callers::{ConcurrencyPermit, MemoryReservation};
+use crate::client_limits::{ConcurrencyPermit, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media;
 use crate::http::codec::strict_json;

@@ -1,6 +1,6 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
-use super::groups::assigned::HEARTBEAT_EVERY;
+use super::groups::consumer_heartbeat::HEARTBEAT_EVERY;
 use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, refused};
 use crate::coordinator::limits::SESSION_TIMEOUT_MS;
 use crate::kafka::lookup;

@@ -1,7 +1,7 @@
 //! Accepts connections up to a limit and serves each until the client disconnects or the node stops.
 
 use crate::broker::{Identity, LoginPolicy};
-use crate::callers::Caller;
+use crate::client_limits::Caller;
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::login::Login;
 use crate::kafka::pending_retries::PendingRetries;

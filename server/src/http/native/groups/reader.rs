@@ -5,14 +5,14 @@ use super::join::Share;
 use crate::broker::{
     CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, SeekTo,
 };
-use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
+use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::record::native_of;
 use crate::http::connection::delivery::DeliveryTracker;
 use crate::http::native::framing::{Framing, StreamEndReason};
-use crate::http::native::seen::{EventIdPartition, StreamPosition};
+use crate::http::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
 use crate::http::records::{PageBounds, PageEnd, fill};
 use crate::http::state::HttpState;

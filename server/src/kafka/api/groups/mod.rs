@@ -1,6 +1,6 @@
 //! The consumer group APIs: coordinator lookup, membership and committed offsets.
 
-pub(in crate::kafka) mod assigned;
+pub(in crate::kafka) mod consumer_heartbeat;
 pub(in crate::kafka) mod describe;
 pub(in crate::kafka) mod members;
 pub(in crate::kafka) mod offsets;

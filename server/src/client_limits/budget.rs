@@ -3,7 +3,7 @@
 //! A share is reserved before the memory is allocated, and released when it is dropped. Bytes that are announced but
 //! have not arrived are not counted.
 
-use super::inflations::DecompressionLimiter;
+use super::decompression::DecompressionLimiter;
 use crate::error::{Error, ErrorKind};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, DerefMut};

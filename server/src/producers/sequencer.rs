@@ -313,5 +313,5 @@ impl Drop for Change {
 }
 
 #[cfg(test)]
-#[path = "ledger_tests.rs"]
+#[path = "sequencer_tests.rs"]
 mod tests;

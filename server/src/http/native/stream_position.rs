@@ -1,4 +1,4 @@
-//! `EventIdOffset-Event-ID`: the position up to which a client has received a stream.
+//! `Last-Event-ID`: the position up to which a client has received a stream.
 //!
 //! ```text
 //!   0:12                  partition 0 up to and including offset 12

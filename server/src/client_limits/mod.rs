@@ -3,23 +3,23 @@
 //!
 //! ```text
 //!   Callers ── Caller ── a connection and its limits
-//!     budget      memory reservations and concurrency permits
-//!     inflations  permits for large decompressions
-//!     busy        the thread time that a request uses
-//!     strangers   connections that have not authenticated
+//!     budget           memory reservations and concurrency permits
+//!     decompression    permits for large decompressions
+//!     request_time     the thread time that a request uses
+//!     unauthenticated  connections that have not authenticated
 //! ```
 
 mod budget;
-mod busy;
-mod inflations;
+mod decompression;
+mod request_time;
 mod unauthenticated;
 
 pub(crate) use budget::{
     Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool, MemoryReservation, ResponseBuffer,
     counted,
 };
-pub(crate) use busy::timed;
-pub(crate) use inflations::{AT_ONCE_BYTES, DecompressionLimiter, beside};
+pub(crate) use decompression::{AT_ONCE_BYTES, DecompressionLimiter, beside};
+pub(crate) use request_time::timed;
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
