@@ -134,41 +134,15 @@ impl Broker {
             NodeStartupOptions { me, software, listeners, founders: voters, join, founding },
             planning,
         ));
-        let tasks = Tasks::new();
-        let access = Arc::new(Access::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            options.access,
-            &tasks,
-        ));
-        let groups = Arc::new(ConsumerGroups::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&access),
-            options.rebalance_delay,
-            options.live.clone(),
-            tasks.clone(),
-        ));
-        let monitor = Arc::new(Monitor::new(
-            Arc::clone(&router),
-            Arc::clone(&replicas),
-            Arc::clone(&cluster),
-            Arc::clone(&groups),
-            options.live.clone(),
-        ));
-        let parts = Arc::new(BrokerComponents {
-            monitor,
-            access,
+        let parts = Arc::new(BrokerComponents::new(
             router,
             replicas,
             cluster,
-            groups,
-            compaction: MemoryGauge::default(),
-            replicas_max: limits.replicas_max,
-            tasks,
-        });
+            options.access,
+            options.rebalance_delay,
+            &options.live,
+            limits.replicas_max,
+        ));
         service.open(&parts);
         parts.begin(&options.live);
         Ok(Self { parts })
@@ -198,6 +172,53 @@ impl Broker {
 }
 
 impl BrokerComponents {
+    /// Creates the components that depend on the cluster: access control, consumer groups and monitoring.
+    fn new(
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
+        access: AccessOptions,
+        rebalance_delay: Duration,
+        live: &LiveConfig,
+        replicas_max: usize,
+    ) -> Self {
+        let tasks = Tasks::new();
+        let access = Arc::new(Access::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            access,
+            &tasks,
+        ));
+        let groups = Arc::new(ConsumerGroups::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&access),
+            rebalance_delay,
+            live.clone(),
+            tasks.clone(),
+        ));
+        let monitor = Arc::new(Monitor::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&groups),
+            live.clone(),
+        ));
+        Self {
+            monitor,
+            access,
+            router,
+            replicas,
+            cluster,
+            groups,
+            compaction: MemoryGauge::default(),
+            replicas_max,
+            tasks,
+        }
+    }
+
     /// Starts the background tasks, which run until the broker shuts down.
     fn begin(&self, live: &LiveConfig) {
         let Self { router, replicas, cluster, groups, tasks, .. } = self;
