@@ -6,10 +6,10 @@
 //!          → finish requests from other nodes → flush and close the store
 //! ```
 
-mod contact;
-mod listening;
+mod addresses;
+mod connectivity;
+mod node_security;
 mod secret;
-mod secured;
 
 use crate::broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
@@ -21,14 +21,14 @@ use crate::metadata::Listeners;
 use crate::metadata::identity::{self, Identity};
 use crate::security::Tls;
 use crate::tasks::{Tasks, blocking};
-pub use listening::{Endpoints, free_port};
-use listening::{
+pub use addresses::{Endpoints, free_port};
+use addresses::{
     advertised, advertised_peer, check_exposure, kafka_listeners, warn_if_unreachable,
     write_addresses,
 };
+use node_security::NodeSecurity;
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
-use secured::NodeSecurity;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -118,7 +118,7 @@ impl Server {
         // Open the store before writing any file, because on a full disk this releases the reserved space.
         let store = store.await?;
         if let Some(path) = &config.addresses_file {
-            write_addresses(path, config.node_id, (http_address, peer_address), &kafka)?;
+            write_addresses(path, config.node_id, http_address, peer_address, &kafka)?;
         }
         if Identity::read(store.state())?.is_none() {
             check_alone(&config)?;
@@ -139,17 +139,21 @@ impl Server {
             .iter()
             .map(|listener| (listener.name.clone(), listener.advertised.clone()))
             .collect();
-        let reached_at = (advertise_http, advertise_peer, advertise_kafka);
+        let advertised = AdvertisedAddresses {
+            http: advertise_http,
+            peer: advertise_peer,
+            kafka: advertise_kafka,
+        };
         let live = LiveConfig::new(config.clone());
-        let options = broker_options(&live, store.clone(), reached_at, secret, &secured);
+        let options = broker_options(&live, store.clone(), advertised, secret, &secured);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
         let reload = Arc::default();
         if let Some(tls) = secured.tls {
-            tasks.spawn("certificate", secured::keep_fresh(tls, Arc::clone(&reload)));
+            tasks.spawn("certificate", node_security::keep_fresh(tls, Arc::clone(&reload)));
         }
-        tasks.spawn("contact", contact::watch(broker.clone(), unkept));
+        tasks.spawn("contact", connectivity::watch(broker.clone(), unkept));
         tracing::info!(
             node = config.node_id,
             http = %http_address,
@@ -259,14 +263,22 @@ impl Server {
     }
 }
 
+/// The addresses at which clients and peers reach this node.
+struct AdvertisedAddresses {
+    http: String,
+    peer: String,
+    kafka: Listeners,
+}
+
 /// Builds the broker's options from the configuration, the advertised addresses and the cluster secret.
 fn broker_options(
     live: &LiveConfig,
     store: Store,
-    (http, peer, listeners): (String, String, Listeners),
+    advertised: AdvertisedAddresses,
     secret: ClusterSecret,
     secured: &NodeSecurity,
 ) -> BrokerOptions {
+    let AdvertisedAddresses { http, peer, kafka: listeners } = advertised;
     let config = live.now();
     BrokerOptions {
         id: NodeId(config.node_id),

@@ -6,11 +6,12 @@
 //!     ├── routing  ── finds the leader of a group; typed calls between brokers
 //!     ├── copies   ── sessions of mirrors and restores; keeps other writers out of their topics
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
+//!     ├── read     ── fetches from several partitions, and topic search
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
-//!     └── upkeep   ── replica reconciliation, preferred-leader election, retention
+//!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
 //!   service ── dispatches calls from other brokers to the component that handles them
 //!   metrics, memory ── this node's counters and memory accounting
@@ -22,20 +23,21 @@ mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
+mod maintenance;
 mod memory;
 mod metrics;
 mod monitor;
+mod read;
 mod replicas;
 mod routing;
 mod service;
 mod start;
-mod upkeep;
 
 pub use crate::partition::{FetchFrom, Freshness, LogEnds};
-pub(crate) use access::is_private;
 pub use access::{
     Access, AccessOptions, AuditOutcome, Identity, LoginPolicy, Meter, Proof, Requester, hashed,
 };
+pub(crate) use access::{Principal, is_private};
 pub use cluster::note_recovery;
 pub use cluster::{
     Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,
@@ -51,6 +53,10 @@ pub use groups::{
 pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
+pub(crate) use read::{
+    PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep, TopicFetch,
+    TopicSearch,
+};
 pub use replicas::{
     Append, AppendResult, AppendTerms, AppendedHere, Durability, Fetch, Fetched, Idempotence,
     NewRecord, PartitionHere, Produce, ProduceHere, Produced, ReadHere, ReadLimits, RecordResult,
@@ -60,10 +66,10 @@ pub use routing::{Leaders, NotServed, WantedLeader};
 pub use start::{BrokerLimits, BrokerOptions};
 
 use crate::tasks::Tasks;
+use maintenance::MemoryGauge;
 use routing::Router;
 use std::fmt;
 use std::sync::Arc;
-use upkeep::MemoryGauge;
 
 /// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]

@@ -4,13 +4,13 @@ use super::access::{Access, AccessOptions};
 use super::cluster::{Cluster, ControllerPlanning, Founding, NodeStartupOptions, VOTERS_MAX};
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
+use super::maintenance::{
+    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
+};
 use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
-use super::upkeep::{
-    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
-};
 use super::{Broker, BrokerComponents};
 use crate::config::{Bootstrap, Founder, LiveConfig};
 use crate::metadata::settings::Tuning;
@@ -136,25 +136,15 @@ impl Broker {
             NodeStartupOptions { me, software, listeners, founders: voters, join, founding },
             planning,
         ));
-        let tasks = Tasks::new();
-        let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let access = Arc::new(Access::new(above, options.access, &tasks));
-        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let (delay, live) = (options.rebalance_delay, options.live.clone());
-        let groups = ConsumerGroups::new(below, Arc::clone(&access), delay, live, tasks.clone());
-        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let groups = Arc::new(groups);
-        let parts = Arc::new(BrokerComponents {
-            monitor: Arc::new(Monitor::new(below, Arc::clone(&groups), options.live.clone())),
-            access,
+        let parts = Arc::new(BrokerComponents::new(
             router,
             replicas,
             cluster,
-            groups,
-            compaction: MemoryGauge::default(),
-            replicas_max: limits.replicas_max,
-            tasks,
-        });
+            options.access,
+            options.rebalance_delay,
+            &options.live,
+            limits.replicas_max,
+        ));
         service.open(&parts);
         parts.begin(&options.live);
         Ok(Self { parts })
@@ -184,6 +174,53 @@ impl Broker {
 }
 
 impl BrokerComponents {
+    /// Creates the components that depend on the cluster: access control, consumer groups and monitoring.
+    fn new(
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
+        access: AccessOptions,
+        rebalance_delay: Duration,
+        live: &LiveConfig,
+        replicas_max: usize,
+    ) -> Self {
+        let tasks = Tasks::new();
+        let access = Arc::new(Access::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            access,
+            &tasks,
+        ));
+        let groups = Arc::new(ConsumerGroups::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&access),
+            rebalance_delay,
+            live.clone(),
+            tasks.clone(),
+        ));
+        let monitor = Arc::new(Monitor::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&groups),
+            live.clone(),
+        ));
+        Self {
+            monitor,
+            access,
+            router,
+            replicas,
+            cluster,
+            groups,
+            compaction: MemoryGauge::default(),
+            replicas_max,
+            tasks,
+        }
+    }
+
     /// Starts the background tasks, which run until the broker shuts down.
     fn begin(&self, live: &LiveConfig) {
         let Self { router, replicas, cluster, groups, tasks, .. } = self;

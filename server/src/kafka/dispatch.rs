@@ -9,7 +9,7 @@ use super::frames::Frame;
 use super::measure::RequestTiming;
 use super::output::ResponseBuffers;
 use super::state::Client;
-use crate::callers::{MemoryReservation, timed};
+use crate::client_limits::{MemoryReservation, timed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
@@ -84,20 +84,22 @@ macro_rules! handlers {
 pub(super) async fn answer(
     client: &Client,
     header: RequestHeader,
-    (body, frame): (Bytes, Frame),
+    body: Bytes,
+    frame: Frame,
     order: produce::ProduceOrdering,
 ) -> Result<EncodedResponse, CloseReason> {
     let stages = RequestTiming::begin(client, &frame);
     let name = find_api(header.key).map_or("unknown", |api: &ApiRow| api.name);
     let number = header.correlation_id;
     client.answering.store(header.key, Ordering::Relaxed);
-    let answer = stages.follow(respond(client, (header, name), body, order)).await?;
+    let answer = stages.follow(respond(client, header, name, body, order)).await?;
     Ok(EncodedResponse { request: Some(RequestTiming::answered(stages, name, number)), ..answer })
 }
 
 async fn respond(
     client: &Client,
-    (header, name): (RequestHeader, &'static str),
+    header: RequestHeader,
+    name: &'static str,
     body: Bytes,
     order: produce::ProduceOrdering,
 ) -> Result<EncodedResponse, CloseReason> {
@@ -170,7 +172,7 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         describe_groups => groups::describe::describe,
         list_groups => groups::describe::list,
         delete_groups => groups::describe::delete,
-        consumer_group_heartbeat => groups::assigned::heartbeat,
+        consumer_group_heartbeat => groups::consumer_heartbeat::heartbeat,
         consumer_group_describe => groups::describe::describe_consumer,
     }
 }

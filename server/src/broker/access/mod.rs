@@ -7,14 +7,18 @@
 //!     ├── partitions ── topic creation and deletion, throttled by the mutation quota
 //!     ├── audit ── the audit log
 //!     ├── identity ── the authenticated user and its credential
+//!     ├── principal ── a client's permissions, and the checks on topics, groups and the cluster
+//!     ├── groups ── the topics that a group member may read, and that a group's description reveals
 //!     ├── provider ── the keys of an identity provider that signs tokens
 //!     └── logins ── password checks on blocking threads; failures are counted per address
 //! ```
 
 mod audit;
+mod groups;
 mod identity;
 mod logins;
 mod partitions;
+mod principal;
 mod provider;
 mod quotas;
 
@@ -45,6 +49,7 @@ use tokio::time::Instant;
 pub use audit::AuditOutcome;
 pub use identity::{Identity, Proof};
 pub use partitions::Requester;
+pub(crate) use principal::Principal;
 pub(crate) use provider::is_private;
 pub use quotas::Meter;
 
@@ -128,7 +133,9 @@ static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::of_admin
 
 impl Access {
     pub(super) fn new(
-        (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
         options: AccessOptions,
         tasks: &Tasks,
     ) -> Self {
@@ -168,12 +175,14 @@ impl Access {
         action: String,
         outcome: AuditOutcome,
     ) {
-        self.audit.note(who, interface, action, outcome);
+        let (user, from) = who;
+        self.audit.note(user, from, interface, action, outcome);
     }
 
     /// Returns the meter for a user and client ID, or `None` if no quota applies to them.
     pub fn meter(&self, who: (&str, &str), measured: Measured) -> Option<Meter> {
-        self.quotas.meter(self.router.image().access(), who, measured)
+        let (user, client_id) = who;
+        self.quotas.meter(self.router.image().access(), user, client_id, measured)
     }
 
     /// Counts a connection from an address. If the address exceeds its quota, fails with the time until the next

@@ -5,15 +5,15 @@
 
 use super::follow::{self, FollowStreamOptions};
 use super::redirect;
-use super::seen::StreamPosition;
+use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Budget, ResponseBuffer, counted};
+use crate::client_limits::{Budget, ResponseBuffer, counted};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
-use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::{PageBounds, PageEnd, PartitionRecords, comma, fill, v2_page, wait};
 use crate::http::response::typed;
 use crate::http::state::HttpState;
@@ -138,7 +138,7 @@ impl FetchParams {
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
         ("partition" = u32, Path, description = "The partition"),
         ("Last-Event-ID" = Option<String>, Header, description = "Resume a stream after this event"),
         FetchParams

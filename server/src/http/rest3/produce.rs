@@ -16,7 +16,7 @@ use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
 use crate::broker::{AppendTerms, Idempotence};
-use crate::callers::{ConcurrencyPermit, MemoryReservation};
+use crate::client_limits::{ConcurrencyPermit, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media;
 use crate::http::codec::strict_json;
@@ -67,7 +67,7 @@ pub(super) struct ProduceBatchRequest {
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body(description = "One record, or several concatenated JSON documents", content((Entry = "application/json"))),
     responses((status = 200, description = "One result document per record", body = Value))
@@ -102,7 +102,7 @@ pub(super) async fn stream(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records:batch", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
-        ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
+        TopicPath,
     ),
     request_body = ProduceBatchRequest,
     responses((status = 207, description = "The result of each record, identified by its id", body = Value))
@@ -196,7 +196,8 @@ async fn append(
                 cluster,
                 topic.as_str(),
                 entry,
-                (record.partition, offset),
+                record.partition,
+                offset,
             ),
             Err(error) => RecordDeliveryReport::failed(error),
         }

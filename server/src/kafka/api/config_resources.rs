@@ -1,6 +1,6 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
-use super::groups::assigned::HEARTBEAT_EVERY;
+use super::groups::consumer_heartbeat::HEARTBEAT_EVERY;
 use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, refused};
 use crate::coordinator::limits::SESSION_TIMEOUT_MS;
 use crate::kafka::lookup;
@@ -130,7 +130,7 @@ pub(in crate::kafka) fn topic_name(
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message));
     }
     let image = client.broker().cluster().metadata();
-    let named = client.topic(&image, (name, uuid::Uuid::nil()), operation);
+    let named = client.topic(&image, name, uuid::Uuid::nil(), operation);
     named.map(|named| named.name).map_err(|code| (code, format!("no topic {name:?}")))
 }
 

@@ -1,7 +1,7 @@
 //! Accepts connections up to a limit and serves each until the client disconnects or the node stops.
 
 use crate::broker::{Identity, LoginPolicy};
-use crate::callers::Caller;
+use crate::client_limits::Caller;
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::login::Login;
 use crate::kafka::pending_retries::PendingRetries;
@@ -98,14 +98,15 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
     }
     let evicted = caller.evicted();
     evicted
-        .run_until_cancelled(Box::pin(serve_caller(stream, (from, caller), listener, state)))
+        .run_until_cancelled(Box::pin(serve_caller(stream, from, caller, listener, state)))
         .await;
 }
 
 /// Performs the TLS handshake, if any, and serves requests until the connection ends.
 async fn serve_caller(
     stream: Socket,
-    (from, caller): (SocketAddr, Caller),
+    from: SocketAddr,
+    caller: Caller,
     listener: Arc<str>,
     state: KafkaState,
 ) {
