@@ -68,7 +68,7 @@ async fn example() -> Outcome<()> {
         )
         .into());
     }
-    println!("{} words: none lost, none twice", found.len());
+    println!("{} words, none lost or duplicated", found.len());
     cluster.stop().await
 }
 

@@ -62,7 +62,7 @@ async fn example() -> Outcome<()> {
         println!("{count:>4}  {word}");
     }
     let all: u64 = found.values().sum();
-    println!("{all} words, {} different ones", found.len());
+    println!("{all} words, {} distinct", found.len());
     cluster.stop().await
 }
 

@@ -395,8 +395,8 @@ mod tests {
     fn error_for_a_non_ottla_response_names_the_server() {
         let error = refused(Method::POST, 502, "<html>");
         assert_eq!(error.to_string(), "b:1 responded with 502 Bad Gateway");
-        let error = refused(Method::POST, 400, "this port speaks https, not http\n");
-        let told = "b:1 responded with 400 Bad Request: this port speaks https, not http";
+        let error = refused(Method::POST, 400, "this port requires HTTPS\n");
+        let told = "b:1 responded with 400 Bad Request: this port requires HTTPS";
         assert_eq!(error.to_string(), told);
     }
 

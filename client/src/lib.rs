@@ -322,9 +322,8 @@ impl Client {
             return Err(NoAnswer { why, obstacle: Some(Obstacle::Certificate), before: None });
         }
         if !self.may_be_read && !address::is_loopback(&address) {
-            let why = format!(
-                "the password would go to {address} over a connection that is not encrypted"
-            );
+            let why =
+                format!("the password would be sent to {address} over an unencrypted connection");
             let obstacle = Some(Obstacle::ReadablePassword);
             return Err(NoAnswer { why, obstacle, before: None });
         }

@@ -29,7 +29,7 @@ impl FromStr for Position {
         let wrong = || {
             format!(
                 "{text:?} is not a position: expected earliest, latest, N, -N, @DATE, @TIME (RFC 3339), \
-                 @MS or @-SPAN (such as @-1h)"
+                 @MS or @-DURATION (such as @-1h)"
             )
         };
         let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| wrong());
@@ -80,7 +80,7 @@ impl Position {
 /// Parses a partition number.
 pub(crate) fn partition(text: &str) -> Result<u32, String> {
     text.parse().map_err(|_not_a_number| {
-        format!("{text:?} is not a partition number: partitions count from 0")
+        format!("{text:?} is not a partition number: partitions are numbered from 0")
     })
 }
 
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(partition("7"), Ok(7));
         assert_eq!(partition_or_any("-1"), Ok(PartitionChoice::Any));
         for wrong in ["-1", "-2", "x", "4294967296"] {
-            assert!(partition(wrong).unwrap_err().contains("count from 0"), "{wrong}");
+            assert!(partition(wrong).unwrap_err().contains("numbered from 0"), "{wrong}");
         }
         assert!(partition_or_any("-2").is_err());
     }

@@ -59,7 +59,7 @@ pub(crate) struct MoveArgs {
 pub(crate) struct LeaderArgs {
     /// The partition, as TOPIC-NUMBER
     partition: Partition,
-    /// The new leader, which must already have a replica [default: the next of the replicas]
+    /// The new leader, which must already have a replica [default: the next replica]
     #[arg(long, value_name = "BROKER")]
     to: Option<u64>,
     #[command(flatten)]

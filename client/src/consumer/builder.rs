@@ -237,7 +237,7 @@ impl fmt::Debug for ConsumerBuilder {
         f.debug_struct("ConsumerBuilder")
             .field("servers", bootstrap)
             .field("group", group)
-            .field("wish", wish)
+            .field("join_request", wish)
             .field("options", options)
             .finish_non_exhaustive()
     }

@@ -258,7 +258,7 @@ impl fmt::Debug for ProducerBuilder {
             .field("buffer_bytes", buffer_bytes)
             .field("in_flight", in_flight)
             .field("idempotent", idempotent)
-            .field("sending", sending)
+            .field("options", sending)
             .finish_non_exhaustive()
     }
 }

@@ -264,8 +264,8 @@ impl Drop for Inner {
 impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Producer")
-            .field("sending", &self.inner.sender.sending)
-            .field("room", &self.inner.room.available_permits())
+            .field("options", &self.inner.sender.sending)
+            .field("available_bytes", &self.inner.room.available_permits())
             .finish_non_exhaustive()
     }
 }

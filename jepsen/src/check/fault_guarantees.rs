@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn violated_fault_guarantee_is_an_anomaly() {
-        let seen = "7 elections among 400 partitions at rest".to_owned();
+        let seen = "7 elections among 400 idle partitions".to_owned();
         let fault = |broken| Fault {
             name: "rest".to_owned(),
             id: 1,

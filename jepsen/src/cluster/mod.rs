@@ -318,7 +318,7 @@ impl Cluster {
             if partitions.len() == self.keys().count() && lacking.is_empty() {
                 return Ok(());
             }
-            Err(format!("partitions {lacking:?} of {}", partitions.len()))
+            Err(format!("partitions {lacking:?} of {} are not in sync", partitions.len()))
         });
         in_sync.await.map_err(|why| io::Error::other(format!("not in sync: {why}")))
     }

@@ -111,7 +111,7 @@ impl Drop for Janitor {
 
 fn tell_operator(error: &io::Error) {
     // This is called from `drop`, so the error cannot be returned.
-    drop(writeln!(io::stderr(), "left behind: {error}"));
+    drop(writeln!(io::stderr(), "cleanup failed: {error}"));
 }
 
 /// Returns a process's start time in ticks since boot, or `None` if it does not exist or is a zombie.

@@ -96,7 +96,7 @@ pub async fn trespass(
             .collect();
         make(cluster, user, &rules).await?;
         for node in nodes {
-            let body = json!({ "records": [{ "value": "of a trespasser" }] });
+            let body = json!({ "records": [{ "value": "unauthorized" }] });
             let status = cluster
                 .status(Some((user, PASSWORD)), *node, (method.clone(), &records), &body)
                 .await?;

@@ -106,7 +106,7 @@ impl Hunt<'_> {
             seed: ground.seed,
         };
         if let Some(lacking) = kinds.iter().find(|kind| !ground.possible.contains(kind)) {
-            last.words = format!("{lacking} is not possible here");
+            last.words = format!("{lacking} is not supported in this environment");
             return last;
         }
         loop {

@@ -36,7 +36,7 @@ impl fmt::Display for Table {
 impl fmt::Display for Catch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults =
-            if self.faults.is_empty() { "load alone".into() } else { self.faults.join(", ") };
+            if self.faults.is_empty() { "load only".into() } else { self.faults.join(", ") };
         let found = match (self.good, self.signs.as_slice()) {
             (true, []) => "valid".to_owned(),
             (true, signs) => shown(signs),

@@ -359,7 +359,7 @@ impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut faults: Vec<&str> = self.acts.iter().map(|(_, kind, _)| kind.name()).collect();
         faults.dedup();
-        let faults = if faults.is_empty() { "load alone".to_owned() } else { faults.join(", ") };
+        let faults = if faults.is_empty() { "load only".to_owned() } else { faults.join(", ") };
         let signs: Vec<String> = self.signs.iter().map(Sign::to_string).collect();
         write!(f, "{:<22} {faults}: {}", self.bug, signs.join(" or "))
     }

@@ -323,7 +323,7 @@ async fn say(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result
 }
 
 fn lane_of(code: u8) -> io::Result<Lane> {
-    Lane::from_code(code).ok_or_else(|| invalid(format!("unknown lane {code}")))
+    Lane::from_code(code).ok_or_else(|| invalid(format!("unknown connection class {code}")))
 }
 
 fn len_u16(bytes: &[u8]) -> [u8; 2] {

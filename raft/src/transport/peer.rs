@@ -275,7 +275,7 @@ impl Peer {
             ConnectionEffect::Contact => {
                 tracing::info!(peer = %node, "connected to {} again", self.name());
             }
-            ConnectionEffect::Lane => tracing::debug!(peer = %node, ?lane, "lane connected"),
+            ConnectionEffect::Lane => tracing::debug!(peer = %node, ?lane, "connected to a peer"),
         }
     }
 
@@ -285,7 +285,7 @@ impl Peer {
         if last || telling {
             tracing::warn!(peer = %self.node, ?lane, "connection to {} lost: {why}", self.name());
         } else {
-            tracing::debug!(peer = %self.node, ?lane, "lane lost: {why}");
+            tracing::debug!(peer = %self.node, ?lane, "lost the connection to a peer: {why}");
         }
     }
 

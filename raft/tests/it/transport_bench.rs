@@ -243,7 +243,7 @@ impl Bench {
     /// Waits until a lane to the other is connected.
     pub(crate) async fn has_lane(&self, other: &Self, lane: Lane) {
         let connected = || self.transport.is_connected(other.node, lane);
-        await_that("the lane is connected", connected).await;
+        await_that("the connection is established", connected).await;
     }
 
     /// Calls and waits.

@@ -15,7 +15,7 @@ const TWO: NodeId = NodeId(2);
 async fn call_round_trips_on_every_connection_class() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     for lane in Lane::ALL {
-        // Until the lane is connected, its calls use a fallback lane.
+        // Until the connection is established, its calls use a fallback lane.
         one.has_lane(&two, lane).await;
         let body = vec![Bytes::from_static(b"in "), Bytes::new(), Bytes::from_static(b"pieces")];
         let reply = one.transport.call(TWO, lane, 7, GroupId::new(42), body, soon()).await.unwrap();
@@ -69,7 +69,7 @@ async fn saturated_data_connection_does_not_block_the_control_connection() {
     one.knows(&two).await;
     let large = Bytes::from(vec![7; 8 << 20]);
     let stuffing: Vec<_> = (0..3).map(|_| one.calling(TWO, Lane::Data, large.clone())).collect();
-    await_that("the data lane is saturated", || two.handler.running() == 1).await;
+    await_that("the data connection is saturated", || two.handler.running() == 1).await;
     assert_eq!(one.call(TWO, Lane::Control, "vote").await.unwrap(), "vote");
     two.handler.open();
     for call in stuffing {

@@ -41,7 +41,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The maximum delay before closing a connection that exceeds the connection rate quota. It slows the client's retries.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The response body for a plaintext request to a TLS-only port.
-const PLAIN_REFUSED: &str = "this port speaks https, not http\n";
+const PLAIN_REFUSED: &str = "this port requires HTTPS\n";
 /// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams get a 429.
 const STREAMS_BEYOND: usize = 32;
 /// The factor by which hyper's header limits exceed ours. A request between the two limits gets our error response. A

@@ -200,12 +200,14 @@ mod tests {
 
     /// Renders the table as it appears in the documentation.
     fn table() -> String {
-        let mut text = "| requests | need |\n|---|---|\n".to_owned();
+        let mut text = "| requests | required permission |\n|---|---|\n".to_owned();
         for (methods, route, need) in ROWS {
             let verb = |operation: &Operation| format!("{operation:?}");
             let need = match need {
                 RequiredPermission::Nothing => "nothing".to_owned(),
-                RequiredPermission::Login => "a login; shows what the user may describe".to_owned(),
+                RequiredPermission::Login => {
+                    "authentication; results are filtered by permission".to_owned()
+                }
                 RequiredPermission::Topic(operation) => format!("{} on the topic", verb(operation)),
                 RequiredPermission::Copy => "Alter on the topic".to_owned(),
                 RequiredPermission::NewTopic => "Create on the topic or on the cluster".to_owned(),
@@ -213,8 +215,8 @@ mod tests {
                 RequiredPermission::Cluster(operation) => {
                     format!("{} on the cluster", verb(operation))
                 }
-                RequiredPermission::Producer => "Write on some topic".to_owned(),
-                RequiredPermission::Copier => "Alter on some topic".to_owned(),
+                RequiredPermission::Producer => "Write on at least one topic".to_owned(),
+                RequiredPermission::Copier => "Alter on at least one topic".to_owned(),
             };
             writeln!(text, "| {} `{route}` | {need} |", methods.replace(' ', ", ")).unwrap();
         }

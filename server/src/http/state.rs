@@ -90,8 +90,8 @@ impl HttpState {
         let budget =
             |most, what| Budget::new(vec![MemoryPool::new(most, what)], Arc::clone(&turns));
         let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
-        let bodies = budget(limits.bodies_bytes_max, "the bytes of request bodies");
-        let answers = budget(limits.answers_bytes_max, "the bytes of responses");
+        let bodies = budget(limits.bodies_bytes_max, "request body bytes");
+        let answers = budget(limits.answers_bytes_max, "response bytes");
         let metrics = HttpMetrics::new(&broker, &bodies, &answers, other_metrics, tls.clone());
         Self(Arc::new(Inner {
             requests: ConcurrencyLimit::new(limits.requests_max, "requests in flight"),

@@ -24,8 +24,8 @@ impl Default for KafkaMemory {
         let budget =
             |most, what| Budget::new(vec![MemoryPool::new(most, what)], Arc::clone(&turns));
         Self {
-            requests: budget(REQUESTS_BYTES_MAX, "the bytes of requests"),
-            answers: budget(ANSWERS_BYTES_MAX, "the bytes of responses"),
+            requests: budget(REQUESTS_BYTES_MAX, "request bytes"),
+            answers: budget(ANSWERS_BYTES_MAX, "response bytes"),
         }
     }
 }

@@ -293,7 +293,7 @@ mod tests {
         let name = TopicName::new("t").unwrap();
         image.apply(Command::DeleteTopic { name, id: TOPIC }).unwrap();
         assert!(image.origins().is_empty());
-        assert_eq!(storage::codec::version_of(&image.encode()), 7, "a form of feature level 1");
+        assert_eq!(storage::codec::version_of(&image.encode()), 7, "a format of feature level 1");
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
         let unreachable = broker.cluster().unreachable();
         let due = told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
         if !unreachable.is_empty() && missed && due {
-            tracing::warn!("cannot reach {}", unreachable.join("; nor "));
+            tracing::warn!("cannot reach {}", unreachable.join("; cannot reach "));
             told = Some(Instant::now());
         }
         missed = !unreachable.is_empty();

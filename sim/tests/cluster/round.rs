@@ -202,14 +202,17 @@ impl Round {
             {
                 if placed.replicas != [off] {
                     let end = client.latest(node, key).await;
-                    assert!(end.is_ok(), "with {off} off, {node} does not serve {key}: {end:?}");
+                    assert!(
+                        end.is_ok(),
+                        "with node {off} powered off, {node} does not serve {key}: {end:?}"
+                    );
                 }
             }
             for group in self.rules.workload.groups() {
                 let offsets = client.committed(node, group, &self.keys()).await;
                 assert!(
                     offsets.is_ok(),
-                    "with {off} off, {node} does not serve {group}: {offsets:?}"
+                    "with node {off} powered off, {node} does not serve {group}: {offsets:?}"
                 );
             }
         }

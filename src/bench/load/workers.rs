@@ -219,7 +219,7 @@ impl Workers {
         &mut self,
         ended: Result<Result<WorkerOutcome, Failure>, JoinError>,
     ) -> Result<(), Failure> {
-        let broken = |error| Failure::new(Exit::Failed, format!("a task ended: {error}"));
+        let broken = |error| Failure::new(Exit::Failed, format!("a task failed: {error}"));
         match ended.map_err(broken)?? {
             WorkerOutcome::Produced { unsent } => {
                 self.producing -= 1;

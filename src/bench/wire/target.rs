@@ -82,7 +82,7 @@ pub(in crate::bench) async fn remove(
     });
     deleted.await.map_err(|failure| {
         let why = if failure.message.is_empty() { "interrupted again" } else { &failure.message };
-        let message = format!("topic {topic} is left behind: {why}");
+        let message = format!("topic {topic} was not deleted: {why}");
         Failure::new(failure.exit, message).hint(format!("ottla topic delete {topic}"))
     })
 }
@@ -177,7 +177,7 @@ mod tests {
         let (topic, mut stop) = (name(), ShutdownSignals::listen().unwrap());
         let failure = remove(&client, &topic, &mut stop).await.unwrap_err();
         assert_eq!(failure.exit, Exit::Unavailable);
-        let said = format!("topic {topic} is left behind: no broker is reachable");
+        let said = format!("topic {topic} was not deleted: no broker is reachable");
         assert!(failure.message.starts_with(&said), "{}", failure.message);
         assert_eq!(failure.hint, Some(format!("ottla topic delete {topic}")));
     }

@@ -92,7 +92,7 @@ fn a_password_is_not_sent_over_plain_http_by_mistake() {
         ottla(&["topic", "list", "--server", "a.invalid:8080", "--credentials", credentials]);
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("the password would go to a.invalid:8080"), "{said}");
+    assert!(said.contains("the password would be sent to a.invalid:8080"), "{said}");
     assert!(said.contains("hint: prefix the broker address with https://"), "{said}");
 }
 

@@ -98,7 +98,7 @@ async fn capture_the_copies_of_a_release() {
         source.partition("table", 0).await.records.iter().all(|it| it["offset"] != 1).then_some(())
     })
     .await;
-    eventually("the second backup has a name of its own", async || {
+    eventually("the second backup has a distinct name", async || {
         released(&source, &backup);
         (std::fs::read_dir(dir.path().join("backups/snapshots")).unwrap().count() == 2)
             .then_some(())

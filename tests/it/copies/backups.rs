@@ -117,7 +117,7 @@ async fn pruning_keeps_the_files_of_the_remaining_backups() {
     source.done("topic trim t -p 0 --before 1").await;
     age_files(dir.path());
     let pruned = source.done(&format!("backup create {place} --keep 1")).await.result;
-    assert_eq!(pruned["removed"], json!(names), "each backup has a name of its own");
+    assert_eq!(pruned["removed"], json!(names), "each backup has a distinct name");
     assert_eq!(record_files(dir.path()).len(), 2);
 
     source.done("topic delete t --yes").await;

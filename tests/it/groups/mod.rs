@@ -228,8 +228,8 @@ async fn a_group_detects_created_expanded_and_deleted_topics() {
     })
     .await;
     create(broker, "logs-b", 1).await;
-    produce(broker, &at("logs-b", 0), &["made anew"]).await;
-    assert_eq!(values(&member.poll_for(1).await), ["made anew"]);
+    produce(broker, &at("logs-b", 0), &["recreated"]).await;
+    assert_eq!(values(&member.poll_for(1).await), ["recreated"]);
     cluster.stop().await;
 }
 

@@ -102,7 +102,7 @@ async fn every_error_in_the_error_table_can_be_triggered() {
     }
     let missing: Vec<_> =
         ErrorKind::ALL.iter().filter(|kind| !seen.0.contains_key(&kind.row().code)).collect();
-    assert!(missing.is_empty(), "not provoked: {missing:?}");
+    assert!(missing.is_empty(), "no case for: {missing:?}");
 }
 
 /// Triggers the errors for unknown resources, invalid names and invalid parameters.

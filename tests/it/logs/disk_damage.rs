@@ -76,7 +76,7 @@ async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() 
     );
     let ready = cluster.client.get(cluster.url(0, "/readyz")).send().await.unwrap();
     assert_eq!(ready.status(), 503);
-    assert!(ready.text().await.unwrap().contains("t-0 is damaged here"));
+    assert!(ready.text().await.unwrap().contains("t-0 is damaged on this node"));
     let metrics = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
     let metrics = metrics.text().await.unwrap();
     for line in ["ottla_storage_damaged_logs 1\n", "ottla_storage_errors_total{kind=\"damaged\"}"] {

@@ -181,7 +181,8 @@ async fn retention_by_time_removes_everything_old(engine: &'static str) {
     cluster.create_topic("aged", 1, json!({"retention.ms": "500"})).await;
     write(&cluster, "aged", BOUND_BYTES).await;
     // The active segment is deleted too, although it never fills.
-    let (_, end) = ends_when(&cluster, "aged", "all is removed", |start, end| start == end).await;
+    let (_, end) =
+        ends_when(&cluster, "aged", "all records are removed", |start, end| start == end).await;
     assert!(end * VALUE_BYTES >= BOUND_BYTES, "the high watermark is preserved");
     if engine == "segment" {
         for at in 0..3 {

@@ -220,7 +220,7 @@ async fn every_interface_reads_a_compacted_log() {
     assert_eq!(from("offset=1&max_records=1").await["next_offset"], 4, "offset 3 was removed");
     assert_eq!(offsets(&from("offset=@1005").await)[0], kept[5], "by time");
     assert_eq!(offsets(&from("offset=-1").await), [399]);
-    assert_eq!(offsets(&from("offset=-390").await)[0], kept[5], "395 before the end");
+    assert_eq!(offsets(&from("offset=-390").await)[0], kept[5], "390 before the end");
     let empty = from("offset=9&max_bytes=1&wait_ms=10").await;
     assert_eq!(offsets(&empty)[0], kept[5], "batches without records do not fill a page");
 

@@ -99,7 +99,7 @@ fn word_count_counts_every_word() {
     let mut different = all.clone();
     different.sort_unstable();
     different.dedup();
-    let expected = format!("{} words, {} different ones", all.len(), different.len());
+    let expected = format!("{} words, {} distinct", all.len(), different.len());
     assert_eq!(last(&lines), expected);
     let the = all.iter().filter(|word| *word == "the").count();
     assert!(lines.contains(&format!("{the:>4}  the")), "{lines:?}");
@@ -110,7 +110,7 @@ fn pipeline_survives_two_kills_without_loss_or_duplicates() {
     let lines = run("pipeline");
     let killed = lines.iter().filter(|line| line.contains("signal: 6"));
     assert_eq!(killed.count(), 2, "{lines:?}");
-    assert_eq!(last(&lines), format!("{} words: none lost, none twice", words(BOOK).count()));
+    assert_eq!(last(&lines), format!("{} words, none lost or duplicated", words(BOOK).count()));
 }
 
 #[test]

@@ -144,7 +144,7 @@ async fn each_http_route_requires_its_documented_permission() {
                 let is_below = path.strip_suffix('*').is_some_and(|it| route.starts_with(it));
                 methods.contains(&method.replace("HEAD", "GET")) && (path == route || is_below)
             };
-            let (_, need) = table("| requests | need |").find(fits).unwrap();
+            let (_, need) = table("| requests | required permission |").find(fits).unwrap();
             // A number is valid as a name, a partition and a broker id.
             let name = rand::random_range(100..1_000_000).to_string();
             let path = route.replace("/v3/clusters/{cluster}", &node.v3);
@@ -182,7 +182,8 @@ impl Trial {
         let mut request = R::default();
         fill(&mut request);
         let names_it = |(requests, _): &(&str, &str)| requests.contains(&format!("`{}`", R::NAME));
-        let (_, need) = table("| requests of Kafka | need |").find(names_it).expect(R::NAME);
+        let (_, need) =
+            table("| Kafka requests | required permission |").find(names_it).expect(R::NAME);
         // The oldest response versions of some cluster-level APIs have no error code field.
         let version =
             if need.ends_with("cluster") { *R::VERSIONS.end() } else { *R::VERSIONS.start() };

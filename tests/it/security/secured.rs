@@ -337,7 +337,7 @@ async fn the_cli_connects_through_a_saved_context_without_flags() {
     // A wrong scheme or CA produces an error that explains the fix.
     let http = cluster.nodes[0].http.as_str();
     let (code, told) = run(&["topic", "list", "--server", http]).await;
-    assert!(code == 1 && told.contains("this port speaks https, not http"), "{code} {told}");
+    assert!(code == 1 && told.contains("this port requires HTTPS"), "{code} {told}");
     let another = path.join("another");
     ClusterFolder::make(&another, Uuid::new_v4()).unwrap();
     let another = another.join("ca.crt");

@@ -351,9 +351,9 @@ impl Cluster {
         };
         reasons.extend(broken.iter().map(stopped));
         let damaged = self.router.node().damaged();
-        let damaged = damaged
-            .iter()
-            .map(|(group, why)| format!("{} is damaged here: {why}", image.name_of(*group)));
+        let damaged = damaged.iter().map(|(group, why)| {
+            format!("{} is damaged on this node: {why}", image.name_of(*group))
+        });
         reasons.extend(damaged);
         // A full disk does not make the node unready, because it must serve the requests that free space.
         reasons

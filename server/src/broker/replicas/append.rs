@@ -348,7 +348,7 @@ fn lane_of(lanes: &mut Vec<(u32, PartitionAppend)>, partition: u32) -> &mut Part
         lanes.insert(at, (partition, PartitionAppend::default()));
         at
     });
-    &mut lanes.get_mut(at).expect("the lane was found or inserted").1
+    &mut lanes.get_mut(at).expect("the queue was found or inserted").1
 }
 
 impl KeylessPartition {

@@ -12,7 +12,10 @@ fn member(protocols: &[&str]) -> ClassicMember {
     ClassicMember {
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 60_000,
-        protocols: protocols.iter().map(|name| ((*name).to_owned(), b"wish".to_vec())).collect(),
+        protocols: protocols
+            .iter()
+            .map(|name| ((*name).to_owned(), b"subscription".to_vec()))
+            .collect(),
         ..ClassicMember::default()
     }
 }

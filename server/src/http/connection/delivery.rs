@@ -58,7 +58,7 @@ struct FlushGuard(#[expect(dead_code, reason = "held for its drop alone")] Box<d
 
 impl fmt::Debug for FlushGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Kept")
+        f.write_str("FlushGuard")
     }
 }
 

@@ -355,7 +355,7 @@ impl Cluster {
             let Some(process) = &self.members[&node].process else { continue };
             let reasons = process.server.broker().cluster().ready().err().unwrap_or_default();
             let is_stopped = |reason: &String| {
-                reason.contains(" is stopped: ") || reason.contains(" is damaged here: ")
+                reason.contains(" is stopped: ") || reason.contains(" is damaged on this node: ")
             };
             let Some(why) = reasons.iter().find(|reason| is_stopped(reason)) else {
                 self.stopped.remove(&node);
