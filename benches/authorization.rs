@@ -46,11 +46,11 @@ fn rule(number: u32) -> Rule {
 
 fn median(mut decide: impl FnMut() -> bool) -> Duration {
     let mut run = || {
-        let began = Instant::now();
+        let start = Instant::now();
         for _ in 0..DECISIONS {
             black_box(decide());
         }
-        began.elapsed() / DECISIONS
+        start.elapsed() / DECISIONS
     };
     let mut runs: Vec<Duration> = (0..RUNS).map(|_| run()).collect();
     runs.sort_unstable();
@@ -59,34 +59,35 @@ fn median(mut decide: impl FnMut() -> bool) -> Duration {
 
 #[tokio::main]
 async fn main() {
-    let folder = tempfile::tempdir().unwrap();
-    let files = ClusterFolder::make(&folder.path().join("security"), Uuid::new_v4()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let files = ClusterFolder::create(&dir.path().join("security"), Uuid::new_v4()).unwrap();
     files.issue_node(NodeId(1), &["127.0.0.1".to_owned()]).unwrap();
-    let any = || "127.0.0.1:0".to_owned();
+    let any_port = || "127.0.0.1:0".to_owned();
     let config = Config {
-        data: folder.path().join("data"),
-        secure: Some(folder.path().join("security/node-1")),
-        http: any(),
-        peer: any(),
+        data: dir.path().join("data"),
+        secure: Some(dir.path().join("security/node-1")),
+        http: any_port(),
+        peer: any_port(),
         ..Config::default()
     };
     let server = Box::pin(Server::start(config)).await.unwrap();
     let (access, user) = (server.broker().access(), UserName::new("alice").unwrap());
     let deadline = || tokio::time::Instant::now() + Duration::from_mins(1);
     access.set_user(user.clone(), UserChange::default(), deadline()).await.unwrap();
-    access.change_rules((0..RULES).map(rule).collect(), Vec::new(), deadline()).await.unwrap();
+    access.alter_acls((0..RULES).map(rule).collect(), Vec::new(), deadline()).await.unwrap();
 
-    let may =
-        |topic: &str| access.rights(&user, HOST).may(Operation::Read, ResourceKind::Topic, topic);
+    let is_allowed = |topic: &str| {
+        access.permissions(&user, HOST).may(Operation::Read, ResourceKind::Topic, topic)
+    };
     println!("one authorization decision, with {RULES} ACLs for the user:");
-    for (what, topic, expected) in [
+    for (label, topic, expected) in [
         ("allowed by name", "topic-0501-", true),
         ("allowed by prefix", "topic-0502-eu", true),
         ("denied by prefix", "topic-0500-eu", false),
         ("no rule", "unknown", false),
     ] {
-        assert_eq!(may(topic), expected, "{topic}");
-        println!("  {what:<18} {:>4} ns", median(|| may(black_box(topic))).as_nanos());
+        assert_eq!(is_allowed(topic), expected, "{topic}");
+        println!("  {label:<18} {:>4} ns", median(|| is_allowed(black_box(topic))).as_nanos());
     }
     server.shutdown().await.unwrap();
 }

@@ -9,7 +9,7 @@
 mod cluster;
 mod request;
 
-use client::consumer::Place;
+use client::consumer::StartPosition;
 use client::producer::NewRecord;
 use client::{Consumer, Producer};
 use cluster::{Cluster, Outcome};
@@ -38,7 +38,7 @@ struct Metrics {
 }
 
 impl Metrics {
-    fn count(&mut self, request: &Request<'_>) {
+    fn record(&mut self, request: &Request<'_>) {
         self.requests += 1;
         self.bytes += request.bytes;
         self.hosts.insert(request.host.to_owned());
@@ -55,22 +55,22 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(3).await?;
-    cluster.topic("activity", 4).await?;
+    cluster.create_topic("activity", 4).await?;
     let producer = Producer::builder(cluster.servers()).build()?;
     for line in LOG.lines() {
-        let request = Request::read(line)?;
+        let request = Request::parse(line)?;
         let record = NewRecord::to("activity").key(request.host).value(line);
         producer.send_record(record.timestamp(request.at_ms)).await?;
     }
     producer.close().await?;
 
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
-    consumer.assign_topic("activity", Place::Earliest).await?;
+    consumer.assign_topic("activity", StartPosition::Earliest).await?;
     let mut metrics = Metrics::default();
     let mut events = pin!(consumer.stream());
     for _ in LOG.lines() {
         let event = events.try_next().await?.ok_or("the event stream ended unexpectedly")?;
-        metrics.count(&Request::read(&event.text())?);
+        metrics.record(&Request::parse(&event.text())?);
     }
 
     let Metrics { requests, bytes, hosts, paths, statuses, windows } = metrics;
@@ -83,8 +83,8 @@ async fn example() -> Outcome<()> {
     for (status, count) in statuses {
         println!("{count:>4}  with status {status}");
     }
-    for (at, count) in windows {
-        println!("{count:>4}  in the 10 s from {}", jiff::Timestamp::from_millisecond(at)?);
+    for (start_ms, count) in windows {
+        println!("{count:>4}  in the 10 s from {}", jiff::Timestamp::from_millisecond(start_ms)?);
     }
     cluster.stop().await
 }

@@ -7,7 +7,7 @@
 
 mod cluster;
 
-use client::consumer::Begin;
+use client::consumer::AutoOffsetReset;
 use client::{Consumer, Producer};
 use cluster::{Cluster, Outcome};
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    cluster.topic("book", 2).await?;
+    cluster.create_topic("book", 2).await?;
     let producer = Producer::builder(cluster.servers()).build()?;
     for (number, paragraph) in BOOK.lines().enumerate() {
         producer.send("book", number.to_string(), paragraph).await?;
@@ -40,20 +40,20 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-/// Reads the entire topic as a member of `group`. Returns the number of records and how many of them match `finds`.
+/// Reads the entire topic as a member of `group`. Returns the number of records and how many of them match `predicate`.
 async fn receive(
     cluster: &Cluster,
     group: &str,
-    finds: impl Fn(&str) -> bool,
+    predicate: impl Fn(&str) -> bool,
 ) -> Outcome<(usize, usize)> {
     let builder = Consumer::builder(cluster.servers()).group(group).topics(["book"]);
-    let mut consumer = builder.begin(Begin::Earliest).build()?;
-    let (mut received, mut found) = (0, 0);
+    let mut consumer = builder.begin(AutoOffsetReset::Earliest).build()?;
+    let (mut received, mut matched) = (0, 0);
     while received < BOOK.lines().count() {
         let record = consumer.next().await?;
         received += 1;
-        found += usize::from(finds(&record.text()));
+        matched += usize::from(predicate(&record.text()));
     }
     consumer.close().await?;
-    Ok((received, found))
+    Ok((received, matched))
 }

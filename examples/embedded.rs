@@ -18,8 +18,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The maximum size of a fetch and of a decompressed batch.
-const INFLATED_BYTES_MAX: usize = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(10);
+const BYTES_MAX: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -33,7 +33,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let server = Server::start(config).await?;
     let broker = server.broker();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while let Err(reasons) = broker.cluster().ready() {
         if Instant::now() >= deadline {
             return Err(format!("not ready: {}", reasons.join("; ")).into());
@@ -43,14 +43,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("one broker at http://{}", server.http_address());
 
     let topic = TopicName::new("notes")?;
-    let new = NewTopic {
+    let new_topic = NewTopic {
         name: topic.clone(),
         partitions: Some(1),
         replication_factor: Some(1),
         config: BTreeMap::new(),
         validate_only: false,
     };
-    broker.cluster().create_topic(new, deadline).await?;
+    broker.cluster().create_topic(new_topic, deadline).await?;
 
     let record = Record { value: Some("written in process".into()), ..Record::default() };
     let produced = broker
@@ -72,14 +72,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
             topic,
             partition: PartitionId(0),
             from: FetchFrom::Earliest,
-            bytes_max: INFLATED_BYTES_MAX,
+            bytes_max: BYTES_MAX,
             bytes_min: 1,
             wait: Duration::ZERO,
             freshness: Freshness::Linearizable,
         })
         .await?;
     for batch in &fetched.batches {
-        for record in batch.records(INFLATED_BYTES_MAX)? {
+        for record in batch.records(BYTES_MAX)? {
             println!("read {}", String::from_utf8_lossy(&record.value.unwrap_or_default()));
         }
     }

@@ -9,7 +9,7 @@
 mod cluster;
 mod request;
 
-use client::consumer::Place;
+use client::consumer::StartPosition;
 use client::producer::NewRecord;
 use client::{Consumer, PartitionId, Producer, TopicPartition};
 use cluster::{Cluster, Outcome};
@@ -29,10 +29,10 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    let topic = cluster.topic("requests", PARTITIONS).await?;
+    let topic = cluster.create_topic("requests", PARTITIONS).await?;
     let producer = Producer::builder(cluster.servers()).build()?;
     for line in LOG.lines() {
-        let request = Request::read(line)?;
+        let request = Request::parse(line)?;
         let record = NewRecord::to("requests").key(request.host).value(line);
         producer.send_record(record.timestamp(request.at_ms)).await?;
     }
@@ -40,32 +40,34 @@ async fn example() -> Outcome<()> {
 
     // Extract: read each partition from the day's first record up to the first record of the next day.
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
-    let (begin, end) = (milliseconds(DAY.0)?, milliseconds(DAY.1)?);
-    let mut ends = BTreeMap::new();
+    let (start, end) = (parse_millis(DAY.0)?, parse_millis(DAY.1)?);
+    let mut ranges = BTreeMap::new();
     for partition in (0..PARTITIONS).map(PartitionId) {
-        let first = consumer.client().offset_at(&topic, partition, begin).await?;
+        let first = consumer.client().offset_at(&topic, partition, start).await?;
         let next_day = consumer.client().offset_at(&topic, partition, end).await?;
         if first < next_day {
-            ends.insert(TopicPartition::new(topic.clone(), partition), (first, next_day));
+            ranges.insert(TopicPartition::new(topic.clone(), partition), (first, next_day));
         }
     }
-    let places = ends.iter().map(|(at, (first, _))| (at.clone(), Place::Offset(*first)));
-    consumer.assign(places)?;
+    let positions = ranges
+        .iter()
+        .map(|(partition, (first, _))| (partition.clone(), StartPosition::Offset(*first)));
+    consumer.assign(positions)?;
 
     // Transform: sum the requests and bytes by file type.
     let mut kinds = BTreeMap::<String, (u64, u64)>::new();
-    while !ends.is_empty() {
+    while !ranges.is_empty() {
         let record = consumer.next().await?;
-        let Some(&(_, next_day)) = ends.get(&*record.at) else { continue };
+        let Some(&(_, next_day)) = ranges.get(&*record.at) else { continue };
         if record.offset < next_day {
             let text = record.text();
-            let request = Request::read(&text)?;
+            let request = Request::parse(&text)?;
             let (requests, bytes) = kinds.entry(request.kind().to_owned()).or_default();
             (*requests, *bytes) = (*requests + 1, *bytes + request.bytes);
         }
         if record.offset + 1 >= next_day {
             consumer.pause(&record.at)?;
-            ends.remove(&*record.at);
+            ranges.remove(&*record.at);
         }
     }
 
@@ -79,6 +81,6 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-fn milliseconds(time: &str) -> Outcome<i64> {
+fn parse_millis(time: &str) -> Outcome<i64> {
     Ok(time.parse::<jiff::Timestamp>()?.as_millisecond())
 }

@@ -8,7 +8,7 @@
 
 mod cluster;
 
-use client::consumer::Place;
+use client::consumer::StartPosition;
 use client::{Consumer, PartitionId, Producer, TopicName, TopicPartition};
 use cluster::{Cluster, Outcome};
 use std::process::ExitCode;
@@ -22,25 +22,25 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    let paragraphs = cluster.topic("paragraphs", 3).await?;
-    cluster.topic("updated", 1).await?;
+    let paragraphs = cluster.create_topic("paragraphs", 3).await?;
+    cluster.create_topic("updated", 1).await?;
 
     // Publish each record's location only after the record has been acknowledged.
     let producer = Producer::builder(cluster.servers()).build()?;
     for (number, text) in BOOK.lines().enumerate() {
         let key = format!("paragraph {}", number + 1);
         let sent = producer.send("paragraphs", &key, text).await?.await?;
-        let place = format!("{}:{}", sent.partition, sent.offset);
-        producer.send("updated", &key, place).await?;
+        let location = format!("{}:{}", sent.partition, sent.offset);
+        producer.send("updated", &key, location).await?;
     }
     producer.close().await?;
 
     let mut notices = Consumer::builder(cluster.servers()).build()?;
-    notices.assign_topic("updated", Place::Earliest).await?;
+    notices.assign_topic("updated", StartPosition::Earliest).await?;
     let mut records = Consumer::builder(cluster.servers()).build()?;
     for _ in BOOK.lines() {
         let notice = notices.next().await?;
-        let (partition, offset) = place(&notice.text())?;
+        let (partition, offset) = parse_location(&notice.text())?;
         let text = fetch(&mut records, &paragraphs, partition, offset).await?;
         println!("{} was updated: {} bytes at {partition}:{offset}", notice.key_text(), text.len());
     }
@@ -55,8 +55,8 @@ async fn fetch(
     partition: PartitionId,
     offset: u64,
 ) -> Outcome<String> {
-    let at = TopicPartition::new(topic.clone(), partition);
-    records.assign([(at, Place::Offset(offset))])?;
+    let topic_partition = TopicPartition::new(topic.clone(), partition);
+    records.assign([(topic_partition, StartPosition::Offset(offset))])?;
     let record = records.next().await?;
     if record.offset != offset {
         return Err(format!("requested offset {offset}, but received {}", record.offset).into());
@@ -64,7 +64,7 @@ async fn fetch(
     Ok(record.text().into_owned())
 }
 
-fn place(text: &str) -> Outcome<(PartitionId, u64)> {
+fn parse_location(text: &str) -> Outcome<(PartitionId, u64)> {
     let (partition, offset) = text.split_once(':').ok_or("a notice is not partition:offset")?;
     Ok((PartitionId(partition.parse()?), offset.parse()?))
 }

@@ -15,8 +15,10 @@
 
 mod cluster;
 
-use client::consumer::Place;
-use client::{Acks, AppendAt, Client, Consumer, PartitionId, Producer, TopicName, TopicPartition};
+use client::consumer::StartPosition;
+use client::{
+    Acks, AppendRequest, Client, Consumer, PartitionId, Producer, TopicName, TopicPartition,
+};
 use cluster::{Cluster, Outcome, flag};
 use protocol::batch::{BatchBuilder, Compression};
 use std::process::ExitCode;
@@ -27,21 +29,21 @@ use tokio::time::Instant;
 const BOOK: &str = include_str!("data/alice.txt");
 const PARTITIONS: u32 = 3;
 /// The record header that holds the next input offset.
-const NEXT_INPUT: &str = "next-input";
-const PATIENCE: Duration = Duration::from_secs(30);
+const NEXT_INPUT_HEADER: &str = "next-input";
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> ExitCode {
     match flag("--die-after") {
-        Some(batches) => cluster::run(work(batches)).await,
+        Some(batches) => cluster::run(run_worker(batches)).await,
         None => cluster::run(example()).await,
     }
 }
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(3).await?;
-    cluster.topic("sentences", PARTITIONS).await?;
-    cluster.topic("words", PARTITIONS).await?;
+    cluster.create_topic("sentences", PARTITIONS).await?;
+    cluster.create_topic("words", PARTITIONS).await?;
     let producer = Producer::builder(cluster.servers()).build()?;
     for (number, sentence) in sentences().enumerate() {
         producer.send("sentences", number.to_string(), sentence).await?;
@@ -49,26 +51,26 @@ async fn example() -> Outcome<()> {
     producer.close().await?;
 
     for (die_after, survives) in [(5, false), (9, false), (u64::MAX, true)] {
-        let status = worker(&cluster, die_after).await?;
+        let status = spawn_worker(&cluster, die_after).await?;
         if status.success() != survives {
             return Err(format!("the worker ended with {status}").into());
         }
         println!("the worker ended with {status}");
     }
 
-    let mut found = read(&cluster, "words").await?;
+    let mut actual = read_all(&cluster, "words").await?;
     let mut expected: Vec<String> = sentences().flat_map(words).map(str::to_owned).collect();
-    found.sort_unstable();
+    actual.sort_unstable();
     expected.sort_unstable();
-    if found != expected {
+    if actual != expected {
         return Err(format!(
             "wrong output: found {} words, expected {}",
-            found.len(),
+            actual.len(),
             expected.len()
         )
         .into());
     }
-    println!("{} words, none lost or duplicated", found.len());
+    println!("{} words, none lost or duplicated", actual.len());
     cluster.stop().await
 }
 
@@ -77,44 +79,44 @@ fn sentences() -> impl Iterator<Item = &'static str> {
 }
 
 fn words(sentence: &str) -> impl Iterator<Item = &str> {
-    let words = sentence.split(|letter: char| !letter.is_alphabetic() && letter != '’');
+    let words = sentence.split(|c: char| !c.is_alphabetic() && c != '’');
     words.filter(|word| !word.is_empty())
 }
 
 /// Runs this program as a worker process and waits for it to exit.
-async fn worker(cluster: &Cluster, die_after: u64) -> Outcome<std::process::ExitStatus> {
+async fn spawn_worker(cluster: &Cluster, die_after: u64) -> Outcome<std::process::ExitStatus> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--server", &cluster.servers().join(",")]);
     Ok(command.args(["--die-after", &die_after.to_string()]).status().await?)
 }
 
 /// Runs the worker, which resumes from the checkpoint in the output and processes the remaining input.
-async fn work(die_after: String) -> Outcome<()> {
+async fn run_worker(die_after: String) -> Outcome<()> {
     let servers = flag("--server").ok_or("a worker needs --server")?;
     let servers: Vec<String> = servers.split(',').map(str::to_owned).collect();
-    let mut left: u64 = die_after.parse()?;
+    let mut remaining: u64 = die_after.parse()?;
     let input = TopicName::new("sentences")?;
     let output = TopicName::new("words")?;
     for partition in (0..PARTITIONS).map(PartitionId) {
-        let client = Client::new(&servers, PATIENCE);
+        let client = Client::new(&servers, TIMEOUT);
         let mut consumer = Consumer::builder(servers.clone()).build()?;
-        let end = client.ends(&input, partition).await?.high_watermark;
-        let mut state = state(&mut consumer, &output, partition).await?;
-        let at = TopicPartition::new(input.clone(), partition);
-        consumer.assign([(at, Place::Offset(state.next_input))])?;
-        while state.next_input < end {
+        let end = client.offset_range(&input, partition).await?.high_watermark;
+        let mut checkpoint = load_checkpoint(&mut consumer, &output, partition).await?;
+        let topic_partition = TopicPartition::new(input.clone(), partition);
+        consumer.assign([(topic_partition, StartPosition::Offset(checkpoint.next_input))])?;
+        while checkpoint.next_input < end {
             let sentence = consumer.next().await?;
-            state.next_input = sentence.offset + 1;
+            checkpoint.next_input = sentence.offset + 1;
             append(
                 &client,
                 &output,
                 partition,
                 &words(&sentence.text()).collect::<Vec<_>>(),
-                &mut state,
+                &mut checkpoint,
             )
             .await?;
-            left -= 1;
-            if left == 0 {
+            remaining -= 1;
+            if remaining == 0 {
                 // Simulate a power failure: nothing is closed or committed.
                 std::process::abort();
             }
@@ -125,69 +127,69 @@ async fn work(die_after: String) -> Outcome<()> {
 
 /// The checkpoint of one partition, recovered from its output.
 #[derive(Debug)]
-struct State {
+struct Checkpoint {
     /// The offset of the last output record, or -1 if there is none.
     last_output: i64,
     next_input: u64,
 }
 
-async fn state(
+async fn load_checkpoint(
     consumer: &mut Consumer,
     output: &TopicName,
     partition: PartitionId,
-) -> Outcome<State> {
-    let end = consumer.client().ends(output, partition).await?.high_watermark;
+) -> Outcome<Checkpoint> {
+    let end = consumer.client().offset_range(output, partition).await?.high_watermark;
     let Some(last) = end.checked_sub(1) else {
-        return Ok(State { last_output: -1, next_input: 0 });
+        return Ok(Checkpoint { last_output: -1, next_input: 0 });
     };
-    let at = TopicPartition::new(output.clone(), partition);
-    consumer.assign([(at, Place::Offset(last))])?;
+    let topic_partition = TopicPartition::new(output.clone(), partition);
+    consumer.assign([(topic_partition, StartPosition::Offset(last))])?;
     let record = consumer.next().await?;
-    let header = record.headers.iter().find(|header| header.name == NEXT_INPUT);
+    let header = record.headers.iter().find(|header| header.name == NEXT_INPUT_HEADER);
     let value =
         header.and_then(|header| header.value.as_deref()).ok_or("the output has no checkpoint")?;
     let next_input = std::str::from_utf8(value)?.parse()?;
-    Ok(State { last_output: i64::try_from(last)?, next_input })
+    Ok(Checkpoint { last_output: i64::try_from(last)?, next_input })
 }
 
-/// Appends `words` with the new checkpoint on the last one. Fails if the output has changed since `state` was read.
+/// Appends `words` with the new checkpoint on the last one. Fails if the output has changed since `checkpoint` was read.
 async fn append(
     client: &Client,
     output: &TopicName,
     partition: PartitionId,
     words: &[&str],
-    state: &mut State,
+    checkpoint: &mut Checkpoint,
 ) -> Outcome<()> {
-    let next_input = state.next_input.to_string();
+    let next_input = checkpoint.next_input.to_string();
     let mut batch = BatchBuilder::new();
     for (number, word) in words.iter().enumerate() {
         let is_last = number + 1 == words.len();
-        let header = is_last.then_some((NEXT_INPUT, Some(next_input.as_bytes())));
+        let header = is_last.then_some((NEXT_INPUT_HEADER, Some(next_input.as_bytes())));
         batch.push(0, None, Some(word.as_bytes()), header);
     }
-    let at = AppendAt {
+    let request = AppendRequest {
         topic: output,
         partition,
         acks: Acks::Quorum,
         leader: None,
-        after: Some(state.last_output),
+        after: Some(checkpoint.last_output),
     };
     let batch = batch.finish(Compression::None).into_bytes();
-    client.append(at, batch, Instant::now() + PATIENCE).await?;
-    state.last_output += i64::try_from(words.len())?;
+    client.append(request, batch, Instant::now() + TIMEOUT).await?;
+    checkpoint.last_output += i64::try_from(words.len())?;
     Ok(())
 }
 
 /// Reads the values of all records in a topic.
-async fn read(cluster: &Cluster, topic: &str) -> Outcome<Vec<String>> {
+async fn read_all(cluster: &Cluster, topic: &str) -> Outcome<Vec<String>> {
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
-    consumer.assign_topic(topic, Place::Earliest).await?;
-    let (name, mut left) = (TopicName::new(topic)?, 0);
+    consumer.assign_topic(topic, StartPosition::Earliest).await?;
+    let (name, mut total) = (TopicName::new(topic)?, 0);
     for partition in (0..PARTITIONS).map(PartitionId) {
-        left += cluster.client().ends(&name, partition).await?.high_watermark;
+        total += cluster.client().offset_range(&name, partition).await?.high_watermark;
     }
     let mut values = Vec::new();
-    for _ in 0..left {
+    for _ in 0..total {
         values.push(consumer.next().await?.text().into_owned());
     }
     Ok(values)

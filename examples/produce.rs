@@ -26,15 +26,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let url = format!("http://{server}/v1/topics/{topic}/records");
     // Plain HTTP needs no root certificates, and some machines have none.
     let http = reqwest::Client::builder().tls_certs_only([]).build()?;
-    let answer = http.post(url).json(&records).send().await?;
-    let status = answer.status();
-    let answer: Value = answer.json().await?;
+    let response = http.post(url).json(&records).send().await?;
+    let status = response.status();
+    let response: Value = response.json().await?;
     if !status.is_success() {
         // `outcome` distinguishes records that were certainly not appended from records that may have been.
-        return Err(format!("{status}: {} ({})", answer["message"], answer["outcome"]).into());
+        return Err(format!("{status}: {} ({})", response["message"], response["outcome"]).into());
     }
     // Status 207 means that only some records were appended. Each row reports the result for one record.
-    for row in answer["offsets"].as_array().into_iter().flatten() {
+    for row in response["offsets"].as_array().into_iter().flatten() {
         println!(
             "partition {} offset {} error {}",
             row["partition"], row["offset"], row["message"]

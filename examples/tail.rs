@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The delay before trying all brokers again after none of them responded.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -46,31 +46,31 @@ async fn main() -> Result<(), Box<dyn Error>> {
 async fn follow(http: reqwest::Client, brokers: Vec<String>, path: String) {
     let mut next = "earliest".to_owned();
     loop {
-        let mut answered = false;
+        let mut any_responded = false;
         for broker in &brokers {
-            while let Some((page, offset)) = page(&http, broker, &path, &next).await {
+            while let Some((page, offset)) = fetch_page(&http, broker, &path, &next).await {
                 for record in page["records"].as_array().into_iter().flatten() {
                     println!("{record}");
                 }
                 next = offset;
-                answered = true;
+                any_responded = true;
             }
         }
-        if !answered {
-            tokio::time::sleep(PAUSE).await;
+        if !any_responded {
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 }
 
 /// Long-polls for records starting at `offset`. Returns the response and the next offset, or `None` on failure.
-async fn page(
+async fn fetch_page(
     http: &reqwest::Client,
     broker: &str,
     path: &str,
     offset: &str,
 ) -> Option<(Value, String)> {
     let url = format!("http://{broker}{path}?offset={offset}&wait_ms=10000");
-    let answer = http.get(url).timeout(Duration::from_secs(15)).send().await.ok()?;
-    let next = answer.headers().get("next-offset")?.to_str().ok()?.to_owned();
-    Some((answer.error_for_status().ok()?.json().await.ok()?, next))
+    let response = http.get(url).timeout(Duration::from_secs(15)).send().await.ok()?;
+    let next = response.headers().get("next-offset")?.to_str().ok()?.to_owned();
+    Some((response.error_for_status().ok()?.json().await.ok()?, next))
 }

@@ -8,7 +8,7 @@
 
 mod cluster;
 
-use client::consumer::{Begin, Place};
+use client::consumer::{AutoOffsetReset, StartPosition};
 use client::{Consumer, PartitionId, Producer, TopicName};
 use cluster::{Cluster, Outcome};
 use std::collections::BTreeMap;
@@ -24,8 +24,8 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    cluster.topic("lines", PARTITIONS).await?;
-    let counts_topic = cluster.topic("counts", PARTITIONS).await?;
+    cluster.create_topic("lines", PARTITIONS).await?;
+    let counts_topic = cluster.create_topic("counts", PARTITIONS).await?;
     let producer = Producer::builder(cluster.servers()).build()?;
     for (number, line) in BOOK.lines().enumerate() {
         producer.send("lines", number.to_string(), line).await?;
@@ -35,7 +35,7 @@ async fn example() -> Outcome<()> {
     let mut lines = Consumer::builder(cluster.servers())
         .group("word-count")
         .topics(["lines"])
-        .begin(Begin::Earliest)
+        .begin(AutoOffsetReset::Earliest)
         .manual_commit()
         .build()?;
     let mut counts = BTreeMap::<String, u64>::new();
@@ -52,30 +52,30 @@ async fn example() -> Outcome<()> {
     lines.commit().await?;
     lines.close().await?;
 
-    let found = latest(&cluster, &counts_topic).await?;
-    if found != counts {
+    let stored = latest_counts(&cluster, &counts_topic).await?;
+    if stored != counts {
         return Err("the counts in the topic differ from the computed counts".into());
     }
-    let mut often: Vec<_> = found.iter().collect();
-    often.sort_by_key(|(word, count)| (std::cmp::Reverse(**count), *word));
-    for (word, count) in often.iter().take(5) {
+    let mut by_frequency: Vec<_> = stored.iter().collect();
+    by_frequency.sort_by_key(|(word, count)| (std::cmp::Reverse(**count), *word));
+    for (word, count) in by_frequency.iter().take(5) {
         println!("{count:>4}  {word}");
     }
-    let all: u64 = found.values().sum();
-    println!("{all} words, {} distinct", found.len());
+    let total: u64 = stored.values().sum();
+    println!("{total} words, {} distinct", stored.len());
     cluster.stop().await
 }
 
 /// Reads the counts topic to the end and returns the latest count of each word.
-async fn latest(cluster: &Cluster, topic: &TopicName) -> Outcome<BTreeMap<String, u64>> {
+async fn latest_counts(cluster: &Cluster, topic: &TopicName) -> Outcome<BTreeMap<String, u64>> {
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
-    consumer.assign_topic(topic.as_str(), Place::Earliest).await?;
-    let mut left = 0;
+    consumer.assign_topic(topic.as_str(), StartPosition::Earliest).await?;
+    let mut total = 0;
     for partition in (0..PARTITIONS).map(PartitionId) {
-        left += consumer.client().ends(topic, partition).await?.high_watermark;
+        total += consumer.client().offset_range(topic, partition).await?.high_watermark;
     }
     let mut latest = BTreeMap::new();
-    for _ in 0..left {
+    for _ in 0..total {
         let record = consumer.next().await?;
         latest.insert(record.key_text().into_owned(), record.text().parse()?);
     }
@@ -83,6 +83,6 @@ async fn latest(cluster: &Cluster, topic: &TopicName) -> Outcome<BTreeMap<String
 }
 
 fn words(text: &str) -> impl Iterator<Item = String> {
-    let words = text.split(|letter: char| !letter.is_alphabetic() && letter != '’');
+    let words = text.split(|c: char| !c.is_alphabetic() && c != '’');
     words.filter(|word| !word.is_empty()).map(str::to_lowercase)
 }

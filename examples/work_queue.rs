@@ -8,7 +8,7 @@
 
 mod cluster;
 
-use client::consumer::{Begin, Rebalance};
+use client::consumer::{AutoOffsetReset, Rebalance};
 use client::{Consumer, Producer};
 use cluster::{Cluster, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ const WORKERS: usize = 3;
 const PARTITIONS: u32 = 6;
 
 /// The result of a completed job.
-struct Done {
+struct JobResult {
     worker: usize,
     job: String,
     words: usize,
@@ -35,29 +35,29 @@ async fn main() -> ExitCode {
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    cluster.topic("jobs", PARTITIONS).await?;
+    cluster.create_topic("jobs", PARTITIONS).await?;
 
-    let (tell, mut done) = mpsc::channel(100);
-    let (ready, mut shares) = mpsc::channel(100);
+    let (results_tx, mut results) = mpsc::channel(100);
+    let (rebalances_tx, mut rebalances) = mpsc::channel(100);
     let mut workers = JoinSet::new();
     for worker in 1..=WORKERS {
-        let (tell, ready) = (tell.clone(), ready.clone());
+        let (results_tx, rebalances_tx) = (results_tx.clone(), rebalances_tx.clone());
         let announce = move |event: &Rebalance| {
-            let (what, partitions) = read(event);
-            println!("worker {worker} {what} {partitions:?}");
+            let (verb, partitions) = describe(event);
+            println!("worker {worker} {verb} {partitions:?}");
             // Nothing reads these events once all workers have their assignments, so a failed send is fine.
-            ready.try_send((worker, event.clone())).ok();
+            rebalances_tx.try_send((worker, event.clone())).ok();
         };
         let consumer = Consumer::builder(cluster.servers())
             .group("workers")
             .topics(["jobs"])
-            .begin(Begin::Earliest)
+            .begin(AutoOffsetReset::Earliest)
             .on_rebalance(announce)
             .build()?;
-        workers.spawn(work(worker, consumer, tell));
+        workers.spawn(work(worker, consumer, results_tx));
     }
-    drop(tell);
-    until_shared(&mut shares).await?;
+    drop(results_tx);
+    wait_until_balanced(&mut rebalances).await?;
 
     let producer = Producer::builder(cluster.servers()).build()?;
     let sentences: Vec<&str> = BOOK.split_inclusive(['.', '!', '?']).collect();
@@ -68,7 +68,8 @@ async fn example() -> Outcome<()> {
 
     let (mut words, mut jobs) = (BTreeMap::<usize, usize>::new(), BTreeSet::new());
     while jobs.len() < sentences.len() {
-        let Done { worker, job, words: count } = done.recv().await.ok_or("all workers ended")?;
+        let JobResult { worker, job, words: count } =
+            results.recv().await.ok_or("all workers ended")?;
         *words.entry(worker).or_default() += count;
         if !jobs.insert(job.clone()) {
             return Err(format!("job {job} was done twice").into());
@@ -77,38 +78,42 @@ async fn example() -> Outcome<()> {
     for (worker, words) in &words {
         println!("worker {worker} counted {words} words");
     }
-    let (all, busy) = (words.values().sum::<usize>(), words.len());
-    println!("{} jobs done once each by {busy} workers: {all} words", jobs.len());
+    let (total, busy) = (words.values().sum::<usize>(), words.len());
+    println!("{} jobs done once each by {busy} workers: {total} words", jobs.len());
     workers.shutdown().await;
     cluster.stop().await
 }
 
 /// Processes jobs one at a time, indefinitely, and commits after each poll.
-async fn work(worker: usize, mut consumer: Consumer, tell: mpsc::Sender<Done>) -> Outcome<()> {
+async fn work(
+    worker: usize,
+    mut consumer: Consumer,
+    results: mpsc::Sender<JobResult>,
+) -> Outcome<()> {
     loop {
         for job in consumer.poll(Duration::from_secs(1)).await? {
             let words = job.text().split_whitespace().count();
-            tell.send(Done { worker, job: job.key_text().into_owned(), words }).await?;
+            results.send(JobResult { worker, job: job.key_text().into_owned(), words }).await?;
         }
         consumer.commit().await?;
     }
 }
 
 /// Waits until the partitions are evenly assigned, so that the first worker does not process the whole book alone.
-async fn until_shared(shares: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcome<()> {
-    let mut held = BTreeMap::<usize, BTreeSet<u32>>::new();
-    let is_shared = |held: &BTreeMap<usize, BTreeSet<u32>>| {
-        let sizes: Vec<usize> = held.values().map(BTreeSet::len).collect();
+async fn wait_until_balanced(rebalances: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcome<()> {
+    let mut owned = BTreeMap::<usize, BTreeSet<u32>>::new();
+    let is_balanced = |owned: &BTreeMap<usize, BTreeSet<u32>>| {
+        let sizes: Vec<usize> = owned.values().map(BTreeSet::len).collect();
         sizes == [2; WORKERS]
     };
-    while !is_shared(&held) {
-        let (worker, event) = shares.recv().await.ok_or("all workers ended")?;
-        let held = held.entry(worker).or_default();
-        let (_, partitions) = read(&event);
+    while !is_balanced(&owned) {
+        let (worker, event) = rebalances.recv().await.ok_or("all workers ended")?;
+        let owned = owned.entry(worker).or_default();
+        let (_, partitions) = describe(&event);
         match event {
-            Rebalance::Assigned(_) => held.extend(partitions),
+            Rebalance::Assigned(_) => owned.extend(partitions),
             Rebalance::Revoked(_) | Rebalance::Lost(_) => {
-                held.retain(|held| !partitions.contains(held));
+                owned.retain(|owned| !partitions.contains(owned));
             }
         }
     }
@@ -116,11 +121,11 @@ async fn until_shared(shares: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcom
 }
 
 /// Returns a verb that describes a rebalance event, and the affected partition numbers.
-fn read(event: &Rebalance) -> (&'static str, Vec<u32>) {
-    let (what, partitions) = match event {
+fn describe(event: &Rebalance) -> (&'static str, Vec<u32>) {
+    let (verb, partitions) = match event {
         Rebalance::Assigned(partitions) => ("takes", partitions),
         Rebalance::Revoked(partitions) => ("gives back", partitions),
         Rebalance::Lost(partitions) => ("lost", partitions),
     };
-    (what, partitions.iter().map(|at| at.partition.0).collect())
+    (verb, partitions.iter().map(|it| it.partition.0).collect())
 }

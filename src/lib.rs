@@ -215,7 +215,7 @@ impl Cli {
     /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit
     /// code as the error.
     pub fn read() -> Result<Self, ExitCode> {
-        cli::args::read()
+        cli::args::parse()
     }
 
     /// Runs the parsed command and returns its exit code.
@@ -224,7 +224,7 @@ impl Cli {
         if let Command::Server(args) = command {
             return commands::server::run(*args).await;
         }
-        warn_on_stderr();
+        init_client_logging();
         let mut output = global.output();
         let result = global.run(command, &mut output).await;
         output.finish(result).into()
@@ -265,12 +265,14 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         }
         Command::Security(command) => commands::security::run(command, output),
         Command::User(command) => {
-            or_interrupt(commands::user::users(command, client, output)).await
+            or_interrupt(commands::user::run_user(command, client, output)).await
         }
         Command::Token(command) => {
             or_interrupt(commands::token::run(command, client, output)).await
         }
-        Command::Acl(command) => or_interrupt(commands::user::rules(command, client, output)).await,
+        Command::Acl(command) => {
+            or_interrupt(commands::user::run_acl(command, client, output)).await
+        }
         Command::Quota(command) => {
             or_interrupt(commands::quota::run(command, client, output)).await
         }
@@ -287,7 +289,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
 impl GlobalArgs {
     async fn run(&self, command: Command, output: &mut Output) -> Result<Exit, Failure> {
         if let Command::Context(command) = command {
-            return commands::context::run(command, &self.connection.given(), output);
+            return commands::context::run(command, &self.connection.explicit_context(), output);
         }
         let connection = self.connection.resolved()?;
         let client = connection.client(self.timeout)?;
@@ -295,28 +297,28 @@ impl GlobalArgs {
     }
 
     fn output(&self) -> Output {
-        let never = self.look.colour.no_color || colour_is_forbidden();
-        let colour = if never { Colour::Never } else { Colour::Auto };
+        let is_disabled = self.look.colour.no_color || is_no_color_set();
+        let colour = if is_disabled { Colour::Never } else { Colour::Auto };
         let notes = if self.look.quiet { Notes::Quiet } else { Notes::Shown };
         Output::new(self.format, colour, notes)
     }
 }
 
 /// Returns whether the environment disables colours (<https://no-color.org>).
-fn colour_is_forbidden() -> bool {
+fn is_no_color_set() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }
 
 /// Returns whether log lines may be coloured, which requires standard error to be a terminal.
-fn coloured_stderr() -> bool {
-    std::io::stderr().is_terminal() && !colour_is_forbidden()
+fn is_stderr_coloured() -> bool {
+    std::io::stderr().is_terminal() && !is_no_color_set()
 }
 
 /// Sets up logging for client commands, which print only warnings and errors to standard error.
-fn warn_on_stderr() {
-    let lines = tracing_subscriber::fmt::layer()
+fn init_client_logging() {
+    let layer = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
-        .with_ansi(coloured_stderr())
+        .with_ansi(is_stderr_coloured())
         .with_target(false)
         .fmt_fields(output::log::escaped_fields())
         .without_time();
@@ -325,5 +327,5 @@ fn warn_on_stderr() {
         .with_default(LevelFilter::WARN)
         .with_target("rustls_platform_verifier", LevelFilter::OFF);
     // This fails only if an embedding process has installed its own subscriber, which then stays in use.
-    drop(tracing_subscriber::registry().with(filter).with(lines).try_init());
+    drop(tracing_subscriber::registry().with(filter).with(layer).try_init());
 }

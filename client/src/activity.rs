@@ -5,12 +5,12 @@ use protocol::api::{EventView, NodeActivity};
 use serde::Deserialize;
 
 #[derive(Deserialize)]
-struct Events {
+struct EventsResponse {
     events: Vec<EventView>,
 }
 
 #[derive(Deserialize)]
-struct Activity {
+struct ActivityResponse {
     nodes: Vec<NodeActivity>,
 }
 
@@ -19,13 +19,13 @@ impl Client {
     /// first.
     pub async fn events(&self, since_ms: i64, limit: usize) -> Result<Vec<EventView>, Error> {
         let path = format!("/v1/events?since_ms={since_ms}&limit={limit}");
-        let Events { events } = self.call(&Call::get(path)).await?.json()?;
+        let EventsResponse { events } = self.call(&Call::get(path)).await?.json()?;
         Ok(events)
     }
 
     /// Returns the current activity of each node that responds.
     pub async fn activity(&self) -> Result<Vec<NodeActivity>, Error> {
-        let Activity { nodes } = self.call(&Call::get("/v1/activity")).await?.json()?;
+        let ActivityResponse { nodes } = self.call(&Call::get("/v1/activity")).await?.json()?;
         Ok(nodes)
     }
 }

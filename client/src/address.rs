@@ -6,26 +6,26 @@ use std::net::IpAddr;
 /// address is invalid.
 pub fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let bare = match text.split_once("://") {
-        Some((scheme, bare))
+    let authority = match text.split_once("://") {
+        Some((scheme, authority))
             if scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https") =>
         {
-            bare
+            authority
         }
         Some((scheme, _)) => {
             return Err(format!("{text:?}: brokers use http, not {scheme}; specify host:port"));
         }
         None => text,
     };
-    let bare = bare.trim_end_matches('/');
-    let wrong = || format!("{text:?} is not host:port, as in localhost:8080 or [::1]:8080");
-    let (host, port) = bare.rsplit_once(':').ok_or_else(wrong)?;
+    let authority = authority.trim_end_matches('/');
+    let invalid = || format!("{text:?} is not host:port, as in localhost:8080 or [::1]:8080");
+    let (host, port) = authority.rsplit_once(':').ok_or_else(invalid)?;
     let is_bracketed = host.starts_with('[') && host.ends_with(']');
     let is_host = !host.is_empty()
         && (is_bracketed || !host.contains(':'))
-        && !host.contains(|letter: char| letter.is_whitespace() || "/?#@,".contains(letter));
+        && !host.contains(|c: char| c.is_whitespace() || "/?#@,".contains(c));
     let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
-    if is_host && is_port { Ok(bare.to_owned()) } else { Err(wrong()) }
+    if is_host && is_port { Ok(authority.to_owned()) } else { Err(invalid()) }
 }
 
 /// Returns whether a `host:port` address refers to the local machine.
@@ -49,21 +49,21 @@ mod tests {
         ] {
             assert_eq!(address(text).as_deref(), Ok(expected), "{text}");
         }
-        for wrong in
+        for invalid in
             ["", "localhost", ":8080", "localhost:http", "a:0", "a:99999", "::1:8080", "a/b:1"]
         {
-            assert!(address(wrong).unwrap_err().contains("is not host:port"), "{wrong}");
+            assert!(address(invalid).unwrap_err().contains("is not host:port"), "{invalid}");
         }
         assert_eq!(address("https://a:8080").as_deref(), Ok("a:8080"));
         assert!(address("kafka://a:9092").unwrap_err().contains("not kafka"));
     }
     #[test]
     fn loopback_addresses_are_recognized() {
-        for ours in ["localhost:1", "a.localhost:1", "127.0.0.1:1", "127.9.9.9:1", "[::1]:1"] {
-            assert!(is_loopback(ours), "{ours}");
+        for loopback in ["localhost:1", "a.localhost:1", "127.0.0.1:1", "127.9.9.9:1", "[::1]:1"] {
+            assert!(is_loopback(loopback), "{loopback}");
         }
-        for other in ["a.example:1", "10.0.0.1:1", "localhost.example:1", "[2001:db8::1]:1"] {
-            assert!(!is_loopback(other), "{other}");
+        for remote in ["a.example:1", "10.0.0.1:1", "localhost.example:1", "[2001:db8::1]:1"] {
+            assert!(!is_loopback(remote), "{remote}");
         }
     }
 }

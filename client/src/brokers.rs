@@ -60,7 +60,7 @@ impl Client {
     pub async fn set_broker_state(&self, broker: u64, state: &str) -> Result<BrokerView, Error> {
         let change = serde_json::json!({ "state": state });
         let call = Call::new(Method::PATCH, format!("/v1/brokers/{broker}")).json(&change);
-        self.call(&call.repeatable().timed()).await?.json()
+        self.call(&call.repeatable().forward_timeout()).await?.json()
     }
 
     /// Moves all replicas off a broker, whether or not it is running, and then removes it permanently. If `successor`
@@ -72,7 +72,7 @@ impl Client {
     ) -> Result<BrokerView, Error> {
         let change = serde_json::json!({ "state": "leaving", "successor": successor });
         let call = Call::new(Method::PATCH, format!("/v1/brokers/{broker}")).json(&change);
-        self.call(&call.repeatable().timed()).await?.json()
+        self.call(&call.repeatable().forward_timeout()).await?.json()
     }
 
     /// Checks whether a broker can be stopped without loss of availability.
@@ -82,63 +82,65 @@ impl Client {
 
     /// Moves replicas to less loaded brokers. With `dry_run`, only returns the planned moves.
     pub async fn balance(&self, dry_run: bool) -> Result<Vec<PlannedMove>, Error> {
-        let wanted = serde_json::json!({ "dry_run": dry_run });
-        let call =
-            Call::new(Method::POST, "/v1/cluster/balance").json(&wanted).repeatable().timed();
+        let body = serde_json::json!({ "dry_run": dry_run });
+        let call = Call::new(Method::POST, "/v1/cluster/balance")
+            .json(&body)
+            .repeatable()
+            .forward_timeout();
         let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 
     /// Recovers the partitions that lost their quorum because the `lost` brokers are permanently gone.
     ///
-    /// Pass the cluster ID in `cluster` to confirm the recovery. Without it, the call only reports what would be kept.
+    /// Pass the cluster ID in `cluster_id` to confirm the recovery. Without it, the call only reports what would be kept.
     pub async fn recover(
         &self,
         lost: &[u64],
-        cluster: Option<&str>,
+        cluster_id: Option<&str>,
     ) -> Result<RecoveryView, Error> {
-        let losses = serde_json::json!({ "lost": lost, "cluster_id": cluster });
-        let call = Call::new(Method::POST, "/v1/cluster/recovery").json(&losses).timed();
+        let body = serde_json::json!({ "lost": lost, "cluster_id": cluster_id });
+        let call = Call::new(Method::POST, "/v1/cluster/recovery").json(&body).forward_timeout();
         self.call(&call).await?.json()
     }
 
     /// Returns the date and certificate that `broker` presents to a connecting client.
     pub async fn handshake(&self, broker: &str) -> Result<Handshake, Error> {
-        let call = Call::get("/livez").ask_first(Some(broker.to_owned()));
-        let answer = self.call(&call).await?;
-        Ok(Handshake { date: answer.date(), certificate: answer.certificate() })
+        let call = Call::get("/livez").prefer_broker(Some(broker.to_owned()));
+        let response = self.call(&call).await?;
+        Ok(Handshake { date: response.date(), certificate: response.certificate() })
     }
 
     /// Permanently removes a broker that has no replicas from the cluster.
     pub async fn remove_broker(&self, broker: u64) -> Result<(), Error> {
-        let call = Call::new(Method::DELETE, format!("/v1/brokers/{broker}")).timed();
+        let call = Call::new(Method::DELETE, format!("/v1/brokers/{broker}")).forward_timeout();
         self.call(&call).await.map(drop)
     }
 
     /// Lists the replica moves that are in progress.
     pub async fn moves(&self) -> Result<Vec<MoveView>, Error> {
         #[derive(Deserialize)]
-        struct Moves {
+        struct MovesResponse {
             moves: Vec<MoveView>,
         }
-        let Moves { moves } = self.call(&Call::get("/v1/moves")).await?.json()?;
+        let MovesResponse { moves } = self.call(&Call::get("/v1/moves")).await?.json()?;
         Ok(moves)
     }
 
     /// Starts moving partitions to other brokers. For a dry run, only returns the planned moves.
     pub async fn move_partitions(&self, plan: &MovePlan) -> Result<Vec<PlannedMove>, Error> {
-        let call = Call::new(Method::POST, "/v1/moves").json(plan).repeatable().timed();
+        let call = Call::new(Method::POST, "/v1/moves").json(plan).repeatable().forward_timeout();
         let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 
     /// Cancels the move of one partition, or all moves if `partition` is `None`.
-    pub async fn call_off_moves(
+    pub async fn cancel_moves(
         &self,
         partition: Option<(&TopicName, PartitionId)>,
     ) -> Result<Vec<PlannedMove>, Error> {
         let query = partition
-            .map_or_else(String::new, |(topic, at)| format!("?topic={topic}&partition={at}"));
+            .map_or_else(String::new, |(topic, id)| format!("?topic={topic}&partition={id}"));
         let call = Call::new(Method::DELETE, format!("/v1/moves{query}"));
         let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
@@ -152,6 +154,18 @@ impl Client {
     ) -> Result<TopicSummary, Error> {
         let change = serde_json::json!({ "replication_factor": factor });
         let call = Call::new(Method::PATCH, format!("/v1/topics/{topic}")).json(&change);
-        self.call(&call.repeatable().timed()).await?.json()
+        self.call(&call.repeatable().forward_timeout()).await?.json()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Client {
+    #[deprecated(note = "renamed to `cancel_moves`")]
+    pub async fn call_off_moves(
+        &self,
+        partition: Option<(&TopicName, PartitionId)>,
+    ) -> Result<Vec<PlannedMove>, Error> {
+        self.cancel_moves(partition).await
     }
 }

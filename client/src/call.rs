@@ -30,23 +30,23 @@ pub struct Call {
     accept: &'static str,
     body: Bytes,
     /// Whether the request is idempotent, and therefore safe to retry.
-    repeatable: bool,
+    idempotent: bool,
     /// The expected offset of the partition's last record. The broker rejects the write if the offset differs.
-    if_last: Option<i64>,
+    expected_last_offset: Option<i64>,
     /// The broker to try first.
-    first: Option<String>,
+    preferred_broker: Option<String>,
     /// The key that partitions use to deduplicate the records of this request.
     idempotency_key: Option<String>,
-    deadline: TimeoutForwarding,
+    timeout_forwarding: TimeoutForwarding,
 }
 
 /// Whether the client passes its timeout to the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TimeoutForwarding {
     /// The broker applies its own timeout.
-    Kept,
+    Disabled,
     /// The request carries the timeout in `timeout_ms`.
-    Told,
+    Enabled,
 }
 
 impl Call {
@@ -58,30 +58,30 @@ impl Call {
     /// Creates a request with the given method and no body.
     pub fn new(method: Method, target: impl Into<String>) -> Self {
         Self {
-            repeatable: method.is_safe(),
+            idempotent: method.is_safe(),
             method,
             target: target.into(),
             content_type: None,
             accept: "application/json",
             body: Bytes::new(),
-            if_last: None,
-            first: None,
+            expected_last_offset: None,
+            preferred_broker: None,
             idempotency_key: None,
-            deadline: TimeoutForwarding::Kept,
+            timeout_forwarding: TimeoutForwarding::Disabled,
         }
     }
 
     /// Adds a random idempotency key, which makes a write of records safe to retry. The partitions remember the key and
     /// append the records only once.
-    pub fn once(mut self) -> Self {
+    pub fn with_idempotency_key(mut self) -> Self {
         self.idempotency_key = Some(format!("{:032x}", rand::random::<u128>()));
         self.repeatable()
     }
 
     /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly before the client, so
     /// that the client receives the broker's explanation of the failure.
-    pub(super) fn timed(mut self) -> Self {
-        self.deadline = TimeoutForwarding::Told;
+    pub(super) fn forward_timeout(mut self) -> Self {
+        self.timeout_forwarding = TimeoutForwarding::Enabled;
         self
     }
 
@@ -106,46 +106,46 @@ impl Call {
 
     /// Marks the request as idempotent, so that the client may retry it even though it is not a read.
     pub fn repeatable(mut self) -> Self {
-        self.repeatable = true;
+        self.idempotent = true;
         self
     }
 
     /// Makes the write conditional on the partition's last record having this offset. `None` sets no condition.
     pub fn only_if_last(mut self, offset: Option<i64>) -> Self {
-        self.if_last = offset;
+        self.expected_last_offset = offset;
         self
     }
 
     /// Sends the request to this broker before trying any other.
-    pub fn ask_first(mut self, broker: Option<String>) -> Self {
-        self.first = broker;
+    pub fn prefer_broker(mut self, broker: Option<String>) -> Self {
+        self.preferred_broker = broker;
         self
     }
 
-    pub(super) fn first(&self) -> Option<&str> {
-        self.first.as_deref()
+    pub(super) fn preferred_broker(&self) -> Option<&str> {
+        self.preferred_broker.as_deref()
     }
 
     /// Returns the path and query. For a timed request, adds a `timeout_ms` derived from the client's timeout,
-    /// `patience`.
-    pub(super) fn target(&self, patience: Duration) -> String {
-        if self.deadline == TimeoutForwarding::Kept {
+    /// `timeout`.
+    pub(super) fn target(&self, timeout: Duration) -> String {
+        if self.timeout_forwarding == TimeoutForwarding::Disabled {
             return self.target.clone();
         }
-        let sign = if self.target.contains('?') { '&' } else { '?' };
-        format!("{}{sign}timeout_ms={}", self.target, server_patience(patience).as_millis())
+        let separator = if self.target.contains('?') { '&' } else { '?' };
+        format!("{}{separator}timeout_ms={}", self.target, server_timeout(timeout).as_millis())
     }
 
     /// Returns whether the request is idempotent, and therefore safe to retry.
-    pub(super) fn is_repeatable(&self) -> bool {
-        self.repeatable
+    pub(super) fn is_idempotent(&self) -> bool {
+        self.idempotent
     }
 
-    pub(super) fn request(&self, url: Url) -> Request {
+    pub(super) fn build_request(&self, url: Url) -> Request {
         let mut request = Request::new(self.method.clone(), url);
         let headers = request.headers_mut();
         headers.insert(ACCEPT, HeaderValue::from_static(self.accept));
-        if let Some(offset) = self.if_last {
+        if let Some(offset) = self.expected_last_offset {
             let tag = HeaderValue::from_str(&format!("\"{offset}\""));
             headers.insert(IF_MATCH, tag.expect("a quoted number"));
         }
@@ -161,15 +161,29 @@ impl Call {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Call {
+    #[deprecated(note = "renamed to `with_idempotency_key`")]
+    pub fn once(self) -> Self {
+        self.with_idempotency_key()
+    }
+
+    #[deprecated(note = "renamed to `prefer_broker`")]
+    pub fn ask_first(self, broker: Option<String>) -> Self {
+        self.prefer_broker(broker)
+    }
+}
+
 /// Returns the timeout to pass to a broker: slightly less than the client's, so that the broker's error arrives in
 /// time.
-pub(super) fn server_patience(ours: Duration) -> Duration {
-    (ours / 10 * 9).min(TIMEOUT_MAX)
+pub(super) fn server_timeout(client_timeout: Duration) -> Duration {
+    (client_timeout / 10 * 9).min(TIMEOUT_MAX)
 }
 
 /// An HTTP response from a broker.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct CallResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -177,7 +191,7 @@ pub struct Answer {
     tls: Option<TlsInfo>,
 }
 
-impl Answer {
+impl CallResponse {
     /// Returns the value of the `Date` header.
     pub(super) fn date(&self) -> Option<String> {
         self.headers.get(DATE)?.to_str().ok().map(str::to_owned)
@@ -189,7 +203,7 @@ impl Answer {
     }
 
     /// Converts an unsuccessful response into an error.
-    pub(super) fn refusal(&self, broker: &str, call: &Call) -> Error {
+    pub(super) fn to_error(&self, broker: &str, call: &Call) -> Error {
         let status = self.status();
         let mut error: ErrorBody = serde_json::from_slice(self.body()).unwrap_or_else(|_| {
             // A response to HEAD has no body, and a proxy in front of the broker has its own error format.
@@ -206,12 +220,12 @@ impl Answer {
                 expected_sequence: None,
             }
         });
-        if call.is_repeatable() {
+        if call.is_idempotent() {
             error.outcome = Some(WriteOutcome::NotAppended);
         }
-        let expected = self.number(EXPECTED_SEQUENCE).ok();
+        let expected = self.header_u64(EXPECTED_SEQUENCE).ok();
         error.expected_sequence = expected.and_then(|sequence| sequence.try_into().ok());
-        let retry_after = self.number("retry-after").ok().map(Duration::from_secs);
+        let retry_after = self.header_u64("retry-after").ok().map(Duration::from_secs);
         Error::Refused { status: status.as_u16(), error, retry_after }
     }
 
@@ -227,7 +241,7 @@ impl Answer {
     }
 
     /// Attaches the TLS details of the connection that carried the response.
-    pub(super) fn over(self, tls: Option<TlsInfo>) -> Self {
+    pub(super) fn with_tls(self, tls: Option<TlsInfo>) -> Self {
         Self { tls, ..self }
     }
 
@@ -248,13 +262,13 @@ impl Answer {
     /// Deserializes the response body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| {
-            let start: String = String::from_utf8_lossy(&self.body).chars().take(80).collect();
-            Error::Unreadable(format!("{error}: {start:?}"))
+            let excerpt: String = String::from_utf8_lossy(&self.body).chars().take(80).collect();
+            Error::Unreadable(format!("{error}: {excerpt:?}"))
         })
     }
 
     /// Parses the value of a response header as an unsigned integer.
-    pub fn number(&self, name: &'static str) -> Result<u64, Error> {
+    pub fn header_u64(&self, name: &'static str) -> Result<u64, Error> {
         let number = self.headers.get(name).and_then(|value| value.to_str().ok()?.parse().ok());
         number.ok_or_else(|| Error::Unreadable(format!("header {name} is missing or not a number")))
     }
@@ -268,6 +282,15 @@ impl Answer {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl CallResponse {
+    #[deprecated(note = "renamed to `header_u64`")]
+    pub fn number(&self, name: &'static str) -> Result<u64, Error> {
+        self.header_u64(name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -276,7 +299,7 @@ mod tests {
     fn broker_timeout_is_shorter_than_client_timeout() {
         let call = Call::new(Method::PUT, "/v1/topics/t");
         assert_eq!(call.target(Duration::from_secs(3)), "/v1/topics/t");
-        let call = call.timed();
+        let call = call.forward_timeout();
         assert_eq!(call.target(Duration::from_secs(3)), "/v1/topics/t?timeout_ms=2700");
         assert_eq!(call.target(Duration::from_hours(1)), "/v1/topics/t?timeout_ms=120000");
     }
@@ -285,9 +308,9 @@ mod tests {
     fn the_leader_is_read_from_its_header() {
         let mut headers = HeaderMap::new();
         headers.insert("leader", HeaderValue::from_static("2; url=\"http://127.0.0.1:9080\""));
-        let answer = Answer::new(StatusCode::OK, headers, Bytes::new());
-        assert_eq!(answer.leader().as_deref(), Some("127.0.0.1:9080"));
-        let answer = Answer::new(StatusCode::OK, HeaderMap::new(), Bytes::new());
-        assert_eq!(answer.leader(), None);
+        let response = CallResponse::new(StatusCode::OK, headers, Bytes::new());
+        assert_eq!(response.leader().as_deref(), Some("127.0.0.1:9080"));
+        let response = CallResponse::new(StatusCode::OK, HeaderMap::new(), Bytes::new());
+        assert_eq!(response.leader(), None);
     }
 }

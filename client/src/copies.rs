@@ -31,7 +31,7 @@ impl Client {
     /// Records the source of a topic and makes a session its only writer.
     pub async fn claim(&self, topic: &TopicName, claim: &Claim) -> Result<TopicSummary, Error> {
         let call = Call::new(Method::PUT, format!("/v1/topics/{topic}/origin")).json(claim);
-        self.call(&call.repeatable().timed()).await?.json()
+        self.call(&call.repeatable().forward_timeout()).await?.json()
     }
 
     /// Records newer leader epochs of the source of a claimed topic.
@@ -41,7 +41,7 @@ impl Client {
         update: &EpochsUpdate,
     ) -> Result<(), Error> {
         let call = Call::new(Method::PATCH, format!("/v1/topics/{topic}/origin")).json(update);
-        self.call(&call.repeatable().timed()).await.map(drop)
+        self.call(&call.repeatable().forward_timeout()).await.map(drop)
     }
 
     /// Renews a copy session.
@@ -51,29 +51,32 @@ impl Client {
         heartbeat: &CopyHeartbeat,
     ) -> Result<(), Error> {
         let call = Call::new(Method::PUT, session_path(session)).json(heartbeat);
-        self.call(&call.repeatable().timed()).await.map(drop)
+        self.call(&call.repeatable().forward_timeout()).await.map(drop)
     }
 
     /// Ends all claims of a copy session.
     pub async fn end_session(&self, session: impl Display) -> Result<(), Error> {
         let call = Call::new(Method::DELETE, session_path(session));
-        self.call(&call.repeatable().timed()).await.map(drop)
+        self.call(&call.repeatable().forward_timeout()).await.map(drop)
     }
 
     /// Returns the state and the lag of each mirrored topic.
     pub async fn mirrors(&self) -> Result<Vec<MirrorView>, Error> {
         #[derive(Deserialize)]
-        struct Mirrors {
+        struct MirrorsResponse {
             topics: Vec<MirrorView>,
         }
-        self.call(&Call::get("/v1/mirrors").timed()).await?.json().map(|Mirrors { topics }| topics)
+        self.call(&Call::get("/v1/mirrors").forward_timeout())
+            .await?
+            .json()
+            .map(|MirrorsResponse { topics }| topics)
     }
 
     /// Opens copies to all writers, without checking their lag.
     pub async fn promote(&self, topics: &[TopicName]) -> Result<(), Error> {
         let body = serde_json::json!({ "topics": topics });
         let call = Call::new(Method::POST, "/v1/mirrors/promote").json(&body);
-        self.call(&call.repeatable().timed()).await.map(drop)
+        self.call(&call.repeatable().forward_timeout()).await.map(drop)
     }
 
     /// Returns one page of the committed offsets of all groups.
@@ -84,16 +87,19 @@ impl Client {
     /// Commits offsets of many groups.
     pub async fn import_offsets(&self, import: &OffsetsImport) -> Result<OffsetsImported, Error> {
         let call = Call::new(Method::PUT, "/v1/offsets").json(import);
-        self.call(&call.repeatable().timed()).await?.json()
+        self.call(&call.repeatable().forward_timeout()).await?.json()
     }
 
     /// Returns all users with their password verifiers and token hashes.
     pub async fn export_credentials(&self) -> Result<BTreeMap<String, UserCredentials>, Error> {
         #[derive(Deserialize)]
-        struct Credentials {
+        struct CredentialsResponse {
             users: BTreeMap<String, UserCredentials>,
         }
-        self.call(&Call::get("/v1/credentials")).await?.json().map(|Credentials { users }| users)
+        self.call(&Call::get("/v1/credentials"))
+            .await?
+            .json()
+            .map(|CredentialsResponse { users }| users)
     }
 
     /// Creates or replaces a user from exported credentials.
@@ -103,7 +109,7 @@ impl Client {
         credentials: &UserCredentials,
     ) -> Result<(), Error> {
         let call = Call::new(Method::PUT, format!("/v1/credentials/{}", segment(user)));
-        self.call(&call.json(credentials).repeatable().timed()).await.map(drop)
+        self.call(&call.json(credentials).repeatable().forward_timeout()).await.map(drop)
     }
 }
 

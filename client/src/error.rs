@@ -20,16 +20,16 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
     /// The request was not sent to the broker, for example because the connection failed.
-    NotSent(NoAnswer),
+    NotSent(NoResponse),
     /// No broker could be reached. A request that is not idempotent was certainly not received.
     Unreachable {
         /// The broker addresses that the user specified.
         tried: String,
         /// The reason why the last attempt failed.
-        why: NoAnswer,
+        why: NoResponse,
     },
     /// The request was sent, but no complete response arrived.
-    Lost(NoAnswer),
+    Lost(NoResponse),
     /// A broker responded with an error.
     Refused {
         /// The HTTP status of the response.
@@ -49,18 +49,18 @@ pub enum Error {
 
 /// The reason why no response arrived from a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NoAnswer {
+pub struct NoResponse {
     /// A human-readable description of the broker and the failure.
     pub why: String,
     /// The likely cause, if it can be determined.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<NoResponseCause>,
     /// The error that a broker returned for an earlier attempt of the same call.
     pub before: Option<String>,
 }
 
 /// The likely cause of a connection failure. Most causes point to a mistake in the broker's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum NoResponseCause {
     /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has expired.
     Certificate,
     /// The address uses `https://`, but the broker does not use TLS.
@@ -73,9 +73,9 @@ pub enum Obstacle {
     ReadablePassword,
 }
 
-impl Obstacle {
+impl NoResponseCause {
     /// Determines the likely cause of a connection error.
-    fn of(error: &reqwest::Error) -> Option<Self> {
+    fn classify(error: &reqwest::Error) -> Option<Self> {
         let mut source = std::error::Error::source(error);
         while let Some(inner) = source {
             match tls_error(inner) {
@@ -84,8 +84,8 @@ impl Obstacle {
                 Some(_) | None => source = inner.source(),
             }
         }
-        let is_ended = error.is_request() && !error.is_connect() && !error.is_timeout();
-        is_ended.then_some(Self::NotHttp)
+        let is_closed = error.is_request() && !error.is_connect() && !error.is_timeout();
+        is_closed.then_some(Self::NotHttp)
     }
 }
 
@@ -101,20 +101,20 @@ fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rus
     }
 }
 
-impl NoAnswer {
+impl NoResponse {
     /// Creates the error for a broker that was reached but did not respond in time.
-    pub(super) fn silence(why: String) -> Self {
-        Self { why, obstacle: Some(Obstacle::Silence), before: None }
+    pub(super) fn timed_out(reason: String) -> Self {
+        Self { why: reason, obstacle: Some(NoResponseCause::Silence), before: None }
     }
 }
 
-impl From<String> for NoAnswer {
-    fn from(why: String) -> Self {
-        Self { why, obstacle: None, before: None }
+impl From<String> for NoResponse {
+    fn from(reason: String) -> Self {
+        Self { why: reason, obstacle: None, before: None }
     }
 }
 
-impl fmt::Display for NoAnswer {
+impl fmt::Display for NoResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.why)
     }
@@ -143,28 +143,29 @@ pub struct ErrorBody {
 
 impl Error {
     /// Converts a failure of the connection to `broker` into an error.
-    pub(super) fn of(broker: &str, error: &reqwest::Error) -> Self {
+    pub(super) fn from_reqwest(broker: &str, error: &reqwest::Error) -> Self {
         // The outer messages only repeat the URL; the innermost one names the reason.
-        let mut reason = error.to_string();
+        let mut root_cause = error.to_string();
         let mut source = std::error::Error::source(error);
         while let Some(inner) = source {
-            reason = inner.to_string();
+            root_cause = inner.to_string();
             source = inner.source();
         }
-        let why = format!("{broker}: {reason}");
-        let reason = NoAnswer { why, obstacle: Obstacle::of(error), before: None };
+        let message = format!("{broker}: {root_cause}");
+        let no_response =
+            NoResponse { why: message, obstacle: NoResponseCause::classify(error), before: None };
         if error.is_connect() || error.is_builder() {
-            Self::NotSent(reason)
+            Self::NotSent(no_response)
         } else {
-            Self::Lost(reason)
+            Self::Lost(no_response)
         }
     }
 
     /// Returns whether the call is safe to retry and a retry might succeed.
-    pub fn worth_repeating(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
-            Self::NotSent(why) | Self::Unreachable { why, .. } => {
-                why.obstacle != Some(Obstacle::ReadablePassword)
+            Self::NotSent(reason) | Self::Unreachable { why: reason, .. } => {
+                reason.obstacle != Some(NoResponseCause::ReadablePassword)
             }
             Self::Lost(_) | Self::Unreadable(_) | Self::Invalid(_) | Self::Closed => false,
             Self::Refused { error, .. } => {
@@ -174,12 +175,12 @@ impl Error {
     }
 
     /// Returns whether the error is transient, so that an idempotent call may succeed if it is retried later.
-    pub fn is_passing(&self) -> bool {
-        self.worth_repeating() || self.may_have_worked()
+    pub fn is_transient(&self) -> bool {
+        self.is_retriable() || self.may_have_succeeded()
     }
 
     /// Returns whether the error is transient and the write may have been applied nevertheless.
-    pub fn may_have_worked(&self) -> bool {
+    pub fn may_have_succeeded(&self) -> bool {
         match self {
             Self::NotSent(_)
             | Self::Unreachable { .. }
@@ -206,7 +207,7 @@ impl Error {
     }
 
     /// Returns whether the failure may be specific to the broker, so that another broker might succeed.
-    pub(super) fn speaks_of_the_broker(&self) -> bool {
+    pub(super) fn is_broker_specific(&self) -> bool {
         match self {
             Self::NotSent(_) | Self::Unreachable { .. } | Self::Lost(_) => true,
             Self::Unreadable(_) | Self::Invalid(_) | Self::Closed => false,
@@ -216,15 +217,17 @@ impl Error {
 
     /// Combines this error with the rejection of an earlier attempt of the same call. The broker's earlier error is
     /// more informative than a later missing response.
-    pub(super) fn after(self, refusal: Option<Self>, is_repeatable: bool) -> Self {
-        let Some(before @ Self::Refused { .. }) = refusal else { return self };
+    pub(super) fn with_previous(self, previous: Option<Self>, is_idempotent: bool) -> Self {
+        let Some(rejection @ Self::Refused { .. }) = previous else { return self };
         match self {
-            Self::Lost(_) | Self::Unreachable { .. } if is_repeatable => before,
-            Self::Lost(why) => Self::Lost(NoAnswer { before: Some(before.to_string()), ..why }),
+            Self::Lost(_) | Self::Unreachable { .. } if is_idempotent => rejection,
+            Self::Lost(reason) => {
+                Self::Lost(NoResponse { before: Some(rejection.to_string()), ..reason })
+            }
             Self::Refused { status, mut error, retry_after }
                 if error.outcome == Some(WriteOutcome::Unknown) =>
             {
-                error.message = format!("{before}; on retry: {}", error.message);
+                error.message = format!("{rejection}; on retry: {}", error.message);
                 Self::Refused { status, error, retry_after }
             }
             Self::NotSent(_)
@@ -238,10 +241,10 @@ impl Error {
 
     /// Returns the reason for skipping the broker if the call can go to the next broker immediately, or else the error
     /// itself.
-    pub(super) fn passed_over(self, is_repeatable: bool) -> Result<NoAnswer, Self> {
+    pub(super) fn into_skip_reason(self, is_idempotent: bool) -> Result<NoResponse, Self> {
         match self {
-            Self::NotSent(why) => Ok(why),
-            Self::Lost(why) if is_repeatable => Ok(why),
+            Self::NotSent(reason) => Ok(reason),
+            Self::Lost(reason) if is_idempotent => Ok(reason),
             Self::Lost(_)
             | Self::Unreachable { .. }
             | Self::Refused { .. }
@@ -252,9 +255,11 @@ impl Error {
     }
 
     /// Returns the likely cause of a missing response, if it can be determined.
-    pub fn obstacle(&self) -> Option<Obstacle> {
+    pub fn no_response_cause(&self) -> Option<NoResponseCause> {
         match self {
-            Self::NotSent(why) | Self::Unreachable { why, .. } | Self::Lost(why) => why.obstacle,
+            Self::NotSent(reason) | Self::Unreachable { why: reason, .. } | Self::Lost(reason) => {
+                reason.obstacle
+            }
             Self::Refused { .. } | Self::Unreadable(_) | Self::Invalid(_) | Self::Closed => None,
         }
     }
@@ -322,25 +327,51 @@ impl Error {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Error {
+    #[deprecated(note = "renamed to `is_retriable`")]
+    pub fn worth_repeating(&self) -> bool {
+        self.is_retriable()
+    }
+
+    #[deprecated(note = "renamed to `is_transient`")]
+    pub fn is_passing(&self) -> bool {
+        self.is_transient()
+    }
+
+    #[deprecated(note = "renamed to `may_have_succeeded`")]
+    pub fn may_have_worked(&self) -> bool {
+        self.may_have_succeeded()
+    }
+
+    #[deprecated(note = "renamed to `no_response_cause`")]
+    pub fn obstacle(&self) -> Option<NoResponseCause> {
+        self.no_response_cause()
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Invalid(why) => f.write_str(why),
-            Self::NotSent(why)
+            Self::Invalid(reason) => f.write_str(reason),
+            Self::NotSent(reason)
             | Self::Unreachable {
-                why: why @ NoAnswer { obstacle: Some(Obstacle::ReadablePassword), .. },
+                why: reason @ NoResponse { obstacle: Some(NoResponseCause::ReadablePassword), .. },
                 ..
-            } => write!(f, "{why}"),
-            Self::Unreachable { tried, why } => match &why.before {
-                Some(before) => write!(f, "{before} ({why})"),
-                None => write!(f, "no broker is reachable at {tried} ({why})"),
+            } => write!(f, "{reason}"),
+            Self::Unreachable { tried, why: reason } => match &reason.before {
+                Some(previous) => write!(f, "{previous} ({reason})"),
+                None => write!(f, "no broker is reachable at {tried} ({reason})"),
             },
-            Self::Lost(why) => match &why.before {
-                Some(before) => write!(f, "{before}; on retry, the response was lost: {why}"),
-                None => write!(f, "the response was lost: {why}"),
+            Self::Lost(reason) => match &reason.before {
+                Some(previous) => {
+                    write!(f, "{previous}; on retry, the response was lost: {reason}")
+                }
+                None => write!(f, "the response was lost: {reason}"),
             },
             Self::Refused { error, .. } => f.write_str(&error.message),
-            Self::Unreadable(why) => write!(f, "cannot parse the response: {why}"),
+            Self::Unreadable(reason) => write!(f, "cannot parse the response: {reason}"),
             Self::Closed => f.write_str("the producer or consumer is closed"),
         }
     }
@@ -351,14 +382,14 @@ impl std::error::Error for Error {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::{Answer, Call};
+    use crate::call::{Call, CallResponse};
     use reqwest::header::HeaderMap;
     use reqwest::{Method, StatusCode};
 
-    fn refused(method: Method, status: u16, body: &str) -> Error {
+    fn rejection(method: Method, status: u16, body: &str) -> Error {
         let status = StatusCode::from_u16(status).unwrap();
-        let answer = Answer::new(status, HeaderMap::new(), body.to_owned().into());
-        answer.refusal("b:1", &Call::new(method, "/"))
+        let response = CallResponse::new(status, HeaderMap::new(), body.to_owned().into());
+        response.to_error("b:1", &Call::new(method, "/"))
     }
 
     fn body(retriable: bool, outcome: &str) -> String {
@@ -369,8 +400,8 @@ mod tests {
     fn write_is_retried_only_if_definitely_not_appended() {
         let not_appended = r#","outcome":"not_appended""#;
         let unknown = r#","outcome":"unknown""#;
-        let post = |status, body: &str| refused(Method::POST, status, body);
-        for (refusal, repeat, outcome) in [
+        let post = |status, body: &str| rejection(Method::POST, status, body);
+        for (error, is_retriable, outcome) in [
             (Error::NotSent(String::new().into()), true, WriteOutcome::NotAppended),
             (Error::Lost(String::new().into()), false, WriteOutcome::Unknown),
             (post(503, &body(true, not_appended)), true, WriteOutcome::NotAppended),
@@ -379,25 +410,25 @@ mod tests {
             (post(400, &body(false, not_appended)), false, WriteOutcome::NotAppended),
             (post(502, "<html>"), false, WriteOutcome::Unknown),
         ] {
-            assert_eq!(refusal.worth_repeating(), repeat, "{refusal:?}");
-            assert_eq!(refusal.outcome(), outcome, "{refusal:?}");
+            assert_eq!(error.is_retriable(), is_retriable, "{error:?}");
+            assert_eq!(error.outcome(), outcome, "{error:?}");
         }
     }
 
     #[test]
     fn read_is_retried_on_any_retriable_error() {
-        assert!(refused(Method::GET, 504, &body(true, "")).worth_repeating());
-        assert!(refused(Method::HEAD, 503, "").worth_repeating());
-        assert!(!refused(Method::HEAD, 404, "").worth_repeating());
+        assert!(rejection(Method::GET, 504, &body(true, "")).is_retriable());
+        assert!(rejection(Method::HEAD, 503, "").is_retriable());
+        assert!(!rejection(Method::HEAD, 404, "").is_retriable());
     }
 
     #[test]
     fn error_for_a_non_ottla_response_names_the_server() {
-        let error = refused(Method::POST, 502, "<html>");
+        let error = rejection(Method::POST, 502, "<html>");
         assert_eq!(error.to_string(), "b:1 responded with 502 Bad Gateway");
-        let error = refused(Method::POST, 400, "this port requires HTTPS\n");
-        let told = "b:1 responded with 400 Bad Request: this port requires HTTPS";
-        assert_eq!(error.to_string(), told);
+        let error = rejection(Method::POST, 400, "this port requires HTTPS\n");
+        let expected = "b:1 responded with 400 Bad Request: this port requires HTTPS";
+        assert_eq!(error.to_string(), expected);
     }
 
     #[test]
@@ -410,18 +441,18 @@ mod tests {
 
     #[test]
     fn earlier_broker_error_is_reported_before_a_later_timeout() {
-        let refusal = refused(Method::PUT, 503, &body(true, r#","outcome":"not_appended""#));
-        let unknown = refused(Method::PUT, 504, &body(true, r#","outcome":"unknown""#));
-        let told = unknown.after(Some(refusal.clone()), false);
+        let previous = rejection(Method::PUT, 503, &body(true, r#","outcome":"not_appended""#));
+        let unknown = rejection(Method::PUT, 504, &body(true, r#","outcome":"unknown""#));
+        let combined = unknown.with_previous(Some(previous.clone()), false);
         assert_eq!(
-            (told.outcome(), told.to_string().as_str()),
+            (combined.outcome(), combined.to_string().as_str()),
             (WriteOutcome::Unknown, "m; on retry: m")
         );
         let lost = Error::Lost("b:1 did not respond in time".to_owned().into());
-        let told = lost.after(Some(refusal), false);
-        assert_eq!(told.outcome(), WriteOutcome::Unknown);
+        let combined = lost.with_previous(Some(previous), false);
+        assert_eq!(combined.outcome(), WriteOutcome::Unknown);
         assert_eq!(
-            told.to_string(),
+            combined.to_string(),
             "m; on retry, the response was lost: b:1 did not respond in time"
         );
     }
@@ -429,7 +460,7 @@ mod tests {
     #[test]
     fn out_of_range_error_reports_the_available_offsets() {
         let body = r#"{"error_code":41601,"message":"m","log_start_offset":2,"high_watermark":5}"#;
-        let error = refused(Method::GET, 416, body);
+        let error = rejection(Method::GET, 416, body);
         assert!(error.is_out_of_range());
         assert_eq!((error.range(), error.code()), (Some(2..5), Some(41601)));
     }

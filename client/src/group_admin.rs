@@ -35,39 +35,39 @@ pub struct Reset {
     pub dry_run: bool,
 }
 
-fn path(group: &str, what: &str) -> String {
-    format!("/v1/groups/{}{what}", segment(group))
+fn group_path(group: &str, suffix: &str) -> String {
+    format!("/v1/groups/{}{suffix}", segment(group))
 }
 
 impl Client {
     /// Lists all consumer groups.
     pub async fn groups(&self) -> Result<Vec<GroupSummary>, Error> {
         #[derive(Deserialize)]
-        struct Groups {
+        struct GroupsResponse {
             groups: Vec<GroupSummary>,
         }
-        let Groups { groups } = self.call(&Call::get("/v1/groups")).await?.json()?;
+        let GroupsResponse { groups } = self.call(&Call::get("/v1/groups")).await?.json()?;
         Ok(groups)
     }
 
     /// Returns the full description of a consumer group.
     pub async fn describe_group(&self, group: &str) -> Result<GroupView, Error> {
-        self.call(&Call::get(path(group, ""))).await?.json()
+        self.call(&Call::get(group_path(group, ""))).await?.json()
     }
 
     /// Resets a group's offsets. For a dry run, only returns the offsets that would be committed.
     pub async fn reset_group(&self, group: &str, reset: &Reset) -> Result<Vec<ResetRow>, Error> {
         #[derive(Deserialize)]
-        struct Done {
+        struct ResetResponse {
             offsets: Vec<ResetRow>,
         }
-        let call = Call::new(Method::POST, path(group, "/reset")).json(reset);
-        let Done { offsets } = self.call(&call).await?.json()?;
+        let call = Call::new(Method::POST, group_path(group, "/reset")).json(reset);
+        let ResetResponse { offsets } = self.call(&call).await?.json()?;
         Ok(offsets)
     }
 
     /// Deletes a group that has no members.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
-        self.call(&Call::new(Method::DELETE, path(group, ""))).await.map(drop)
+        self.call(&Call::new(Method::DELETE, group_path(group, ""))).await.map(drop)
     }
 }

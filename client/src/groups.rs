@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The maximum number of partitions per request, which is limited because they are listed in the URL.
-const NAMED_MAX: usize = 20;
+const PARTITIONS_PER_REQUEST_MAX: usize = 20;
 
 /// The settings with which a member joins a group. The member fetches its records itself.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -45,7 +45,7 @@ pub struct NewMember {
 
 /// The partition assignment of a group member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct Share {
+pub struct MemberAssignment {
     /// The group's latest generation.
     pub generation: u32,
     /// The partitions that the member may read.
@@ -65,7 +65,7 @@ pub struct Joined {
     pub heartbeat_interval_ms: u64,
     /// The member's initial assignment.
     #[serde(flatten)]
-    pub share: Share,
+    pub share: MemberAssignment,
 }
 
 /// A heartbeat request from a group member.
@@ -117,47 +117,52 @@ pub struct Committer {
 
 impl Commit {
     /// Creates a commit without metadata. `offset` is the next offset to read.
-    pub fn new(at: TopicPartition, offset: u64) -> Self {
-        Self { at, offset, metadata: String::new() }
+    pub fn new(partition: TopicPartition, offset: u64) -> Self {
+        Self { at: partition, offset, metadata: String::new() }
     }
 }
 
-fn group_path(group: &str, what: &str) -> String {
-    format!("/v1/groups/{}{what}", segment(group))
+fn group_path(group: &str, suffix: &str) -> String {
+    format!("/v1/groups/{}{suffix}", segment(group))
 }
 
-fn member_path(group: &str, member: &str, what: &str) -> String {
-    group_path(group, &format!("/members/{}{what}", segment(member)))
+fn member_path(group: &str, member: &str, suffix: &str) -> String {
+    group_path(group, &format!("/members/{}{suffix}", segment(member)))
 }
 
 impl Client {
     /// Joins a group.
     pub async fn join_group(&self, group: &str, member: &NewMember) -> Result<Joined, Error> {
         #[derive(Serialize)]
-        struct Joining<'a> {
+        struct JoinRequest<'a> {
             delivery: &'static str,
             #[serde(flatten)]
             member: &'a NewMember,
         }
-        let joining = Joining { delivery: "client", member };
+        let request = JoinRequest { delivery: "client", member };
         // A retry is harmless: a member orphaned by a lost response expires after its session timeout.
-        let call = Call::new(Method::POST, group_path(group, "/members")).repeatable().timed();
-        self.call(&call.json(&joining)).await?.json()
+        let call =
+            Call::new(Method::POST, group_path(group, "/members")).repeatable().forward_timeout();
+        self.call(&call.json(&request)).await?.json()
     }
 
-    /// Sends a heartbeat and returns the member's current assignment. Fails if no response arrives within the timeout
-    /// `patience`.
-    pub async fn heartbeat(&self, sign: Heartbeat<'_>, patience: Duration) -> Result<Share, Error> {
+    /// Sends a heartbeat and returns the member's current assignment. Fails if no response arrives within
+    /// `timeout`.
+    pub async fn heartbeat(
+        &self,
+        heartbeat: Heartbeat<'_>,
+        timeout: Duration,
+    ) -> Result<MemberAssignment, Error> {
         #[derive(Serialize)]
-        struct Beat {
+        struct HeartbeatRequest {
             #[serde(skip_serializing_if = "Option::is_none")]
             generation: Option<u32>,
             wait_ms: u128,
         }
-        let Heartbeat { group, member, generation, wait } = sign;
-        let beat = Beat { generation, wait_ms: wait.as_millis() };
+        let Heartbeat { group, member, generation, wait } = heartbeat;
+        let request = HeartbeatRequest { generation, wait_ms: wait.as_millis() };
         let call = Call::new(Method::POST, member_path(group, member, "/heartbeat")).repeatable();
-        self.call_within(&call.json(&beat), patience).await?.json()
+        self.call_within(&call.json(&request), timeout).await?.json()
     }
 
     /// Leaves a group.
@@ -170,23 +175,24 @@ impl Client {
     pub async fn commit(
         &self,
         group: &str,
-        by: Option<&Committer>,
+        committer: Option<&Committer>,
         offsets: &[Commit],
     ) -> Result<(), Error> {
         #[derive(Serialize)]
-        struct Body<'a> {
+        struct CommitRequest<'a> {
             offsets: &'a [Commit],
             #[serde(skip_serializing_if = "Option::is_none")]
             member_id: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]
             generation: Option<u32>,
         }
-        let body = Body {
+        let body = CommitRequest {
             offsets,
-            member_id: by.map(|by| by.member.as_str()),
-            generation: by.and_then(|by| by.generation),
+            member_id: committer.map(|committer| committer.member.as_str()),
+            generation: committer.and_then(|committer| committer.generation),
         };
-        let call = Call::new(Method::PUT, group_path(group, "/offsets")).repeatable().timed();
+        let call =
+            Call::new(Method::PUT, group_path(group, "/offsets")).repeatable().forward_timeout();
         self.call(&call.json(&body)).await.map(drop)
     }
 
@@ -197,18 +203,18 @@ impl Client {
         partitions: &[TopicPartition],
     ) -> Result<Vec<Committed>, Error> {
         #[derive(Deserialize)]
-        struct Body {
+        struct OffsetsResponse {
             offsets: Vec<Committed>,
         }
-        let mut found = Vec::with_capacity(partitions.len());
-        for some in partitions.chunks(NAMED_MAX) {
-            let named: Vec<String> =
-                some.iter().map(|at| format!("{}:{}", at.topic, at.partition)).collect();
-            let named = format!("/offsets?partitions={}", named.join(","));
-            let Body { offsets } =
-                self.call(&Call::get(group_path(group, &named))).await?.json()?;
-            found.extend(offsets);
+        let mut committed = Vec::with_capacity(partitions.len());
+        for chunk in partitions.chunks(PARTITIONS_PER_REQUEST_MAX) {
+            let query: Vec<String> =
+                chunk.iter().map(|it| format!("{}:{}", it.topic, it.partition)).collect();
+            let query = format!("/offsets?partitions={}", query.join(","));
+            let OffsetsResponse { offsets } =
+                self.call(&Call::get(group_path(group, &query))).await?.json()?;
+            committed.extend(offsets);
         }
-        Ok(found)
+        Ok(committed)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a cached topic stays valid. It is then looked up again, because it may have gained partitions.
-pub(super) const KNOWN_FOR: Duration = Duration::from_mins(5);
+pub(super) const METADATA_AGE_MAX: Duration = Duration::from_mins(5);
 
 /// A cache of topic metadata. Clones share the same cache.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub(super) struct MetadataCache {
 struct CachedTopic {
     /// The `host:port` of each partition's leader, if known.
     leaders: Vec<Option<String>>,
-    found: Instant,
+    loaded_at: Instant,
 }
 
 impl MetadataCache {
@@ -36,36 +36,44 @@ impl MetadataCache {
     /// Returns a topic's partition count. If the cache entry is missing or stale, reloads it along with the broker
     /// list.
     pub(super) async fn partitions(&self, topic: &TopicName) -> Result<u32, Error> {
-        if let Some(known) = self.topics().get(topic)
-            && known.found.elapsed() < KNOWN_FOR
+        if let Some(cached) = self.topics().get(topic)
+            && cached.loaded_at.elapsed() < METADATA_AGE_MAX
         {
-            return Ok(count(&known.leaders));
+            return Ok(partition_count(&cached.leaders));
         }
         let brokers = self.client.discover().await?;
         let view = self.client.describe(topic).await?;
         let address = |id: u64| brokers.iter().find(|broker| broker.id == id);
-        let leaders: Vec<Option<String>> =
-            view.partitions.iter().map(|at| Some(address(at.leader?)?.http.clone())).collect();
-        let partitions = count(&leaders);
-        self.topics().insert(topic.clone(), CachedTopic { leaders, found: Instant::now() });
+        let leaders: Vec<Option<String>> = view
+            .partitions
+            .iter()
+            .map(|partition| Some(address(partition.leader?)?.http.clone()))
+            .collect();
+        let partitions = partition_count(&leaders);
+        self.topics().insert(topic.clone(), CachedTopic { leaders, loaded_at: Instant::now() });
         Ok(partitions)
     }
 
     /// Returns the cached address of the partition's leader.
-    pub(super) fn leader(&self, topic: &TopicName, at: PartitionId) -> Option<String> {
+    pub(super) fn leader(&self, topic: &TopicName, partition: PartitionId) -> Option<String> {
         let topics = self.topics();
         let leaders = &topics.get(topic)?.leaders;
-        leaders.get(usize::try_from(at.0).ok()?)?.clone()
+        leaders.get(usize::try_from(partition.0).ok()?)?.clone()
     }
 
     /// Records the leader that a response reported. Pass `None` to forget the leader after a failed request.
-    pub(super) fn note(&self, topic: &TopicName, at: PartitionId, leader: Option<String>) {
+    pub(super) fn set_leader(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+        leader: Option<String>,
+    ) {
         let mut topics = self.topics();
-        let known = topics
+        let cached = topics
             .get_mut(topic)
-            .and_then(|known| known.leaders.get_mut(usize::try_from(at.0).ok()?));
-        if let Some(known) = known {
-            *known = leader;
+            .and_then(|cached| cached.leaders.get_mut(usize::try_from(partition.0).ok()?));
+        if let Some(cached) = cached {
+            *cached = leader;
         }
     }
 
@@ -74,6 +82,6 @@ impl MetadataCache {
     }
 }
 
-fn count(leaders: &[Option<String>]) -> u32 {
+fn partition_count(leaders: &[Option<String>]) -> u32 {
     u32::try_from(leaders.len()).expect("a topic has at most 1000 partitions")
 }

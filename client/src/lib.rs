@@ -62,18 +62,20 @@ mod users;
 
 pub use address::address;
 pub use brokers::{Handshake, MovePlan, MoveTo};
-pub use call::{Answer, Call};
+pub use call::{Call, CallResponse};
 pub use consumer::Consumer;
-pub use error::{Error, ErrorBody, NoAnswer, Obstacle};
+pub use error::{Error, ErrorBody, NoResponse, NoResponseCause};
 pub use group_admin::{Reset, ResetTo};
-pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, NewMember, Share};
+pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, MemberAssignment, NewMember};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
 pub use security::{Security, check_root_certificates, prepare_tls};
-pub use topics::{Acks, AppendAt, AppendDone, Ends, FetchAt, Fetched, NewTopic};
+pub use topics::{
+    Acks, AppendRequest, AppendResponse, FetchRequest, Fetched, NewTopic, OffsetRange,
+};
 
-pub use users::{AccessDecision, AccessRule, OwnedQuota, UserWanted};
+pub use users::{AccessDecision, AccessRule, QuotaEntry, UserUpdate};
 
 use bootstrap::Bootstrap;
 use parking_lot::RwLock;
@@ -86,12 +88,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call may be pending before the client sends a liveness probe to its broker. The interval doubles after
 /// each probe.
-const DOUBT_AFTER: Duration = Duration::from_secs(1);
+const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// The default timeout of a liveness probe. A broker that exceeds it is considered hung.
-const ALIVE_WITHIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum time that must remain to retry a rejected call, or a tenth of the call's timeout if that is less. A
 /// later retry would probably replace the broker's error with a timeout.
-const AGAIN_WITHIN_MAX: Duration = Duration::from_secs(1);
+const RETRY_MARGIN_MAX: Duration = Duration::from_secs(1);
 /// The initial and maximum delay between two rounds of attempts over all brokers. The delay doubles after each round.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
@@ -102,16 +104,16 @@ pub struct Client {
     /// The `host:port` of every known broker. The broker that responded most recently comes first.
     brokers: Arc<RwLock<Vec<String>>>,
     /// The addresses as the user specified them, for error messages.
-    named: String,
+    bootstrap_servers: String,
     timeout: Duration,
     security: Security,
     /// `http` or `https`.
     scheme: &'static str,
     /// Whether requests may go to any host: there is no password, connections are encrypted, or the user specified
     /// `http://`.
-    may_be_read: bool,
+    allows_remote_hosts: bool,
     /// Why no broker can be verified, on a machine without root certificates. Every call fails with it.
-    unverifiable: Option<String>,
+    root_certificate_error: Option<String>,
     /// How long a broker may take to show that it is up, before a slow call moves to another broker.
     probe_timeout: Duration,
 }
@@ -122,8 +124,8 @@ impl Client {
     /// `servers` lists one or more brokers of the cluster; see [`address()`] for the format. `timeout` limits each
     /// call, including its retries.
     pub fn new(servers: &[String], timeout: Duration) -> Self {
-        let open = Self::secured(servers, timeout, &Security::default());
-        open.expect("building a client without certificates cannot fail")
+        let client = Self::secured(servers, timeout, &Security::default());
+        client.expect("building a client without certificates cannot fail")
     }
 
     /// Creates a client for a cluster that requires TLS or authentication.
@@ -148,23 +150,24 @@ impl Client {
                 .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
         };
         let mut http = security.apply(builder(), is_encrypted)?.build();
-        let unverifiable = http.is_err().then(check_root_certificates).and_then(Result::err);
-        if unverifiable.is_some() {
+        let root_certificate_error =
+            http.is_err().then(check_root_certificates).and_then(Result::err);
+        if root_certificate_error.is_some() {
             http = security.apply(builder(), false)?.build();
         }
         let http = http.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))?;
         // An invalid address is reported when the client first tries to use it.
-        let bare = |server: &String| address(server).unwrap_or_else(|_wrong| server.clone());
+        let normalize = |server: &String| address(server).unwrap_or_else(|_invalid| server.clone());
         Ok(Self {
             http,
-            brokers: Arc::new(RwLock::new(servers.iter().map(bare).collect())),
-            named: servers.join(", "),
+            brokers: Arc::new(RwLock::new(servers.iter().map(normalize).collect())),
+            bootstrap_servers: servers.join(", "),
             timeout,
             security: security.clone(),
             scheme: if is_encrypted { "https" } else { "http" },
-            may_be_read: is_encrypted || security.user.is_none() || has_scheme("http:"),
-            unverifiable,
-            probe_timeout: ALIVE_WITHIN,
+            allows_remote_hosts: is_encrypted || security.user.is_none() || has_scheme("http:"),
+            root_certificate_error,
+            probe_timeout: PROBE_TIMEOUT,
         })
     }
 
@@ -186,7 +189,7 @@ impl Client {
     }
 
     /// Returns a copy of this client that uses `brokers` and `timeout`.
-    pub fn to(&self, brokers: &[String], timeout: Duration) -> Self {
+    pub fn with_brokers(&self, brokers: &[String], timeout: Duration) -> Self {
         let brokers = Arc::new(RwLock::new(brokers.to_vec()));
         Self { brokers, timeout, ..self.clone() }
     }
@@ -211,29 +214,29 @@ impl Client {
 
     /// Sends a request, and retries it after retriable errors until the client's timeout expires. Fails immediately if
     /// it cannot connect to any broker.
-    pub async fn call(&self, call: &Call) -> Result<Answer, Error> {
+    pub async fn call(&self, call: &Call) -> Result<CallResponse, Error> {
         self.call_within(call, self.timeout).await
     }
 
     /// Sends a request, and retries it after retriable errors until `timeout` expires. Fails immediately if it cannot
     /// connect to any broker.
-    pub async fn call_within(&self, call: &Call, timeout: Duration) -> Result<Answer, Error> {
+    pub async fn call_within(&self, call: &Call, timeout: Duration) -> Result<CallResponse, Error> {
         let deadline = Instant::now() + timeout;
-        let least = AGAIN_WITHIN_MAX.min(timeout / 10);
+        let retry_margin = RETRY_MARGIN_MAX.min(timeout / 10);
         let mut backoff = Backoff::default();
-        let mut told = None;
+        let mut previous = None;
         loop {
-            let refusal = match self.send(call, deadline).await {
-                Ok(answer) => return Ok(answer),
-                Err(refusal) => refusal.after(told.take(), call.is_repeatable()),
+            let error = match self.send(call, deadline).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error.with_previous(previous.take(), call.is_idempotent()),
             };
-            let again = refusal.worth_repeating() && !matches!(refusal, Error::Unreachable { .. });
-            let pause = backoff.next(refusal.retry_after());
-            if !again || Instant::now() + pause + least >= deadline {
-                return Err(refusal);
+            let should_retry = error.is_retriable() && !matches!(error, Error::Unreachable { .. });
+            let delay = backoff.next(error.retry_after());
+            if !should_retry || Instant::now() + delay + retry_margin >= deadline {
+                return Err(error);
             }
-            told = Some(refusal);
-            sleep(pause).await;
+            previous = Some(error);
+            sleep(delay).await;
         }
     }
 
@@ -241,98 +244,110 @@ impl Client {
     ///
     /// Tries each broker in turn while that is safe: either no broker can have received the request, or it is
     /// idempotent. Brokers that appear hung are tried again until `deadline`, because they may only be slow.
-    pub async fn send(&self, call: &Call, deadline: Instant) -> Result<Answer, Error> {
+    pub async fn send(&self, call: &Call, deadline: Instant) -> Result<CallResponse, Error> {
         loop {
-            let mut why = NoAnswer::from("no address was given".to_owned());
-            let mut one_hangs = false;
-            let brokers = self.order(call.first());
+            let mut last_reason = NoResponse::from("no address was given".to_owned());
+            let mut any_hung = false;
+            let brokers = self.broker_order(call.preferred_broker());
             // Abandon a hung broker only if there is another broker and the request is safe to repeat.
-            let may_leave = brokers.len() > 1 && call.is_repeatable();
+            let may_abandon = brokers.len() > 1 && call.is_idempotent();
             for broker in brokers {
-                let asked = self.ask(&broker, call, deadline);
-                let answered = tokio::select! {
-                    answered = asked => answered,
-                    () = self.hangs(&broker), if may_leave => {
-                        one_hangs = true;
-                        Err(Error::Lost(NoAnswer::silence(format!("{broker} does not respond"))))
+                let request = self.send_to(&broker, call, deadline);
+                let result = tokio::select! {
+                    result = request => result,
+                    () = self.wait_until_hung(&broker), if may_abandon => {
+                        any_hung = true;
+                        Err(Error::Lost(NoResponse::timed_out(format!("{broker} does not respond"))))
                     }
                 };
-                let refusal = match answered {
-                    Ok(answer) => {
+                let error = match result {
+                    Ok(response) => {
                         self.prefer(&broker);
-                        return Ok(answer);
+                        return Ok(response);
                     }
-                    Err(refusal) => refusal,
+                    Err(error) => error,
                 };
-                if refusal.speaks_of_the_broker() {
-                    self.pass_over(&broker);
+                if error.is_broker_specific() {
+                    self.demote(&broker);
                 }
-                why = match refusal.passed_over(call.is_repeatable()) {
+                last_reason = match error.into_skip_reason(call.is_idempotent()) {
                     Ok(reason) => reason,
-                    Err(refusal) => return Err(refusal),
+                    Err(error) => return Err(error),
                 };
             }
-            if !one_hangs || Instant::now() >= deadline {
-                return Err(Error::Unreachable { tried: self.named.clone(), why });
+            if !any_hung || Instant::now() >= deadline {
+                return Err(Error::Unreachable {
+                    tried: self.bootstrap_servers.clone(),
+                    why: last_reason,
+                });
             }
         }
     }
 
     /// Completes when a liveness probe of `broker` times out. A slow call is not abandoned while its broker responds to
     /// probes.
-    async fn hangs(&self, broker: &str) {
-        let mut after = DOUBT_AFTER;
+    async fn wait_until_hung(&self, broker: &str) {
+        let mut interval = PROBE_DELAY;
         loop {
-            sleep(after).await;
+            sleep(interval).await;
             // If the broker has no usable URL, the call has already failed and moved to the next broker.
             let Ok(url) = self.url(broker, "/livez") else { return };
-            let asked = self.http.get(url).send();
-            if timeout(self.probe_timeout, asked).await.is_err() {
+            let probe = self.http.get(url).send();
+            if timeout(self.probe_timeout, probe).await.is_err() {
                 return;
             }
-            after *= 2;
+            interval *= 2;
         }
     }
 
     /// Sends a request to one broker.
-    async fn ask(&self, broker: &str, call: &Call, deadline: Instant) -> Result<Answer, Error> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let url = self.url(broker, &call.target(left)).map_err(Error::NotSent)?;
-        let asked = async {
-            let response = self.http.execute(call.request(url)).await?;
+    async fn send_to(
+        &self,
+        broker: &str,
+        call: &Call,
+        deadline: Instant,
+    ) -> Result<CallResponse, Error> {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let url = self.url(broker, &call.target(remaining)).map_err(Error::NotSent)?;
+        let request = async {
+            let response = self.http.execute(call.build_request(url)).await?;
             let (status, headers) = (response.status(), response.headers().clone());
             let tls = response.extensions().get().cloned();
-            Ok(Answer::new(status, headers, response.bytes().await?).over(tls))
+            Ok(CallResponse::new(status, headers, response.bytes().await?).with_tls(tls))
         };
-        match timeout_at(deadline, asked).await {
+        match timeout_at(deadline, request).await {
             Err(_elapsed) => {
-                Err(Error::Lost(NoAnswer::silence(format!("{broker} did not respond in time"))))
+                Err(Error::Lost(NoResponse::timed_out(format!("{broker} did not respond in time"))))
             }
-            Ok(Err(error)) => Err(Error::of(broker, &error)),
-            Ok(Ok(answer)) if answer.status().is_success() => Ok(answer),
-            Ok(Ok(answer)) => Err(answer.refusal(broker, call)),
+            Ok(Err(error)) => Err(Error::from_reqwest(broker, &error)),
+            Ok(Ok(response)) if response.status().is_success() => Ok(response),
+            Ok(Ok(response)) => Err(response.to_error(broker, call)),
         }
     }
 
     /// Builds the URL of `target` on `broker`. Fails if the address is invalid, or if the request cannot be sent there
     /// securely.
-    fn url(&self, broker: &str, target: &str) -> Result<Url, NoAnswer> {
+    fn url(&self, broker: &str, target: &str) -> Result<Url, NoResponse> {
         let address = address(broker)?;
-        if let Some(why) = self.unverifiable.clone() {
-            return Err(NoAnswer { why, obstacle: Some(Obstacle::Certificate), before: None });
+        if let Some(reason) = self.root_certificate_error.clone() {
+            return Err(NoResponse {
+                why: reason,
+                obstacle: Some(NoResponseCause::Certificate),
+                before: None,
+            });
         }
-        if !self.may_be_read && !address::is_loopback(&address) {
-            let why =
+        if !self.allows_remote_hosts && !address::is_loopback(&address) {
+            let reason =
                 format!("the password would be sent to {address} over an unencrypted connection");
-            let obstacle = Some(Obstacle::ReadablePassword);
-            return Err(NoAnswer { why, obstacle, before: None });
+            let obstacle = Some(NoResponseCause::ReadablePassword);
+            return Err(NoResponse { why: reason, obstacle, before: None });
         }
         let url = Url::parse(&format!("{}://{address}{target}", self.scheme));
         url.map_err(|error| format!("{broker}: {error}").into())
     }
 
     /// Adds broker addresses to the client's list, skipping those that it already has.
-    pub fn learn(&self, addresses: impl IntoIterator<Item = String>) {
+    pub fn add_brokers(&self, addresses: impl IntoIterator<Item = String>) {
         let mut brokers = self.brokers.write();
         for address in addresses {
             if !brokers.contains(&address) {
@@ -341,27 +356,41 @@ impl Client {
         }
     }
 
-    fn order(&self, first: Option<&str>) -> Vec<String> {
+    fn broker_order(&self, preferred: Option<&str>) -> Vec<String> {
         let mut brokers = self.brokers.read().clone();
-        if let Some(first) = first {
-            brokers.retain(|broker| broker != first);
-            brokers.insert(0, first.to_owned());
+        if let Some(preferred) = preferred {
+            brokers.retain(|broker| broker != preferred);
+            brokers.insert(0, preferred.to_owned());
         }
         brokers
     }
 
     fn prefer(&self, broker: &str) {
         let mut brokers = self.brokers.write();
-        if let Some(at) = brokers.iter().position(|known| known == broker) {
-            brokers.swap(0, at);
+        if let Some(index) = brokers.iter().position(|known| known == broker) {
+            brokers.swap(0, index);
         }
     }
 
-    fn pass_over(&self, broker: &str) {
+    fn demote(&self, broker: &str) {
         let mut brokers = self.brokers.write();
         if brokers.first().is_some_and(|first| first == broker) {
             brokers.rotate_left(1);
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Client {
+    #[deprecated(note = "renamed to `with_brokers`")]
+    pub fn to(&self, brokers: &[String], timeout: Duration) -> Self {
+        self.with_brokers(brokers, timeout)
+    }
+
+    #[deprecated(note = "renamed to `add_brokers`")]
+    pub fn learn(&self, addresses: impl IntoIterator<Item = String>) {
+        self.add_brokers(addresses);
     }
 }
 
@@ -376,13 +405,22 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Returns the next delay. A delay requested by the broker (`asked`) takes precedence, but is capped at 1 s.
-    pub fn next(&mut self, asked: Option<Duration>) -> Duration {
-        let own = self.0;
-        self.0 = (own * 2).min(BACKOFF.1);
-        asked.map_or(own, |asked| asked.min(BACKOFF.1))
+    /// Returns the next delay. A delay requested by the broker (`requested`) takes precedence, but is capped at 1 s.
+    pub fn next(&mut self, requested: Option<Duration>) -> Duration {
+        let current = self.0;
+        self.0 = (current * 2).min(BACKOFF.1);
+        requested.map_or(current, |requested| requested.min(BACKOFF.1))
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AppendRequest as AppendAt, AppendResponse as AppendDone, CallResponse as Answer,
+    FetchRequest as FetchAt, MemberAssignment as Share, NoResponse as NoAnswer,
+    NoResponseCause as Obstacle, OffsetRange as Ends, QuotaEntry as OwnedQuota,
+    UserUpdate as UserWanted,
+};
 
 #[cfg(test)]
 mod tests {
@@ -399,50 +437,55 @@ mod tests {
     fn last_responding_broker_is_tried_first() {
         let client = client(&["a:1", "b:1", "c:1"]);
         client.prefer("c:1");
-        assert_eq!(client.order(None), ["c:1", "b:1", "a:1"]);
-        client.pass_over("c:1");
-        assert_eq!(client.order(None), ["b:1", "a:1", "c:1"]);
-        assert_eq!(client.order(Some("x:1")), ["x:1", "b:1", "a:1", "c:1"]);
+        assert_eq!(client.broker_order(None), ["c:1", "b:1", "a:1"]);
+        client.demote("c:1");
+        assert_eq!(client.broker_order(None), ["b:1", "a:1", "c:1"]);
+        assert_eq!(client.broker_order(Some("x:1")), ["x:1", "b:1", "a:1", "c:1"]);
     }
 
     #[test]
     fn discovered_brokers_are_deduplicated() {
         let client = client(&["a:1"]);
-        client.learn(["a:1".to_owned(), "b:1".to_owned()]);
-        assert_eq!(client.order(None), ["a:1", "b:1"]);
+        client.add_brokers(["a:1".to_owned(), "b:1".to_owned()]);
+        assert_eq!(client.broker_order(None), ["a:1", "b:1"]);
     }
 
     #[test]
     fn retry_backoff_grows_up_to_a_limit() {
         let mut backoff = Backoff::default();
-        let pauses: Vec<_> = (0..7).map(|_| backoff.next(None).as_millis()).collect();
-        assert_eq!(pauses, [50, 100, 200, 400, 800, 1000, 1000]);
-        let asked = Some(Duration::from_mins(1));
-        assert_eq!(backoff.next(asked), Duration::from_secs(1));
+        let delays: Vec<_> = (0..7).map(|_| backoff.next(None).as_millis()).collect();
+        assert_eq!(delays, [50, 100, 200, 400, 800, 1000, 1000]);
+        let requested = Some(Duration::from_mins(1));
+        assert_eq!(backoff.next(requested), Duration::from_secs(1));
     }
 
     #[tokio::test]
     async fn client_skips_a_hung_broker_and_retries_it_later() {
-        let (hangs, lives) = (listen().await, listen().await);
-        let servers = [&hangs, &lives].map(|listener| listener.local_addr().unwrap().to_string());
+        let (hung, live) = (listen().await, listen().await);
+        let servers = [&hung, &live].map(|listener| listener.local_addr().unwrap().to_string());
         let client = Client::new(&servers, Duration::from_mins(5));
-        let answering = async {
+        let serve = async {
             // At first this broker hangs too: it responds to neither the call nor the liveness probe.
-            let _unanswered = [lives.accept().await.unwrap(), lives.accept().await.unwrap()];
+            let _ignored = [live.accept().await.unwrap(), live.accept().await.unwrap()];
             loop {
-                let (mut socket, _) = lives.accept().await.unwrap();
-                let mut head = [0; 1024];
-                assert!(socket.read(&mut head).await.unwrap() > 0);
-                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}";
-                socket.write_all(answer).await.unwrap();
+                let (mut socket, _) = live.accept().await.unwrap();
+                let mut request = [0; 1024];
+                assert!(socket.read(&mut request).await.unwrap() > 0);
+                let response =
+                    b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}";
+                socket.write_all(response).await.unwrap();
             }
         };
         let call = Call::get("/v1/cluster");
         tokio::select! {
-            answer = client.call(&call) => assert_eq!(answer.unwrap().body(), "{}"),
-            () = answering => {}
+            response = client.call(&call) => assert_eq!(response.unwrap().body(), "{}"),
+            () = serve => {}
         }
-        assert_eq!(client.order(None)[0], servers[1], "the responding broker is tried first");
+        assert_eq!(
+            client.broker_order(None)[0],
+            servers[1],
+            "the responding broker is tried first"
+        );
     }
 
     async fn listen() -> TcpListener {
@@ -454,48 +497,48 @@ mod tests {
         let listener = listen().await;
         let server = listener.local_addr().unwrap().to_string();
         let client = Client::new(&[server], Duration::from_secs(1));
-        let answering = async {
+        let serve = async {
             let (mut socket, _) = listener.accept().await.unwrap();
-            let mut head = [0; 1024];
-            assert!(socket.read(&mut head).await.unwrap() > 0);
+            let mut request = [0; 1024];
+            assert!(socket.read(&mut request).await.unwrap() > 0);
             let body = r#"{"error_code":50305,"message":"no quorum","retriable":true}"#;
             let length = body.len();
-            let answer = format!("HTTP/1.1 503 \r\ncontent-length: {length}\r\n\r\n{body}");
-            socket.write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 503 \r\ncontent-length: {length}\r\n\r\n{body}");
+            socket.write_all(response.as_bytes()).await.unwrap();
             // The retry gets no response.
             std::future::pending::<()>().await;
         };
         let call = Call::get("/v1/cluster");
         tokio::select! {
-            answer = client.call(&call) => assert_eq!(answer.unwrap_err().to_string(), "no quorum"),
-            () = answering => {}
+            response = client.call(&call) => assert_eq!(response.unwrap_err().to_string(), "no quorum"),
+            () = serve => {}
         }
     }
 
     #[tokio::test]
     async fn plaintext_password_requires_loopback_or_explicit_http() {
-        let user = Security::user_of("alice:secret");
+        let user = Security::parse_credentials("alice:secret");
         let security = Security { user, ..Security::default() };
-        let open = |server: &str| {
+        let connect = |server: &str| {
             Client::secured(&[server.to_owned()], Duration::from_secs(1), &security).unwrap()
         };
-        let client = open("a.example:8080");
-        let refused = client.url("a.example:8080", "/livez").unwrap_err();
-        assert_eq!(refused.obstacle, Some(Obstacle::ReadablePassword));
+        let client = connect("a.example:8080");
+        let rejection = client.url("a.example:8080", "/livez").unwrap_err();
+        assert_eq!(rejection.obstacle, Some(NoResponseCause::ReadablePassword));
         let error = client.call(&Call::get("/v1/cluster")).await.unwrap_err();
-        assert_eq!(error.obstacle(), Some(Obstacle::ReadablePassword));
-        assert!(!error.is_passing(), "a retry does not help");
+        assert_eq!(error.no_response_cause(), Some(NoResponseCause::ReadablePassword));
+        assert!(!error.is_transient(), "a retry does not help");
         client.url("localhost:8080", "/livez").unwrap();
-        open("http://a.example:8080").url("a.example:8080", "/livez").unwrap();
+        connect("http://a.example:8080").url("a.example:8080", "/livez").unwrap();
         // A cluster reached through a loopback address may advertise remote brokers.
-        open("127.0.0.1:8080").url("b.example:8080", "/livez").unwrap_err();
+        connect("127.0.0.1:8080").url("b.example:8080", "/livez").unwrap_err();
     }
 
     #[tokio::test]
     async fn closed_connection_is_distinguished_from_refused_connection() {
         let listener = listen().await;
         let server = listener.local_addr().unwrap().to_string();
-        let ending = async {
+        let close_connections = async {
             loop {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 assert!(socket.read(&mut [0; 1024]).await.unwrap() > 0);
@@ -503,10 +546,10 @@ mod tests {
         };
         let client = client(&[&server]);
         tokio::select! {
-            answer = client.cluster() => {
-                assert_eq!(answer.unwrap_err().obstacle(), Some(Obstacle::NotHttp));
+            result = client.cluster() => {
+                assert_eq!(result.unwrap_err().no_response_cause(), Some(NoResponseCause::NotHttp));
             }
-            () = ending => {}
+            () = close_connections => {}
         }
     }
 
@@ -515,7 +558,7 @@ mod tests {
         let client = client(&["127.0.0.1:1"]);
         let error = client.call(&Call::get("/v1/cluster")).await.unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
-        assert_eq!(error.obstacle(), None, "the port is closed");
+        assert_eq!(error.no_response_cause(), None, "the port is closed");
         assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
     }
 }

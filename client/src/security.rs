@@ -22,9 +22,9 @@ pub struct Security {
 impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.user.as_ref().map(|(name, _)| name);
-        let has_authority = self.authority.is_some();
+        let has_ca = self.authority.is_some();
         f.debug_struct("Security")
-            .field("authority", &has_authority)
+            .field("authority", &has_ca)
             .field("user", &user)
             .finish_non_exhaustive()
     }
@@ -32,7 +32,7 @@ impl fmt::Debug for Security {
 
 impl Security {
     /// Parses a `NAME:PASSWORD` line into a user name and a password.
-    pub fn user_of(line: &str) -> Option<(String, String)> {
+    pub fn parse_credentials(line: &str) -> Option<(String, String)> {
         let (name, password) = line.trim_end_matches(['\r', '\n']).split_once(':')?;
         (!name.is_empty()).then(|| (name.to_owned(), password.to_owned()))
     }
@@ -44,13 +44,14 @@ impl Security {
         is_encrypted: bool,
     ) -> Result<ClientBuilder, Error> {
         prepare_tls();
-        let wrong = |error: reqwest::Error| Error::NotSent(format!("certificates: {error}").into());
+        let certificate_error =
+            |error: reqwest::Error| Error::NotSent(format!("certificates: {error}").into());
         let builder = match &self.authority {
             Some(pem) => {
-                let certificates = Certificate::from_pem_bundle(pem).map_err(wrong)?;
+                let certificates = Certificate::from_pem_bundle(pem).map_err(certificate_error)?;
                 if certificates.is_empty() {
-                    let why = "the CA bundle contains no certificate".to_owned();
-                    return Err(Error::NotSent(why.into()));
+                    let reason = "the CA bundle contains no certificate".to_owned();
+                    return Err(Error::NotSent(reason.into()));
                 }
                 builder.tls_certs_only(certificates)
             }
@@ -59,7 +60,9 @@ impl Security {
             None => builder.tls_certs_only([]),
         };
         let builder = match &self.certificate {
-            Some(pem) => builder.identity(reqwest::Identity::from_pem(pem).map_err(wrong)?),
+            Some(pem) => {
+                builder.identity(reqwest::Identity::from_pem(pem).map_err(certificate_error)?)
+            }
             None => builder,
         };
         let Some((name, password)) = &self.user else { return Ok(builder) };
@@ -67,6 +70,15 @@ impl Security {
         let mut value = HeaderValue::from_str(&value).expect("base64 is valid in a header");
         value.set_sensitive(true);
         Ok(builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)])))
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Security {
+    #[deprecated(note = "renamed to `parse_credentials`")]
+    pub fn user_of(line: &str) -> Option<(String, String)> {
+        Self::parse_credentials(line)
     }
 }
 
@@ -107,13 +119,13 @@ mod tests {
 
     #[test]
     fn a_password_is_never_printed() {
-        let user = Security::user_of("alice:a:b\n");
+        let user = Security::parse_credentials("alice:a:b\n");
         assert_eq!(user, Some(("alice".to_owned(), "a:b".to_owned())));
         let security = Security { user, ..Security::default() };
         assert_eq!(
             format!("{security:?}"),
             "Security { authority: false, user: Some(\"alice\"), .. }"
         );
-        assert_eq!(Security::user_of("alice"), None);
+        assert_eq!(Security::parse_credentials("alice"), None);
     }
 }

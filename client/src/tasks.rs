@@ -10,36 +10,36 @@ use tokio_util::task::TaskTracker;
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     tracker: TaskTracker,
-    stop: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 impl Tasks {
     /// Returns the token that is cancelled when the tasks must stop.
-    pub(crate) fn stopping(&self) -> &CancellationToken {
-        &self.stop
+    pub(crate) fn shutdown_token(&self) -> &CancellationToken {
+        &self.shutdown
     }
 
     /// Spawns a task that runs until it finishes, or until its next await point after cancellation.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
+        let shutdown = self.shutdown.clone();
         self.tracker.spawn(async move {
-            stop.run_until_cancelled_owned(task).await;
+            shutdown.run_until_cancelled_owned(task).await;
         });
     }
 
-    /// Spawns a task that is not cancelled automatically. It must watch [`Tasks::stopping`] itself.
-    pub(crate) fn spawn_to_end(&self, task: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns a task that is not cancelled automatically. It must watch [`Tasks::shutdown_token`] itself.
+    pub(crate) fn spawn_graceful(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn(task);
     }
 
-    /// Cancels all tasks and waits for them to finish, for at most the timeout `patience`.
-    pub(crate) async fn close(&self, patience: Duration) {
-        self.stop.cancel();
+    /// Cancels all tasks and waits for them to finish, for at most `grace_period`.
+    pub(crate) async fn close(&self, grace_period: Duration) {
+        self.shutdown.cancel();
         self.tracker.close();
-        if timeout(patience, self.tracker.wait()).await.is_err() {
+        if timeout(grace_period, self.tracker.wait()).await.is_err() {
             tracing::warn!(
                 tasks = self.tracker.len(),
-                "tasks are still running after {patience:?}"
+                "tasks are still running after {grace_period:?}"
             );
         }
     }

@@ -1,6 +1,6 @@
 //! Calls for the cluster, its topics and their records, with their request and response types.
 
-use super::call::server_patience;
+use super::call::server_timeout;
 use super::{Call, Client, Error};
 use bytes::Bytes;
 use protocol::api::{BrokerView, ClusterView, HealthView, SettingView, TopicSummary, TopicView};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// The timeout of a lookup that only adds detail to an error.
-const LOOK_MAX: Duration = Duration::from_secs(2);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic to create.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -30,13 +30,13 @@ pub struct NewTopic {
 
 /// A response that lists settings.
 #[derive(Deserialize)]
-struct Settings {
+struct SettingsResponse {
     config: Vec<SettingView>,
 }
 
 /// The target and options of an append request.
 #[derive(Debug, Clone)]
-pub struct AppendAt<'a> {
+pub struct AppendRequest<'a> {
     /// The topic to append to.
     pub topic: &'a TopicName,
     /// The partition to append to.
@@ -52,7 +52,7 @@ pub struct AppendAt<'a> {
 
 /// The source and options of a fetch request.
 #[derive(Debug, Clone)]
-pub struct FetchAt<'a> {
+pub struct FetchRequest<'a> {
     /// The topic to read from.
     pub topic: &'a TopicName,
     /// The partition to read from.
@@ -82,7 +82,7 @@ pub struct Fetched {
 
 /// The log start offset and high watermark of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ends {
+pub struct OffsetRange {
     /// The first offset that can be read.
     #[serde(rename = "log_start_offset")]
     pub log_start: u64,
@@ -115,15 +115,15 @@ impl Acks {
 
 /// The result of a successful append request.
 #[derive(Debug, Clone)]
-pub struct AppendDone {
+pub struct AppendResponse {
     /// The offset of the batch's first record. It is not reported with [`Acks::None`].
     pub base_offset: Option<u64>,
     /// The `host:port` of the partition's leader, if the response includes it.
     pub leader: Option<String>,
 }
 
-fn partition(topic: &TopicName, partition: PartitionId, what: &str) -> String {
-    format!("/v1/topics/{topic}/partitions/{partition}{what}")
+fn partition_path(topic: &TopicName, partition: PartitionId, suffix: &str) -> String {
+    format!("/v1/topics/{topic}/partitions/{partition}{suffix}")
 }
 
 impl Client {
@@ -139,39 +139,39 @@ impl Client {
 
     /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support.
     pub async fn finalize(&self) -> Result<ClusterView, Error> {
-        self.call(&Call::new(Method::POST, "/v1/cluster/finalize").timed()).await?.json()
+        self.call(&Call::new(Method::POST, "/v1/cluster/finalize").forward_timeout()).await?.json()
     }
 
     /// Lists all brokers and adds their addresses to the client, so that it can fail over to any of them.
     pub async fn discover(&self) -> Result<Vec<BrokerView>, Error> {
         #[derive(Deserialize)]
-        struct Brokers {
+        struct BrokersResponse {
             brokers: Vec<BrokerView>,
         }
-        let Brokers { brokers } = self.call(&Call::get("/v1/brokers")).await?.json()?;
-        self.learn(brokers.iter().map(|broker| broker.http.clone()));
+        let BrokersResponse { brokers } = self.call(&Call::get("/v1/brokers")).await?.json()?;
+        self.add_brokers(brokers.iter().map(|broker| broker.http.clone()));
         Ok(brokers)
     }
 
     /// Allocates a producer ID and epoch for idempotent appends.
     pub async fn new_producer(&self) -> Result<(i64, i16), Error> {
         #[derive(Deserialize)]
-        struct Identity {
+        struct ProducerIdResponse {
             producer_id: i64,
             epoch: i16,
         }
         let call = Call::new(Method::POST, "/v1/producers").repeatable();
-        let Identity { producer_id, epoch } = self.call(&call).await?.json()?;
+        let ProducerIdResponse { producer_id, epoch } = self.call(&call).await?.json()?;
         Ok((producer_id, epoch))
     }
 
     /// Lists all topics.
     pub async fn topics(&self) -> Result<Vec<TopicSummary>, Error> {
         #[derive(Deserialize)]
-        struct Topics {
+        struct TopicsResponse {
             topics: Vec<TopicSummary>,
         }
-        let Topics { topics } = self.call(&Call::get("/v1/topics")).await?.json()?;
+        let TopicsResponse { topics } = self.call(&Call::get("/v1/topics")).await?.json()?;
         Ok(topics)
     }
 
@@ -184,16 +184,17 @@ impl Client {
     pub async fn create(
         &self,
         topic: &TopicName,
-        new: &NewTopic,
+        new_topic: &NewTopic,
     ) -> Result<(bool, TopicSummary), Error> {
-        let call = Call::new(Method::PUT, format!("/v1/topics/{topic}")).json(new).timed();
-        let answer = self.call(&call).await?;
-        Ok((answer.is_created(), answer.json()?))
+        let call =
+            Call::new(Method::PUT, format!("/v1/topics/{topic}")).json(new_topic).forward_timeout();
+        let response = self.call(&call).await?;
+        Ok((response.is_created(), response.json()?))
     }
 
     /// Deletes a topic.
     pub async fn delete(&self, topic: &TopicName) -> Result<(), Error> {
-        let call = Call::new(Method::DELETE, format!("/v1/topics/{topic}")).timed();
+        let call = Call::new(Method::DELETE, format!("/v1/topics/{topic}")).forward_timeout();
         self.call(&call).await.map(drop)
     }
 
@@ -204,14 +205,15 @@ impl Client {
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Vec<SettingView>, Error> {
         let target = format!("/v1/topics/{topic}/config");
-        let answer = self.call(&Call::new(Method::PATCH, target).json(changes).timed()).await?;
-        answer.json().map(|Settings { config }| config)
+        let response =
+            self.call(&Call::new(Method::PATCH, target).json(changes).forward_timeout()).await?;
+        response.json().map(|SettingsResponse { config }| config)
     }
 
     /// Returns the cluster-wide settings that can be changed at run time.
     pub async fn cluster_config(&self) -> Result<Vec<SettingView>, Error> {
-        let answer = self.call(&Call::get("/v1/cluster/config")).await?;
-        answer.json().map(|Settings { config }| config)
+        let response = self.call(&Call::get("/v1/cluster/config")).await?;
+        response.json().map(|SettingsResponse { config }| config)
     }
 
     /// Changes cluster-wide settings at run time. `Some` sets a value, and `None` restores the default.
@@ -220,26 +222,27 @@ impl Client {
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<Vec<SettingView>, Error> {
         let call = Call::new(Method::PATCH, "/v1/cluster/config").json(changes).repeatable();
-        self.call(&call.timed()).await?.json().map(|Settings { config }| config)
+        self.call(&call.forward_timeout()).await?.json().map(|SettingsResponse { config }| config)
     }
 
     /// Increases a topic's partition count to `partitions`.
     pub async fn grow(&self, topic: &TopicName, partitions: u32) -> Result<TopicSummary, Error> {
         let change = serde_json::json!({ "partitions": partitions });
         let call = Call::new(Method::PATCH, format!("/v1/topics/{topic}")).json(&change);
-        self.call(&call.timed()).await?.json()
+        self.call(&call.forward_timeout()).await?.json()
     }
 
     /// Advances a partition's log start offset to `before`, which removes the earlier records.
     pub async fn trim(
         &self,
         topic: &TopicName,
-        at: PartitionId,
+        partition_id: PartitionId,
         before: u64,
-    ) -> Result<Ends, Error> {
+    ) -> Result<OffsetRange, Error> {
         let change = serde_json::json!({ "offset": before });
-        let call = Call::new(Method::POST, partition(topic, at, "/trim")).json(&change);
-        self.call(&call.timed()).await?.json()
+        let call =
+            Call::new(Method::POST, partition_path(topic, partition_id, "/trim")).json(&change);
+        self.call(&call.forward_timeout()).await?.json()
     }
 
     /// Appends batches that [`Client::fetch`] returned from another log, preserving their offsets. Batches that the
@@ -247,47 +250,59 @@ impl Client {
     pub async fn copy(
         &self,
         topic: &TopicName,
-        at: PartitionId,
+        partition_id: PartitionId,
         batches: Bytes,
-    ) -> Result<Ends, Error> {
-        let call = Call::new(Method::POST, partition(topic, at, "/copy"));
+    ) -> Result<OffsetRange, Error> {
+        let call = Call::new(Method::POST, partition_path(topic, partition_id, "/copy"));
         self.call(&call.body(RECORD_BATCH, batches).repeatable()).await?.json()
     }
 
     /// Returns a partition's log start offset and high watermark. The read is linearizable, so it reflects all earlier
     /// acknowledged writes.
-    pub async fn ends(&self, topic: &TopicName, at: PartitionId) -> Result<Ends, Error> {
-        let target = partition(topic, at, "?read=linearizable");
-        let answer = match self.call(&Call::new(Method::HEAD, target)).await {
-            Ok(answer) => answer,
-            Err(error) => return Err(self.with_reason(error, topic, at).await),
+    pub async fn offset_range(
+        &self,
+        topic: &TopicName,
+        partition_id: PartitionId,
+    ) -> Result<OffsetRange, Error> {
+        let target = partition_path(topic, partition_id, "?read=linearizable");
+        let response = match self.call(&Call::new(Method::HEAD, target)).await {
+            Ok(response) => response,
+            Err(error) => return Err(self.with_reason(error, topic, partition_id).await),
         };
-        Ok(Ends {
-            log_start: answer.number("log-start-offset")?,
-            high_watermark: answer.number("high-watermark")?,
+        Ok(OffsetRange {
+            log_start: response.header_u64("log-start-offset")?,
+            high_watermark: response.header_u64("high-watermark")?,
         })
     }
 
-    /// Adds a cause to the error of an `ends` call, whose HEAD response has no body to explain it. The usual cause is
+    /// Adds a cause to the error of an `offset_range` call, whose HEAD response has no body to explain it. The usual cause is
     /// that the partition has no leader.
-    async fn with_reason(&self, mut error: Error, topic: &TopicName, at: PartitionId) -> Error {
-        if !error.is_passing() {
+    async fn with_reason(
+        &self,
+        mut error: Error,
+        topic: &TopicName,
+        partition: PartitionId,
+    ) -> Error {
+        if !error.is_transient() {
             return error;
         }
         let call = Call::get(format!("/v1/topics/{topic}"));
-        let answer = self.send(&call, Instant::now() + LOOK_MAX).await;
-        let view = answer.and_then(|answer| answer.json::<TopicView>());
-        let is_led = view.map_or(true, |view| {
-            view.partitions.iter().any(|it| it.partition == at.0 && it.leader.is_some())
+        let response = self.send(&call, Instant::now() + DIAGNOSIS_TIMEOUT).await;
+        let view = response.and_then(|response| response.json::<TopicView>());
+        let has_leader = view.map_or(true, |view| {
+            view.partitions.iter().any(|it| it.partition == partition.0 && it.leader.is_some())
         });
-        if is_led {
+        if has_leader {
             return error;
         }
-        let why = format!("{topic}-{at} has no leader that can reach a majority of its replicas");
+        let reason =
+            format!("{topic}-{partition} has no leader that can reach a majority of its replicas");
         if let Error::Refused { error, .. } = &mut error {
-            error.message = why;
-        } else if let Error::Unreachable { why: lost, .. } | Error::Lost(lost) = &mut error {
-            lost.before = Some(why);
+            error.message = reason;
+        } else if let Error::Unreachable { why: no_response, .. } | Error::Lost(no_response) =
+            &mut error
+        {
+            no_response.before = Some(reason);
         }
         error
     }
@@ -297,68 +312,87 @@ impl Client {
     pub async fn offset_at(
         &self,
         topic: &TopicName,
-        at: PartitionId,
+        partition_id: PartitionId,
         timestamp: i64,
     ) -> Result<u64, Error> {
         #[derive(Deserialize)]
         struct Page {
-            records: Vec<At>,
+            records: Vec<RecordOffset>,
         }
         #[derive(Deserialize)]
-        struct At {
+        struct RecordOffset {
             offset: u64,
         }
         let query = format!("/records?offset=@{timestamp}&max_records=1&max_bytes=1&wait_ms=0");
-        let answer = self.call(&Call::get(partition(topic, at, &query))).await?;
-        let page: Page = answer.json()?;
+        let response = self.call(&Call::get(partition_path(topic, partition_id, &query))).await?;
+        let page: Page = response.json()?;
         match page.records.first() {
             Some(record) => Ok(record.offset),
-            None => answer.number("next-offset"),
+            None => response.header_u64("next-offset"),
         }
     }
 
     /// Appends one batch, without retrying.
     pub async fn append(
         &self,
-        at: AppendAt<'_>,
+        request: AppendRequest<'_>,
         batch: Bytes,
         deadline: Instant,
-    ) -> Result<AppendDone, Error> {
+    ) -> Result<AppendResponse, Error> {
         #[derive(Deserialize)]
-        struct Appended {
-            offsets: Vec<First>,
+        struct AppendBody {
+            offsets: Vec<FirstRecord>,
         }
         #[derive(Deserialize)]
-        struct First {
+        struct FirstRecord {
             offset: Option<u64>,
         }
         // The broker times out slightly before the client, so that the client receives the broker's error.
-        let left = deadline.saturating_duration_since(Instant::now());
-        let timeout = server_patience(left).as_millis();
-        let query = format!("/records?acks={}&timeout_ms={timeout}", at.acks.as_str());
-        let call = Call::new(Method::POST, partition(at.topic, at.partition, &query))
-            .body(RECORD_BATCH, batch)
-            .only_if_last(at.after)
-            .ask_first(at.leader);
-        let answer = self.send(&call, deadline).await?;
-        let Appended { offsets } = answer.json()?;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let timeout = server_timeout(remaining).as_millis();
+        let query = format!("/records?acks={}&timeout_ms={timeout}", request.acks.as_str());
+        let call =
+            Call::new(Method::POST, partition_path(request.topic, request.partition, &query))
+                .body(RECORD_BATCH, batch)
+                .only_if_last(request.after)
+                .prefer_broker(request.leader);
+        let response = self.send(&call, deadline).await?;
+        let AppendBody { offsets } = response.json()?;
         let base_offset = offsets.first().and_then(|first| first.offset);
-        Ok(AppendDone { base_offset, leader: answer.leader() })
+        Ok(AppendResponse { base_offset, leader: response.leader() })
     }
 
     /// Fetches batches from one partition. Fails over to other brokers, but does not retry error responses.
-    pub async fn fetch(&self, at: FetchAt<'_>, deadline: Instant) -> Result<Fetched, Error> {
-        let (offset, bytes_max, wait) = (at.offset, at.bytes_max, at.wait.as_millis());
+    pub async fn fetch(
+        &self,
+        request: FetchRequest<'_>,
+        deadline: Instant,
+    ) -> Result<Fetched, Error> {
+        let (offset, bytes_max, wait) =
+            (request.offset, request.bytes_max, request.wait.as_millis());
         let query = format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}");
-        let call = Call::get(partition(at.topic, at.partition, &query))
+        let call = Call::get(partition_path(request.topic, request.partition, &query))
             .accept(RECORD_BATCH)
-            .ask_first(at.leader);
-        let answer = self.send(&call, deadline).await?;
+            .prefer_broker(request.leader);
+        let response = self.send(&call, deadline).await?;
         Ok(Fetched {
-            log_start: answer.number("log-start-offset")?,
-            next: answer.number("next-offset")?,
-            leader: answer.leader(),
-            batches: answer.body().clone(),
+            log_start: response.header_u64("log-start-offset")?,
+            next: response.header_u64("next-offset")?,
+            leader: response.leader(),
+            batches: response.body().clone(),
         })
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Client {
+    #[deprecated(note = "renamed to `offset_range`")]
+    pub async fn ends(
+        &self,
+        topic: &TopicName,
+        partition_id: PartitionId,
+    ) -> Result<OffsetRange, Error> {
+        self.offset_range(topic, partition_id).await
     }
 }

@@ -39,7 +39,7 @@ pub struct AccessDecision {
 
 /// The quota of a user, client ID or IP address. Each broker enforces the rates separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnedQuota {
+pub struct QuotaEntry {
     /// The user name, or `*` for the default quota of users without their own.
     pub user: Option<String>,
     /// The client ID, as sent in the Kafka protocol.
@@ -61,7 +61,7 @@ pub struct OwnedQuota {
 
 /// The desired settings of a user. Fields that are `None` stay unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize)]
-pub struct UserWanted {
+pub struct UserUpdate {
     /// The password to set for the user.
     pub password: Option<String>,
     /// Whether the user is an administrator, with all permissions.
@@ -76,12 +76,12 @@ struct CreateTokenResponse {
 }
 
 #[derive(Deserialize)]
-struct Quotas {
-    quotas: Vec<OwnedQuota>,
+struct QuotasResponse {
+    quotas: Vec<QuotaEntry>,
 }
 
 #[derive(Deserialize)]
-struct Users {
+struct UsersResponse {
     users: Vec<UserView>,
 }
 
@@ -93,13 +93,13 @@ struct AclListResponse {
 impl Client {
     /// Lists the users.
     pub async fn users(&self) -> Result<Vec<UserView>, Error> {
-        let Users { users } = self.call(&Call::get("/v1/users")).await?.json()?;
+        let UsersResponse { users } = self.call(&Call::get("/v1/users")).await?.json()?;
         Ok(users)
     }
 
     /// Creates or updates a user.
-    pub async fn set_user(&self, name: &str, wanted: &UserWanted) -> Result<(), Error> {
-        let call = Call::new(Method::PUT, format!("/v1/users/{}", segment(name))).json(wanted);
+    pub async fn set_user(&self, name: &str, update: &UserUpdate) -> Result<(), Error> {
+        let call = Call::new(Method::PUT, format!("/v1/users/{}", segment(name))).json(update);
         self.call(&call.repeatable()).await.map(drop)
     }
 
@@ -107,9 +107,9 @@ impl Client {
     pub async fn set_user_without_password(
         &self,
         name: &str,
-        wanted: &UserWanted,
+        update: &UserUpdate,
     ) -> Result<(), Error> {
-        let UserWanted { password, admin, roles } = wanted;
+        let UserUpdate { password, admin, roles } = update;
         let body = serde_json::json!({
             "password": password, "admin": admin, "roles": roles, "no_password": true,
         });
@@ -119,16 +119,16 @@ impl Client {
 
     /// Creates a token for a user that expires after `seconds`, or never if that is `None`. Returns the token's secret,
     /// which cannot be retrieved later.
-    pub async fn make_token(
+    pub async fn create_token(
         &self,
         user: &str,
         name: &str,
         seconds: Option<u64>,
     ) -> Result<String, Error> {
-        let wanted = serde_json::json!({ "name": name, "expires_in_seconds": seconds });
+        let body = serde_json::json!({ "name": name, "expires_in_seconds": seconds });
         let path = format!("/v1/users/{}/tokens", segment(user));
-        let made = self.call(&Call::new(Method::POST, path).json(&wanted)).await?;
-        made.json().map(|CreateTokenResponse { token }| token)
+        let response = self.call(&Call::new(Method::POST, path).json(&body)).await?;
+        response.json().map(|CreateTokenResponse { token }| token)
     }
 
     /// Removes a token of a user.
@@ -155,19 +155,19 @@ impl Client {
         add: &[AccessRule],
         remove: &[AccessRule],
     ) -> Result<(), Error> {
-        let wanted = serde_json::json!({ "add": add, "remove": remove });
-        let call = Call::new(Method::POST, "/v1/acls").json(&wanted).repeatable();
+        let body = serde_json::json!({ "add": add, "remove": remove });
+        let call = Call::new(Method::POST, "/v1/acls").json(&body).repeatable();
         self.call(&call).await.map(drop)
     }
 
     /// Lists the quotas.
-    pub async fn quotas(&self) -> Result<Vec<OwnedQuota>, Error> {
-        let Quotas { quotas } = self.call(&Call::get("/v1/quotas")).await?.json()?;
+    pub async fn quotas(&self) -> Result<Vec<QuotaEntry>, Error> {
+        let QuotasResponse { quotas } = self.call(&Call::get("/v1/quotas")).await?.json()?;
         Ok(quotas)
     }
 
     /// Sets a quota, or removes it if it has no limits.
-    pub async fn set_quota(&self, quota: &OwnedQuota) -> Result<(), Error> {
+    pub async fn set_quota(&self, quota: &QuotaEntry) -> Result<(), Error> {
         let call = Call::new(Method::PUT, "/v1/quotas").json(quota).repeatable();
         self.call(&call).await.map(drop)
     }
@@ -182,5 +182,19 @@ impl Client {
         let (user, name) = (segment(user), segment(name));
         let query = format!("user={user}&operation={operation}&resource={resource}&name={name}");
         self.call(&Call::get(format!("/v1/acls/check?{query}"))).await?.json()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Client {
+    #[deprecated(note = "renamed to `create_token`")]
+    pub async fn make_token(
+        &self,
+        user: &str,
+        name: &str,
+        seconds: Option<u64>,
+    ) -> Result<String, Error> {
+        self.create_token(user, name, seconds).await
     }
 }

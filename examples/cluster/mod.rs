@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each example uses only part of this module")]
 
 use client::{Client, NewTopic, TopicName};
-use server::config::{Config, Founder, KafkaListener};
+use server::config::{Config, InitialMember, KafkaListener};
 use server::{Server, free_port};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,15 +16,17 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The time limit for a whole example.
-const DEADLINE: Duration = Duration::from_mins(2);
+const EXAMPLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// The timeout for the cluster to form and for client calls, followed by the interval between readiness checks.
-const PATIENCE: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs an example with a time limit and converts its result into an exit code.
 pub(crate) async fn run(example: impl Future<Output = Outcome<()>>) -> ExitCode {
-    let done = timeout(DEADLINE, example).await;
-    match done.unwrap_or_else(|_late| Err(format!("not done within {DEADLINE:?}").into())) {
+    let result = timeout(EXAMPLE_TIMEOUT, example).await;
+    match result
+        .unwrap_or_else(|_elapsed| Err(format!("not done within {EXAMPLE_TIMEOUT:?}").into()))
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("FAILED: {error}");
@@ -35,9 +37,9 @@ pub(crate) async fn run(example: impl Future<Output = Outcome<()>>) -> ExitCode 
 
 /// Returns the value of a command-line flag.
 pub(crate) fn flag(name: &str) -> Option<String> {
-    let mut words = std::env::args().skip_while(|word| word != name);
-    words.next()?;
-    words.next()
+    let mut args = std::env::args().skip_while(|arg| arg != name);
+    args.next()?;
+    args.next()
 }
 
 /// A cluster for an example to use.
@@ -57,41 +59,43 @@ impl Cluster {
         }
         let data = tempfile::tempdir()?;
         // Keep every port bound until all are chosen, so that they are distinct.
-        let held: Result<Vec<_>, _> = (0..nodes).map(|_| free_port()).collect();
-        let founders: Result<Vec<Founder>, std::io::Error> = (1..)
-            .zip(held?)
-            .map(|(id, held)| Ok(Founder { id, peer: held.local_addr()?.to_string() }))
+        let reserved: Result<Vec<_>, _> = (0..nodes).map(|_| free_port()).collect();
+        let initial_members: Result<Vec<InitialMember>, std::io::Error> = (1..)
+            .zip(reserved?)
+            .map(|(id, reserved)| {
+                Ok(InitialMember { id, peer: reserved.local_addr()?.to_string() })
+            })
             .collect();
-        let founders = founders?;
+        let initial_members = initial_members?;
         let mut running = Vec::new();
-        for Founder { id, peer } in &founders {
+        for InitialMember { id, peer } in &initial_members {
             let config = Config {
                 node_id: *id,
                 data: data.path().join(format!("node-{id}")),
                 http: "127.0.0.1:0".to_owned(),
                 peer: peer.clone(),
                 kafka: vec![KafkaListener::new("127.0.0.1:0")],
-                initial: founders.clone(),
+                initial: initial_members.clone(),
                 ..Config::default()
             };
             running.push(Box::pin(Server::start(config)).await?);
         }
-        let deadline = Instant::now() + PATIENCE;
-        let are_ready = || {
+        let deadline = Instant::now() + TIMEOUT;
+        let all_ready = || {
             running.iter().all(|node| {
                 let broker = node.broker();
                 broker.cluster().ready().is_ok()
                     && broker.cluster().view().brokers.len() == running.len()
             })
         };
-        while !are_ready() {
+        while !all_ready() {
             if Instant::now() >= deadline {
-                return Err(format!("the nodes did not form a cluster within {PATIENCE:?}").into());
+                return Err(format!("the nodes did not form a cluster within {TIMEOUT:?}").into());
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         let servers = running.iter().map(|node| node.http_address().to_string()).collect();
-        let replicas = u32::try_from(founders.len())?;
+        let replicas = u32::try_from(initial_members.len())?;
         Ok(Self { servers, nodes: running, replicas, _data: Some(data) })
     }
 
@@ -102,18 +106,18 @@ impl Cluster {
 
     /// Creates a client for the cluster.
     pub(crate) fn client(&self) -> Client {
-        Client::new(&self.servers, PATIENCE)
+        Client::new(&self.servers, TIMEOUT)
     }
 
     /// Creates a topic with unlimited retention. Fails if the topic already exists.
-    pub(crate) async fn topic(&self, name: &str, partitions: u32) -> Outcome<TopicName> {
+    pub(crate) async fn create_topic(&self, name: &str, partitions: u32) -> Outcome<TopicName> {
         let name = TopicName::new(name)?;
-        let new = NewTopic {
+        let new_topic = NewTopic {
             partitions: Some(partitions),
             replication_factor: Some(self.replicas),
             config: BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]),
         };
-        let (is_new, _) = self.client().create(&name, &new).await?;
+        let (is_new, _) = self.client().create(&name, &new_topic).await?;
         if !is_new {
             return Err(format!("topic {name} already exists: delete it first").into());
         }

@@ -22,20 +22,20 @@ pub(crate) struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// Parses a line of the form `host - - [time] "GET path HTTP/1.0" status bytes`.
-    pub(crate) fn read(line: &'a str) -> Outcome<Self> {
+    pub(crate) fn parse(line: &'a str) -> Outcome<Self> {
         let fields = || {
             let (host, rest) = line.split_once(" - - [")?;
             let (time, rest) = rest.split_once("] \"")?;
-            let (asked, answer) = rest.rsplit_once("\" ")?;
-            let path = asked.split(' ').nth(1)?;
-            let (status, bytes) = answer.split_once(' ')?;
+            let (request_line, response) = rest.rsplit_once("\" ")?;
+            let path = request_line.split(' ').nth(1)?;
+            let (status, bytes) = response.split_once(' ')?;
             Some((host, time, path, status, bytes))
         };
-        let wrong = || format!("invalid log line: {line}");
-        let (host, time, path, status, bytes) = fields().ok_or_else(wrong)?;
-        let at: Timestamp = strtime::parse("%d/%b/%Y:%H:%M:%S %z", time)?.to_timestamp()?;
+        let invalid = || format!("invalid log line: {line}");
+        let (host, time, path, status, bytes) = fields().ok_or_else(invalid)?;
+        let timestamp: Timestamp = strtime::parse("%d/%b/%Y:%H:%M:%S %z", time)?.to_timestamp()?;
         let (status, bytes) = (status.parse()?, bytes.parse()?);
-        Ok(Self { host, at_ms: at.as_millisecond(), path, status, bytes })
+        Ok(Self { host, at_ms: timestamp.as_millisecond(), path, status, bytes })
     }
 
     /// Returns the extension of the requested file, or `page` if it has none.

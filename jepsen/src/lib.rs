@@ -27,7 +27,7 @@
 //! - A retry is an attempt within its operation ([`history::Attempt`]), not a new operation: an operation represents
 //!   the caller's intent. `fail` is used only if the operation can never take effect.
 //! - Values are unique per key. Each record carries its sender, its key and a CRC. A record that does not decode is
-//!   reported as an [`history::Alien`].
+//!   reported as an [`history::InvalidRecord`].
 //! - `assigned` in a heartbeat response is what the member may read from then on, in the response's generation. The
 //!   generation that a member *sends* is one that it has acknowledged. A member that rejoins uses a new name.
 //! - A fault records its measured effect when it heals, or immediately if it has no duration. The observer records

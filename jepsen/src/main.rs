@@ -59,13 +59,13 @@ mod tests {
 
     /// The documented commands take hours, so this only parses them. `.ci/nightly` runs the most important ones.
     #[test]
-    fn the_commands_of_the_documentation_are_understood() {
+    fn documented_commands_parse() {
         let lines = include_str!("../../docs/internals/fault-tests.md").lines();
         let commands = lines.filter_map(|line| line.strip_prefix("cargo run --release -p jepsen "));
         let parsed = commands.map(|command| {
             // The `--` takes the position of the program name.
-            let words = command.split_whitespace().take_while(|word| *word != "#");
-            Command::try_parse_from(words).unwrap_or_else(|error| panic!("{command}: {error}"))
+            let args = command.split_whitespace().take_while(|arg| *arg != "#");
+            Command::try_parse_from(args).unwrap_or_else(|error| panic!("{command}: {error}"))
         });
         assert!(parsed.collect::<Vec<_>>().len() > 5);
     }

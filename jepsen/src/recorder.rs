@@ -9,11 +9,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
-use crate::index::Act;
+use crate::index::OpKind;
 
 /// Records the history of a run in progress.
 pub struct Recorder {
-    began: Instant,
+    started: Instant,
     inner: Mutex<Inner>,
 }
 
@@ -27,7 +27,7 @@ struct Inner {
 /// Counters that a run uses to track its progress.
 #[derive(Default)]
 struct Counts {
-    ended: BTreeMap<Act, Tally>,
+    completed: BTreeMap<OpKind, Tally>,
     /// The highest acknowledged epoch, by partition and producer id.
     epochs: HashMap<(Key, u64), u32>,
     fenced: u64,
@@ -36,8 +36,8 @@ struct Counts {
 }
 
 impl Counts {
-    fn note(&mut self, kind: Kind, operation: &Operation, detail: &Detail) {
-        let tally = self.ended.entry(Act::of(operation)).or_default();
+    fn record(&mut self, kind: Kind, operation: &Operation, detail: &Detail) {
+        let tally = self.completed.entry(OpKind::of(operation)).or_default();
         match kind {
             Kind::Invoke => return,
             Kind::Ok => tally.ok += 1,
@@ -74,7 +74,7 @@ impl Recorder {
     pub fn begin(path: &Path, header: &Header) -> io::Result<Self> {
         let writer = Writer::begin(BufWriter::new(File::create(path)?), header)?;
         Ok(Self {
-            began: Instant::now(),
+            started: Instant::now(),
             inner: Mutex::new(Inner {
                 writer: Some(writer),
                 failure: None,
@@ -85,14 +85,14 @@ impl Recorder {
 
     /// Returns the time since the history began.
     pub fn elapsed(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Writes one event. A write error is returned later by `finish`, which fails the run.
     pub fn record(&self, process: Process, kind: Kind, operation: Operation, detail: Detail) {
         let mut inner = self.lock();
-        inner.counts.note(kind, &operation, &detail);
-        let time = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        inner.counts.record(kind, &operation, &detail);
+        let time = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let mut event = Event { index: 0, time, process, kind, operation, detail };
         let written = inner.writer.as_mut().map(|writer| writer.append(&mut event));
         if let Some(Err(error)) = written {
@@ -105,8 +105,8 @@ impl Recorder {
     }
 
     /// Returns the outcomes so far of one kind of operation.
-    pub fn tally(&self, act: Act) -> Tally {
-        self.lock().counts.ended.get(&act).copied().unwrap_or_default()
+    pub fn tally(&self, op_kind: OpKind) -> Tally {
+        self.lock().counts.completed.get(&op_kind).copied().unwrap_or_default()
     }
 
     /// Returns the number of failed writes whose producer had already written with a newer epoch.

@@ -13,30 +13,30 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The file with the load averages over 1, 5 and 15 minutes, followed by `runnable processes/all processes`.
-const LOAD: &str = "/proc/loadavg";
+const LOADAVG_PATH: &str = "/proc/loadavg";
 /// The polling interval for conditions that have no notification.
-pub const LOOK_AGAIN: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The remaining time of a load-scaled timeout.
 #[derive(Debug)]
-pub struct Patience {
-    left: Duration,
-    looked: Instant,
+pub struct ScaledDeadline {
+    remaining: Duration,
+    last_check: Instant,
 }
 
-impl Patience {
-    /// Creates a timeout that lasts `left` on an idle machine.
-    pub fn of(left: Duration) -> Self {
-        Self { left, looked: Instant::now() }
+impl ScaledDeadline {
+    /// Creates a deadline that expires after `remaining` on an idle machine.
+    pub fn after(remaining: Duration) -> Self {
+        Self { remaining, last_check: Instant::now() }
     }
 
     /// Returns whether the timeout has expired.
-    pub fn is_over(&mut self) -> bool {
+    pub fn is_expired(&mut self) -> bool {
         let now = Instant::now();
-        let spent = (now - self.looked).div_f64(crowding());
-        self.looked = now;
-        self.left = self.left.saturating_sub(spent);
-        self.left.is_zero()
+        let spent = (now - self.last_check).div_f64(load_factor());
+        self.last_check = now;
+        self.remaining = self.remaining.saturating_sub(spent);
+        self.remaining.is_zero()
     }
 
     /// Polls `condition` until it succeeds. On timeout, returns its last error.
@@ -47,8 +47,8 @@ impl Patience {
         loop {
             match condition().await {
                 Ok(value) => return Ok(value),
-                Err(why) if self.is_over() => return Err(why),
-                Err(_) => sleep(LOOK_AGAIN).await,
+                Err(reason) if self.is_expired() => return Err(reason),
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -57,18 +57,32 @@ impl Patience {
     pub async fn within<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         loop {
-            match timeout(LOOK_AGAIN, work.as_mut()).await {
+            match timeout(POLL_INTERVAL, work.as_mut()).await {
                 Ok(value) => return Some(value),
-                Err(_) if self.is_over() => return None,
+                Err(_) if self.is_expired() => return None,
                 Err(_) => {}
             }
         }
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ScaledDeadline {
+    #[deprecated(note = "renamed to `after`")]
+    pub fn of(remaining: Duration) -> Self {
+        Self::after(remaining)
+    }
+
+    #[deprecated(note = "renamed to `is_expired`")]
+    pub fn is_over(&mut self) -> bool {
+        self.is_expired()
+    }
+}
+
 /// Scales `time`, a duration on an idle machine, by the current load.
-pub fn stretched(time: Duration) -> Duration {
-    time.mul_f64(crowding())
+pub fn scaled_by_load(time: Duration) -> Duration {
+    time.mul_f64(load_factor())
 }
 
 /// Whether time is simulated. Simulated time advances only when no task is runnable, so the load is irrelevant.
@@ -80,23 +94,30 @@ pub fn simulate_time() {
 }
 
 /// Returns the number of runnable processes per processor, at least 1.
-fn crowding() -> f64 {
+fn load_factor() -> f64 {
     if IS_SIMULATED.load(Ordering::Relaxed) {
         return 1.0;
     }
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let wanting = fs::read_to_string(LOAD).ok().and_then(|text| wanting(&text)).unwrap_or(0.0);
+    let runnable =
+        fs::read_to_string(LOADAVG_PATH).ok().and_then(|text| parse_runnable(&text)).unwrap_or(0.0);
     let processors = u32::try_from(processors).map_or(1.0, f64::from);
-    (wanting / processors).max(1.0)
+    (runnable / processors).max(1.0)
 }
 
 /// Parses the number of runnable processes: the current count or the one-minute average, whichever is higher.
-fn wanting(text: &str) -> Option<f64> {
+fn parse_runnable(text: &str) -> Option<f64> {
     let mut fields = text.split_whitespace();
     let average: f64 = fields.next()?.parse().ok()?;
     let now: f64 = fields.nth(2)?.split('/').next()?.parse().ok()?;
     Some(average.max(now))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    POLL_INTERVAL as LOOK_AGAIN, ScaledDeadline as Patience, scaled_by_load as stretched,
+};
 
 #[cfg(test)]
 mod tests {
@@ -104,25 +125,25 @@ mod tests {
 
     #[test]
     fn system_load_is_the_maximum_of_runnable_tasks_and_load_average() {
-        assert_eq!(wanting("0.25 0.50 0.40 18/300 4711\n"), Some(18.0));
-        assert_eq!(wanting("12.50 0.50 0.40 2/300 4711\n"), Some(12.5));
-        assert_eq!(wanting("no load"), None);
-        assert!(crowding() >= 1.0);
+        assert_eq!(parse_runnable("0.25 0.50 0.40 18/300 4711\n"), Some(18.0));
+        assert_eq!(parse_runnable("12.50 0.50 0.40 2/300 4711\n"), Some(12.5));
+        assert_eq!(parse_runnable("no load"), None);
+        assert!(load_factor() >= 1.0);
     }
 
     #[tokio::test]
     async fn wait_returns_on_success_or_times_out_with_the_last_error() {
-        let (mut long, mut none) =
-            (Patience::of(Duration::from_mins(1)), Patience::of(Duration::ZERO));
-        let mut looks = 0;
-        let seen = long.until(async || {
-            looks += 1;
-            if looks == 3 { Ok(looks) } else { Err("not yet".to_owned()) }
+        let (mut long, mut expired) =
+            (ScaledDeadline::after(Duration::from_mins(1)), ScaledDeadline::after(Duration::ZERO));
+        let mut polls = 0;
+        let result = long.until(async || {
+            polls += 1;
+            if polls == 3 { Ok(polls) } else { Err("not yet".to_owned()) }
         });
-        assert_eq!(seen.await, Ok(3));
-        let never = none.until(async || Err::<(), _>("never".to_owned()));
+        assert_eq!(result.await, Ok(3));
+        let never = expired.until(async || Err::<(), _>("never".to_owned()));
         assert_eq!(never.await, Err("never".to_owned()));
-        assert_eq!(none.within(std::future::pending::<()>()).await, None);
+        assert_eq!(expired.within(std::future::pending::<()>()).await, None);
         assert_eq!(long.within(async { 7 }).await, Some(7));
     }
 }

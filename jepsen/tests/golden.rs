@@ -17,10 +17,10 @@ use jepsen::index::Index;
 
 #[test]
 fn every_golden_history_gets_its_verdict() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
-    let mut wrong = Vec::new();
-    let mut judged = 0;
-    for entry in fs::read_dir(folder).unwrap() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
+    let mut mismatches = Vec::new();
+    let mut checked = 0;
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "ndjson") {
             continue;
@@ -31,10 +31,10 @@ fn every_golden_history_gets_its_verdict() {
         let got: Vec<String> = [summary.verdict.to_string()].into_iter().chain(names).collect();
         let expected = fs::read_to_string(path.with_extension("txt")).unwrap();
         if expected.lines().collect::<Vec<_>>() != got {
-            wrong.push(format!("{}: {got:?}", path.display()));
+            mismatches.push(format!("{}: {got:?}", path.display()));
         }
-        judged += 1;
+        checked += 1;
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(judged >= 10, "{judged} golden histories");
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    assert!(checked >= 10, "{checked} golden histories");
 }

@@ -10,14 +10,22 @@
 use std::collections::BTreeSet;
 
 use jepsen::history::{Event, Reader, ReaderError, Tail, Writer, edn};
-use jepsen::model::{Shape, Workload, events, header};
+use jepsen::model::{ModelConfig, Workload, events, header};
 use proptest::prelude::*;
 
-fn shape(seed: u64, workload: Workload) -> Shape {
-    Shape { seed, operations: 60, keys: 3, clients: 4, workload, fault_every: 20, replicas: 2 }
+fn shape(seed: u64, workload: Workload) -> ModelConfig {
+    ModelConfig {
+        seed,
+        operations: 60,
+        keys: 3,
+        clients: 4,
+        workload,
+        fault_every: 20,
+        replicas: 2,
+    }
 }
 
-fn written(shape: &Shape) -> (Vec<u8>, Vec<Event>) {
+fn write_history(shape: &ModelConfig) -> (Vec<u8>, Vec<Event>) {
     let mut events = events(shape);
     let mut writer = Writer::begin(Vec::new(), &header(shape)).unwrap();
     for event in &mut events {
@@ -36,7 +44,7 @@ proptest! {
     #[test]
     fn written_values_round_trip(seed: u64, workload in workloads()) {
         let shape = shape(seed, workload);
-        let (bytes, events) = written(&shape);
+        let (bytes, events) = write_history(&shape);
         let mut reader = Reader::open(bytes.as_slice()).unwrap();
         prop_assert_eq!(reader.header(), &header(&shape));
         let read: Vec<Event> = reader.by_ref().map(Result::unwrap).collect();
@@ -45,8 +53,8 @@ proptest! {
     }
 
     #[test]
-    fn a_history_cut_anywhere_reads_up_to_its_last_whole_line(seed: u64, workload in workloads(), at: prop::sample::Index) {
-        let (bytes, events) = written(&shape(seed, workload));
+    fn truncated_history_reads_up_to_its_last_complete_line(seed: u64, workload in workloads(), at: prop::sample::Index) {
+        let (bytes, events) = write_history(&shape(seed, workload));
         let first = bytes.iter().position(|byte| *byte == b'\n').unwrap() + 1;
         let cut = first + at.index(bytes.len() - first);
         let mut reader = Reader::open(&bytes[..cut]).unwrap();
@@ -60,7 +68,7 @@ proptest! {
 
     #[test]
     fn an_export_has_a_line_for_every_operation_and_balanced_brackets(seed: u64, workload in workloads()) {
-        let (bytes, _) = written(&shape(seed, workload));
+        let (bytes, _) = write_history(&shape(seed, workload));
         let mut out = Vec::new();
         let count = edn::export(Reader::open(bytes.as_slice()).unwrap(), &BTreeSet::new(), &mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
@@ -69,25 +77,25 @@ proptest! {
             prop_assert_eq!(text.matches(open).count(), text.matches(close).count());
         }
         for (index, line) in text.lines().skip(1).enumerate() {
-            let head = format!("{{:index {index} :time ");
-            prop_assert!(line.starts_with(&head), "{}", line);
+            let prefix = format!("{{:index {index} :time ");
+            prop_assert!(line.starts_with(&prefix), "{}", line);
         }
     }
 }
 
 #[test]
 fn garbage_before_the_last_line_is_an_error_with_its_line() {
-    let (bytes, _) = written(&shape(1, Workload::Log));
+    let (bytes, _) = write_history(&shape(1, Workload::Log));
     let mut lines: Vec<&[u8]> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
     lines[3] = b"{\"i\":2,\n";
-    let spoiled = lines.concat();
-    let error = Reader::open(spoiled.as_slice()).unwrap().find_map(Result::err).unwrap();
+    let corrupted = lines.concat();
+    let error = Reader::open(corrupted.as_slice()).unwrap().find_map(Result::err).unwrap();
     assert!(matches!(error, ReaderError::Line { line: 4, .. }), "{error}");
 }
 
 #[test]
 fn events_that_do_not_ascend_are_an_error() {
-    let (bytes, _) = written(&shape(1, Workload::Log));
+    let (bytes, _) = write_history(&shape(1, Workload::Log));
     let mut lines: Vec<&[u8]> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
     lines.swap(4, 5);
     let swapped = lines.concat();

@@ -11,10 +11,10 @@ use jepsen::check::{Anomaly, Summary, Verdict, check};
 use jepsen::history::{Event, Header, Tail};
 use jepsen::index::Builder;
 use jepsen::model::mutation::MUTATIONS;
-use jepsen::model::{Shape, Workload, events, header};
+use jepsen::model::{ModelConfig, Workload, events, header};
 use proptest::prelude::*;
 
-fn judged(header: &Header, events: &[Event]) -> Summary {
+fn check_events(header: &Header, events: &[Event]) -> Summary {
     let mut builder = Builder::new(header.clone());
     for event in events {
         builder.event(event);
@@ -22,8 +22,16 @@ fn judged(header: &Header, events: &[Event]) -> Summary {
     check(&builder.finish(Tail::Whole))
 }
 
-fn shape(seed: u64, workload: Workload) -> Shape {
-    Shape { seed, operations: 1_500, keys: 4, clients: 6, workload, fault_every: 400, replicas: 3 }
+fn shape(seed: u64, workload: Workload) -> ModelConfig {
+    ModelConfig {
+        seed,
+        operations: 1_500,
+        keys: 4,
+        clients: 6,
+        workload,
+        fault_every: 400,
+        replicas: 3,
+    }
 }
 
 proptest! {
@@ -34,9 +42,9 @@ proptest! {
         Just(Workload::Log), Just(Workload::Idempotent), Just(Workload::Group), Just(Workload::Compacted)
     ]) {
         let shape = shape(seed, workload);
-        let summary = judged(&header(&shape), &events(&shape));
-        let wrong = summary.shown.iter().filter(|one| summary.anomalies.contains_key(&one.name));
-        prop_assert_eq!(wrong.collect::<Vec<_>>(), Vec::<&Anomaly>::new());
+        let summary = check_events(&header(&shape), &events(&shape));
+        let anomalies = summary.shown.iter().filter(|anomaly| summary.anomalies.contains_key(&anomaly.name));
+        prop_assert_eq!(anomalies.collect::<Vec<_>>(), Vec::<&Anomaly>::new());
         prop_assert_eq!(summary.verdict, Verdict::Valid, "{:?}", summary.reasons);
         prop_assert!(summary.acknowledged > 500);
     }
@@ -53,12 +61,12 @@ fn each_mutation_is_found_under_its_name() {
         .collect();
     let mut missed = Vec::new();
     for mutation in MUTATIONS {
-        let mut tried = 0;
+        let mut applied = 0;
         for (header, events) in &clean {
             let mut events = events.clone();
-            if tried < 3 && mutation.apply(&mut events) {
-                tried += 1;
-                let summary = judged(header, &events);
+            if applied < 3 && mutation.apply(&mut events) {
+                applied += 1;
+                let summary = check_events(header, &events);
                 if !summary.has(mutation.name) {
                     let found = summary.anomalies.keys().map(|name| name.word());
                     let found: Vec<_> =
@@ -71,7 +79,7 @@ fn each_mutation_is_found_under_its_name() {
                 }
             }
         }
-        if tried == 0 {
+        if applied == 0 {
             missed.push(format!("{}: not applicable to any history", mutation.what));
         }
     }

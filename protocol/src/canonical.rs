@@ -5,18 +5,18 @@
 use std::borrow::Cow;
 
 /// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an unpaired surrogate.
-pub fn spelled(json: &str) -> serde_json::Result<Cow<'_, str>> {
-    if !look(json).is_loose {
+pub fn canonicalize(json: &str) -> serde_json::Result<Cow<'_, str>> {
+    if !scan(json).is_loose {
         return Ok(Cow::Borrowed(json));
     }
-    let mut to = Vec::with_capacity(json.len());
-    write(json, &mut to)?;
-    Ok(Cow::Owned(String::from_utf8(to).expect("canonical JSON is valid UTF-8")))
+    let mut output = Vec::with_capacity(json.len());
+    write(json, &mut output)?;
+    Ok(Cow::Owned(String::from_utf8(output).expect("canonical JSON is valid UTF-8")))
 }
 
 /// The result of scanning valid JSON once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct JsonScan {
     /// The maximum nesting depth.
     pub depth: usize,
     /// Whether the JSON has whitespace between tokens or escapes, and so may not be canonical.
@@ -24,8 +24,8 @@ pub struct Look {
 }
 
 /// Scans valid JSON for its nesting depth and for syntax that may not be canonical.
-pub fn look(json: &str) -> Look {
-    let (mut depth, mut deepest, mut is_loose) = (0_usize, 0, false);
+pub fn scan(json: &str) -> JsonScan {
+    let (mut depth, mut depth_max, mut is_loose) = (0_usize, 0, false);
     let (mut in_string, mut escaped) = (false, false);
     for byte in json.bytes() {
         match byte {
@@ -35,44 +35,44 @@ pub fn look(json: &str) -> Look {
             _ if in_string => {}
             b'{' | b'[' => {
                 depth += 1;
-                deepest = deepest.max(depth);
+                depth_max = depth_max.max(depth);
             }
             b'}' | b']' => depth = depth.saturating_sub(1),
             b' ' | b'\t' | b'\r' | b'\n' => is_loose = true,
             _ => {}
         }
     }
-    Look { depth: deepest, is_loose }
+    JsonScan { depth: depth_max, is_loose }
 }
 
-/// Appends the canonical form of `json`, which must be valid JSON, to `to`. Fails if a string contains an unpaired
+/// Appends the canonical form of `json`, which must be valid JSON, to `output`. Fails if a string contains an unpaired
 /// surrogate.
-pub fn write(json: &str, to: &mut Vec<u8>) -> serde_json::Result<()> {
+pub fn write(json: &str, output: &mut Vec<u8>) -> serde_json::Result<()> {
     let mut rest = json;
     while let Some(start) = rest.find('"') {
-        put_tokens(rest.get(..start).unwrap_or_default(), to);
+        write_tokens(rest.get(..start).unwrap_or_default(), output);
         let end = string_end(rest, start);
-        let text = rest.get(start..end).unwrap_or_default();
-        if text.contains('\\') {
-            let text: String = serde_json::from_str(text)?;
-            serde_json::to_writer(&mut *to, &text)?;
+        let literal = rest.get(start..end).unwrap_or_default();
+        if literal.contains('\\') {
+            let literal: String = serde_json::from_str(literal)?;
+            serde_json::to_writer(&mut *output, &literal)?;
         } else {
-            to.extend_from_slice(text.as_bytes());
+            output.extend_from_slice(literal.as_bytes());
         }
         rest = rest.get(end..).unwrap_or_default();
     }
-    put_tokens(rest, to);
+    write_tokens(rest, output);
     Ok(())
 }
 
 /// Returns the position after the closing quote of the string that begins at `start`.
 fn string_end(json: &str, start: usize) -> usize {
     let mut escaped = false;
-    for (at, byte) in json.bytes().enumerate().skip(start + 1) {
+    for (position, byte) in json.bytes().enumerate().skip(start + 1) {
         match byte {
             _ if escaped => escaped = false,
             b'\\' => escaped = true,
-            b'"' => return at + 1,
+            b'"' => return position + 1,
             _ => {}
         }
     }
@@ -80,9 +80,13 @@ fn string_end(json: &str, start: usize) -> usize {
 }
 
 /// Appends the tokens between two strings, without whitespace.
-fn put_tokens(tokens: &str, to: &mut Vec<u8>) {
-    to.extend(tokens.bytes().filter(|byte| !byte.is_ascii_whitespace()));
+fn write_tokens(tokens: &str, output: &mut Vec<u8>) {
+    output.extend(tokens.bytes().filter(|byte| !byte.is_ascii_whitespace()));
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{JsonScan as Look, canonicalize as spelled, scan as look};
 
 #[cfg(test)]
 mod tests {
@@ -91,12 +95,12 @@ mod tests {
     use serde_json::Value;
     use std::fmt::Write;
 
-    fn written(json: &str) -> String {
-        let mut to = Vec::new();
-        write(json, &mut to).unwrap();
-        let written = String::from_utf8(to).unwrap();
-        assert_eq!(spelled(json).unwrap(), written);
-        written
+    fn canonical_form(json: &str) -> String {
+        let mut output = Vec::new();
+        write(json, &mut output).unwrap();
+        let canonical = String::from_utf8(output).unwrap();
+        assert_eq!(canonicalize(json).unwrap(), canonical);
+        canonical
     }
 
     #[test]
@@ -113,8 +117,8 @@ mod tests {
             ("1.0e2", "1.0e2"),
             (r#"{"b":1,"a":"","b":2}"#, r#"{"b":1,"a":"","b":2}"#),
         ] {
-            assert_eq!(written(json), expected, "{json}");
-            assert!(!look(expected).is_loose || expected.contains('\\'), "{expected}");
+            assert_eq!(canonical_form(json), expected, "{json}");
+            assert!(!scan(expected).is_loose || expected.contains('\\'), "{expected}");
         }
         assert!(write(r#"["\ud800"]"#, &mut Vec::new()).is_err());
     }
@@ -123,23 +127,23 @@ mod tests {
     fn scan_reports_json_nesting_depth() {
         for (json, depth) in [("1", 0), ("[]", 1), (r#"{"a":["[[["],"b":{}}"#, 2), (r#""[\"[""#, 0)]
         {
-            assert_eq!(look(json).depth, depth, "{json}");
+            assert_eq!(scan(json).depth, depth, "{json}");
         }
     }
 
     /// Escapes all non-ASCII characters, as the JSON encoders of some languages do.
-    fn escaped(json: &str) -> String {
-        let mut to = String::new();
+    fn escape_non_ascii(json: &str) -> String {
+        let mut output = String::new();
         for c in json.chars() {
             if c.is_ascii() {
-                to.push(c);
+                output.push(c);
             } else {
                 for unit in c.encode_utf16(&mut [0; 2]) {
-                    write!(to, "\\u{unit:04x}").unwrap();
+                    write!(output, "\\u{unit:04x}").unwrap();
                 }
             }
         }
-        to
+        output
     }
 
     fn any_json() -> impl Strategy<Value = Value> {
@@ -162,11 +166,11 @@ mod tests {
         #[test]
         fn whitespace_and_escapes_do_not_affect_canonical_json(value in any_json()) {
             let compact = value.to_string();
-            let loose = serde_json::to_string_pretty(&value).unwrap();
-            let ascii = escaped(&loose);
-            prop_assert_eq!(&written(&compact), &compact);
-            prop_assert_eq!(&written(&loose), &compact);
-            prop_assert_eq!(&written(&ascii), &compact);
+            let pretty = serde_json::to_string_pretty(&value).unwrap();
+            let ascii = escape_non_ascii(&pretty);
+            prop_assert_eq!(&canonical_form(&compact), &compact);
+            prop_assert_eq!(&canonical_form(&pretty), &compact);
+            prop_assert_eq!(&canonical_form(&ascii), &compact);
         }
     }
 }

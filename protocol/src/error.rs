@@ -17,7 +17,7 @@ pub enum WriteOutcome {
 
 /// The client-visible properties of an error kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Row {
+pub struct ErrorProperties {
     /// The HTTP status of the error.
     pub status: u16,
     /// The `error_code` in the response body. A code above 999 starts with the HTTP status.
@@ -48,9 +48,9 @@ macro_rules! rows {
             }
 
             /// Returns the client-visible properties of this error kind.
-            pub const fn row(self) -> Row {
+            pub const fn row(self) -> ErrorProperties {
                 match self {
-                    $(Self::$kind => Row {
+                    $(Self::$kind => ErrorProperties {
                         status: $status,
                         code: $code,
                         kafka: stringify!($kafka),

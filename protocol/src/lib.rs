@@ -28,5 +28,9 @@ pub mod timestamp;
 mod topic;
 
 pub use assignor::Assignor;
-pub use error::{ErrorKind, InvalidValue, Row, WriteOutcome};
+pub use error::{ErrorKind, ErrorProperties, InvalidValue, WriteOutcome};
 pub use topic::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName, TopicPartition};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::ErrorProperties as Row;

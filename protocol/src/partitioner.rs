@@ -46,8 +46,8 @@ pub fn murmur2(data: &[u8]) -> u32 {
     }
     let rest = words.remainder();
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(M);
     }
@@ -62,7 +62,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn murmur2_gives_what_kafkas_own_tests_expect() {
+    fn murmur2_matches_kafka_test_vectors() {
         // org.apache.kafka.common.utils.UtilsTest.testMurmur2
         let rows: &[(&[u8], i32)] = &[
             (b"21", -973_932_308),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_hash_loses_its_sign_bit_and_nothing_else() {
+    fn partitioner_masks_the_sign_bit_of_a_negative_hash() {
         // toPositive(-973932308) = 1173551340
         assert_eq!(Murmur2.partition(b"21", 1000), PartitionId(340));
     }

@@ -19,8 +19,8 @@ const DATE_BYTES: usize = 10;
 ///
 /// A time without a time zone is ambiguous, and is rejected with an explanatory message.
 pub fn parse(text: &str) -> Result<i64, &'static str> {
-    const NO_TIME: &str = "neither milliseconds nor an RFC 3339 time";
-    if let Some(ms) = milliseconds(text) {
+    const INVALID_TIME: &str = "neither milliseconds nor an RFC 3339 time";
+    if let Some(ms) = parse_millis(text) {
         return Ok(ms);
     }
     let mut text = text.to_owned();
@@ -29,30 +29,30 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
     }
     // An unescaped `+` in the UTC offset arrives as a space when the text comes from a URL.
     let text = text.replace(' ', "+");
-    let pieces = Pieces::parse(&text).map_err(|_invalid| NO_TIME)?;
-    let zone = match (pieces.time(), pieces.to_numeric_offset()) {
-        (_, Some(zone)) => i64::from(zone.seconds()),
+    let pieces = Pieces::parse(&text).map_err(|_invalid| INVALID_TIME)?;
+    let utc_offset = match (pieces.time(), pieces.to_numeric_offset()) {
+        (_, Some(utc_offset)) => i64::from(utc_offset.seconds()),
         (None, None) => 0,
         (Some(_), None) => {
             return Err("a time without a zone: end it with Z, or with an offset such as +01:00");
         }
     };
-    let clock = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-    let since = clock.duration_since(EPOCH) - SignedDuration::from_secs(zone);
-    i64::try_from(since.as_millis()).map_err(|_beyond| NO_TIME)
+    let datetime = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let since_epoch = datetime.duration_since(EPOCH) - SignedDuration::from_secs(utc_offset);
+    i64::try_from(since_epoch.as_millis()).map_err(|_overflow| INVALID_TIME)
 }
 
 /// Formats a timestamp as RFC 3339 in UTC. Returns `None` if the year is negative or has more than four digits.
 pub fn format(ms: i64) -> Option<String> {
-    let clock = EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()?;
-    (clock.year() >= 0).then(|| format!("{clock}Z"))
+    let datetime = EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()?;
+    (datetime.year() >= 0).then(|| format!("{datetime}Z"))
 }
 
 /// Parses a number of milliseconds, discarding the fractional part that some languages produce.
-fn milliseconds(text: &str) -> Option<i64> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    let has_digits_only = part.bytes().all(|byte| byte.is_ascii_digit());
-    whole.parse().ok().filter(|_| has_digits_only)
+fn parse_millis(text: &str) -> Option<i64> {
+    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let has_digits_only = fraction.bytes().all(|byte| byte.is_ascii_digit());
+    integer.parse().ok().filter(|_| has_digits_only)
 }
 
 #[cfg(test)]
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn invalid_timestamp_is_rejected_with_a_reason() {
-        for (text, part) in [
+        for (text, expected) in [
             ("", "neither"),
             ("noon", "neither"),
             ("1.5.2", "neither"),
@@ -104,8 +104,8 @@ mod tests {
             ("2026-11-21T08:00:00", "without a zone"),
             ("2026-11-21 08:00", "without a zone"),
         ] {
-            let why = parse(text).unwrap_err();
-            assert!(why.contains(part), "{text}: {why}");
+            let reason = parse(text).unwrap_err();
+            assert!(reason.contains(expected), "{text}: {reason}");
         }
     }
 
@@ -125,13 +125,13 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn written_values_round_trip(ms in -62_135_596_800_000..253_402_300_800_000_i64) {
+        fn formatted_timestamps_round_trip(ms in -62_135_596_800_000..253_402_300_800_000_i64) {
             assert_eq!(parse(&format(ms).unwrap()), Ok(ms));
         }
 
         #[test]
-        fn arbitrary_text_does_not_panic_the_json_splitter(text in "[0-9TtZz:+., -]{0,30}|.{0,20}") {
-            let _either = parse(&text);
+        fn parsing_arbitrary_text_does_not_panic(text in "[0-9TtZz:+., -]{0,30}|.{0,20}") {
+            let _result = parse(&text);
         }
     }
 }

@@ -17,21 +17,24 @@ pub struct TopicName(String);
 impl TopicName {
     /// Validates `name` and creates a topic name from it.
     pub fn new(name: &str) -> Result<Self, InvalidValue> {
-        let why = if name.is_empty() {
+        let reason = if name.is_empty() {
             "is empty".to_owned()
         } else if name.len() > TOPIC_NAME_BYTES_MAX {
             format!("has {} bytes; the limit is {TOPIC_NAME_BYTES_MAX}", name.len())
         } else if name == "." || name == ".." {
             "is reserved because it is a special directory name".to_owned()
-        } else if let Some(bad) =
+        } else if let Some(invalid) =
             name.chars().find(|c| !(c.is_ascii_alphanumeric() || "._-".contains(*c)))
         {
-            format!("contains {bad:?}; only a-z, A-Z, 0-9, '.', '_' and '-' are allowed")
+            format!("contains {invalid:?}; only a-z, A-Z, 0-9, '.', '_' and '-' are allowed")
         } else {
             return Ok(Self(name.to_owned()));
         };
-        let shown: String = name.chars().take(60).collect();
-        Err(InvalidValue::new(ErrorKind::InvalidTopic, format!("topic name {shown:?} {why}")))
+        let truncated: String = name.chars().take(60).collect();
+        Err(InvalidValue::new(
+            ErrorKind::InvalidTopic,
+            format!("topic name {truncated:?} {reason}"),
+        ))
     }
 
     /// Returns the name as a string slice.

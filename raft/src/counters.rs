@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The live counters, updated by the node's groups.
 #[derive(Debug, Default)]
 pub(crate) struct RaftCounters {
-    pub(crate) heartbeats: Count,
-    pub(crate) heartbeats_dropped: Count,
-    pub(crate) elections: Count,
-    pub(crate) transfers: Count,
+    pub(crate) heartbeats: Counter,
+    pub(crate) heartbeats_dropped: Counter,
+    pub(crate) elections: Counter,
+    pub(crate) transfers: Counter,
 }
 
 /// A monotonic counter.
 #[derive(Debug, Default)]
-pub(crate) struct Count(AtomicU64);
+pub(crate) struct Counter(AtomicU64);
 
-impl Count {
-    pub(crate) fn add_one(&self) {
+impl Counter {
+    pub(crate) fn increment(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -39,7 +39,7 @@ pub struct GroupCounters {
 }
 
 impl RaftCounters {
-    pub(crate) fn read(&self) -> GroupCounters {
+    pub(crate) fn snapshot(&self) -> GroupCounters {
         GroupCounters {
             heartbeats: self.heartbeats.get(),
             heartbeats_dropped: self.heartbeats_dropped.get(),

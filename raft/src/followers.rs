@@ -49,18 +49,18 @@ pub(crate) enum FollowerLogChange {
     /// The follower's log ends before an entry that it had acknowledged.
     Lost(Index),
     /// The follower has recovered all lost entries.
-    Over,
+    Recovered,
 }
 
 impl AcknowledgedEntries {
     /// Records that the follower has stored all entries up to `last`.
-    pub(crate) fn stored(&mut self, last: Index) -> Option<FollowerLogChange> {
+    pub(crate) fn record_stored(&mut self, last: Index) -> Option<FollowerLogChange> {
         self.last = self.last.max(Some(last));
-        self.lost.take_if(|lost| *lost <= last).map(|_| FollowerLogChange::Over)
+        self.lost.take_if(|lost| *lost <= last).map(|_| FollowerLogChange::Recovered)
     }
 
     /// Records that the follower rejected an append because it lacks the entry at `previous`.
-    pub(crate) fn lacks(&mut self, previous: Index) -> Option<FollowerLogChange> {
+    pub(crate) fn record_conflict(&mut self, previous: Index) -> Option<FollowerLogChange> {
         let last = self.last.take_if(|last| previous <= *last)?;
         self.lost = Some(last);
         Some(FollowerLogChange::Lost(last))
@@ -72,7 +72,7 @@ struct FollowersState {
     /// The newest entry stored by any follower, and the follower that stored it first.
     newest: Option<(Position, NodeId)>,
     /// The follower that most recently lost acknowledged entries, and the last index it lost.
-    setback: Option<(NodeId, Index)>,
+    last_loss: Option<(NodeId, Index)>,
     observed: VecDeque<ObservedEntry>,
 }
 
@@ -104,15 +104,20 @@ impl Followers {
     }
 
     /// Records that a follower has stored `entries`.
-    pub(crate) fn note(&self, group: GroupId, entries: &RangeInclusive<Position>, by: StoredBy) {
-        let mut known = self.0.lock().expect(UNPOISONED);
+    pub(crate) fn record_stored(
+        &self,
+        group: GroupId,
+        entries: &RangeInclusive<Position>,
+        stored_by: StoredBy,
+    ) {
+        let mut state = self.0.lock().expect(UNPOISONED);
         let last = *entries.end();
-        if known.newest.is_none_or(|(newest, _)| newest < last) {
-            known.newest = Some((last, by.follower));
+        if state.newest.is_none_or(|(newest, _)| newest < last) {
+            state.newest = Some((last, stored_by.follower));
         }
-        known.observed.retain_mut(|entry| {
+        state.observed.retain_mut(|entry| {
             if (entries.start().index..=last.index).contains(&entry.index) {
-                entry.observer.stored(group, by);
+                entry.observer.stored(group, stored_by);
                 entry.missing -= 1;
             }
             entry.missing > 0
@@ -120,17 +125,17 @@ impl Followers {
     }
 
     /// Records that a follower has lost acknowledged entries up to `last`.
-    pub(crate) fn note_setback(&self, follower: NodeId, last: Index) {
-        self.0.lock().expect(UNPOISONED).setback = Some((follower, last));
+    pub(crate) fn record_loss(&self, follower: NodeId, last: Index) {
+        self.0.lock().expect(UNPOISONED).last_loss = Some((follower, last));
     }
 
     /// Returns the follower that most recently lost acknowledged entries, and the last index it lost.
-    pub(crate) fn setback(&self) -> Option<(NodeId, Index)> {
-        self.0.lock().expect(UNPOISONED).setback
+    pub(crate) fn last_loss(&self) -> Option<(NodeId, Index)> {
+        self.0.lock().expect(UNPOISONED).last_loss
     }
 
     /// Returns the follower that was the first to store `entry` or a later entry.
-    pub(crate) fn first_with(&self, entry: Position) -> Option<NodeId> {
+    pub(crate) fn first_to_store(&self, entry: Position) -> Option<NodeId> {
         let (newest, follower) = self.0.lock().expect(UNPOISONED).newest?;
         (newest >= entry).then_some(follower)
     }
@@ -142,9 +147,9 @@ mod tests {
     use storage::Term;
 
     #[derive(Debug, Default)]
-    struct Heard(Mutex<Vec<NodeId>>);
+    struct RecordingObserver(Mutex<Vec<NodeId>>);
 
-    impl FollowerObserver for Heard {
+    impl FollowerObserver for RecordingObserver {
         fn stored(&self, _: GroupId, stored: StoredBy) {
             self.0.lock().unwrap().push(stored.follower);
         }
@@ -158,37 +163,41 @@ mod tests {
     fn follower_loss_of_acked_entries_and_its_recovery_are_reported_once() {
         let mut follower = AcknowledgedEntries::default();
         let index = Index::new;
-        assert_eq!(follower.lacks(index(9)), None, "the leader is probing for the log end");
-        assert_eq!(follower.stored(index(9)), None);
-        assert_eq!(follower.lacks(index(10)), None, "this entry was never acknowledged");
-        assert_eq!(follower.lacks(index(9)), Some(FollowerLogChange::Lost(index(9))));
-        assert_eq!(follower.lacks(index(4)), None, "a loss is reported only once");
-        assert_eq!(follower.stored(index(8)), None);
-        assert_eq!(follower.stored(index(9)), Some(FollowerLogChange::Over));
-        assert_eq!(follower.stored(index(10)), None);
+        assert_eq!(
+            follower.record_conflict(index(9)),
+            None,
+            "the leader is probing for the log end"
+        );
+        assert_eq!(follower.record_stored(index(9)), None);
+        assert_eq!(follower.record_conflict(index(10)), None, "this entry was never acknowledged");
+        assert_eq!(follower.record_conflict(index(9)), Some(FollowerLogChange::Lost(index(9))));
+        assert_eq!(follower.record_conflict(index(4)), None, "a loss is reported only once");
+        assert_eq!(follower.record_stored(index(8)), None);
+        assert_eq!(follower.record_stored(index(9)), Some(FollowerLogChange::Recovered));
+        assert_eq!(follower.record_stored(index(10)), None);
     }
 
     #[test]
     fn each_follower_ack_is_reported_once_and_the_first_is_recorded() {
-        let (followers, heard) = (Followers::default(), Arc::new(Heard::default()));
-        let note = |entries: RangeInclusive<u64>, follower| {
+        let (followers, recorder) = (Followers::default(), Arc::new(RecordingObserver::default()));
+        let record = |entries: RangeInclusive<u64>, follower| {
             let (began, took) = (Instant::now(), Duration::ZERO);
             let entries = at(*entries.start())..=at(*entries.end());
-            let by = StoredBy { follower: NodeId(follower), began, took };
-            followers.note(GroupId::new(7), &entries, by);
+            let stored_by = StoredBy { follower: NodeId(follower), began, took };
+            followers.record_stored(GroupId::new(7), &entries, stored_by);
         };
-        let observer: Arc<dyn FollowerObserver> = Arc::<Heard>::clone(&heard);
+        let observer: Arc<dyn FollowerObserver> = Arc::<RecordingObserver>::clone(&recorder);
         followers.observe(Index::new(5), 2, Arc::clone(&observer));
-        note(1..=4, 2);
-        assert_eq!(followers.first_with(at(5)), None);
-        note(5..=6, 2);
-        note(1..=6, 3);
-        note(5..=5, 4);
-        assert_eq!(*heard.0.lock().unwrap(), [NodeId(2), NodeId(3)]);
-        assert_eq!(followers.first_with(at(5)), Some(NodeId(2)));
+        record(1..=4, 2);
+        assert_eq!(followers.first_to_store(at(5)), None);
+        record(5..=6, 2);
+        record(1..=6, 3);
+        record(5..=5, 4);
+        assert_eq!(*recorder.0.lock().unwrap(), [NodeId(2), NodeId(3)]);
+        assert_eq!(followers.first_to_store(at(5)), Some(NodeId(2)));
 
-        let many = 0..u64::try_from(OBSERVED_MAX).unwrap() + 1;
-        many.for_each(|index| followers.observe(Index::new(index), 2, Arc::clone(&observer)));
+        let indices = 0..u64::try_from(OBSERVED_MAX).unwrap() + 1;
+        indices.for_each(|index| followers.observe(Index::new(index), 2, Arc::clone(&observer)));
         assert_eq!(followers.0.lock().unwrap().observed.len(), OBSERVED_MAX);
         // A leader without followers registers no observer.
         followers.observe(Index::new(99), 0, observer);

@@ -20,23 +20,23 @@ pub type Reread = fn(Bytes) -> io::Result<Vec<u8>>;
 /// The decoders for every message between replicas and every value that a replica stores.
 pub const MESSAGES: &[(&str, Reread)] = &[
     ("append entries", |bytes| Ok(encode_append(decode_append(bytes)?).concat())),
-    ("vote request", value::<VoteRequest<Types>>),
-    ("transfer of leadership", value::<TransferLeaderRequest<Types>>),
-    ("marker", value::<SnapshotMarker>),
-    ("append reply", reply::<AppendEntriesResponse<Types>>),
-    ("vote reply", reply::<VoteResponse<Types>>),
-    ("marker reply", reply::<SnapshotResponse<Types>>),
-    ("stored vote", value::<Vote>),
-    ("stored membership", value::<Membership>),
-    ("claims", value::<Vec<QuiescenceClaim>>),
-    ("claims reply", reply::<Vec<bool>>),
+    ("vote request", round_trip_value::<VoteRequest<Types>>),
+    ("transfer of leadership", round_trip_value::<TransferLeaderRequest<Types>>),
+    ("marker", round_trip_value::<SnapshotMarker>),
+    ("append reply", round_trip_reply::<AppendEntriesResponse<Types>>),
+    ("vote reply", round_trip_reply::<VoteResponse<Types>>),
+    ("marker reply", round_trip_reply::<SnapshotResponse<Types>>),
+    ("stored vote", round_trip_value::<Vote>),
+    ("stored membership", round_trip_value::<Membership>),
+    ("claims", round_trip_value::<Vec<QuiescenceClaim>>),
+    ("claims reply", round_trip_reply::<Vec<bool>>),
 ];
 
-fn value<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {
+fn round_trip_value<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {
     Ok(storage::codec::encode(&storage::codec::decode::<T>(&bytes)?))
 }
 
-fn reply<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {
-    let (reply, stored_within) = decode_reply::<T>(&bytes)?;
-    Ok(encode_reply(reply, stored_within).concat())
+fn round_trip_reply<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {
+    let (result, store_time) = decode_reply::<T>(&bytes)?;
+    Ok(encode_reply(result, store_time).concat())
 }

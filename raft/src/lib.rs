@@ -10,7 +10,7 @@
 //!     ├── liveness ── heartbeats, quiescence of idle groups, failover
 //!     ├── offline ── access to a group's log while the group is closed
 //!     ├── adapter ── openraft's traits over `storage::Log`
-//!     └── transport ── framed TCP, one connection per lane and pair of nodes
+//!     └── transport ── framed TCP, one connection per class and pair of nodes
 //! ```
 
 mod adapter;
@@ -41,16 +41,20 @@ pub use group::state::GroupHealth;
 pub use machine::{Machine, NoCommands};
 pub use member::Member;
 pub use node::{Node, NodeOptions};
-pub use offline::{LastVote, members_in, take_over, vote_in};
+pub use offline::{LastVote, read_membership, read_vote, take_over};
 pub use role::Role;
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,
 };
 pub use timing::Timing;
-pub use transport::{CallError, ClusterSecret, Lane, NodeId};
+pub use transport::{CallError, ClusterSecret, ConnectionClass, NodeId};
 pub use watermark::Watermark;
 
 /// Extracts the state machine's state, as returned by [`Machine::checkpoint`], from a stored checkpoint.
 pub fn machine_state(checkpoint: &[u8]) -> std::io::Result<Vec<u8>> {
     adapter::checkpoint::Checkpoint::decode(checkpoint).map(|checkpoint| checkpoint.machine)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ConnectionClass as Lane, read_membership as members_in, read_vote as vote_in};

@@ -22,7 +22,7 @@ pub trait Machine: Send + 'static {
 pub struct NoCommands;
 
 impl Machine for NoCommands {
-    fn apply(&mut self, _at: Position, _command: &[u8]) -> std::io::Result<Vec<u8>> {
+    fn apply(&mut self, _position: Position, _command: &[u8]) -> std::io::Result<Vec<u8>> {
         Ok(Vec::new())
     }
     fn checkpoint(&self) -> Vec<u8> {

@@ -24,7 +24,7 @@ pub struct Member {
 
 impl Member {
     /// Returns the identity of an initial member of a group on `node`.
-    pub const fn founder(node: NodeId) -> Self {
+    pub const fn initial(node: NodeId) -> Self {
         Self { node, incarnation: 0 }
     }
 
@@ -41,9 +41,18 @@ impl Member {
     }
 
     /// Returns the replica with the given openraft id.
-    pub(crate) fn of(raft_id: u64) -> Self {
+    pub(crate) fn from_raft_id(raft_id: u64) -> Self {
         let incarnation = u32::try_from(raft_id >> NODE_BITS).expect("the upper half fits in u32");
         Self { node: NodeId(raft_id & NodeId::MAX.0), incarnation }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Member {
+    #[deprecated(note = "renamed to `initial`")]
+    pub const fn founder(node: NodeId) -> Self {
+        Self::initial(node)
     }
 }
 
@@ -65,8 +74,8 @@ mod tests {
         #[test]
         fn member_round_trips_through_its_raft_id(node in 1..=NodeId::MAX.0, incarnation: u32) {
             let member = Member { node: NodeId(node), incarnation };
-            prop_assert_eq!(Member::of(member.raft_id()), member);
-            prop_assert_eq!(Member::founder(member.node).raft_id(), node);
+            prop_assert_eq!(Member::from_raft_id(member.raft_id()), member);
+            prop_assert_eq!(Member::initial(member.node).raft_id(), node);
         }
     }
 }

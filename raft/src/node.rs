@@ -1,6 +1,6 @@
 //! All Raft groups of a process. They share one transport, one heartbeat ticker and one limit on in-flight bytes.
 
-use crate::adapter::codec::Kind;
+use crate::adapter::codec::RpcKind;
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::{LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
@@ -10,18 +10,18 @@ use crate::counters::{GroupCounters, RaftCounters};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::loss::LostEntries;
-use crate::group::service::{refuse, serve};
+use crate::group::service::{reject, serve};
 use crate::group::state::Inner as GroupInner;
-use crate::group::supervisor::{START_AFTER, supervise};
+use crate::group::supervisor::{PREFERRED_LEADER_TIMEOUT, supervise};
 use crate::liveness::heartbeat::Heartbeat;
 use crate::liveness::quiescence::Quiescence;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::liveness::{claims, failover, ticker};
-use crate::offline::{found, take_over};
+use crate::offline::{bootstrap, take_over};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
-    Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
-    Transport, TransportOptions,
+    ClusterSecret, ConnectionClass, Endpoint, HEARTBEAT_INTERVAL, Handler, HandlerResult, Hello,
+    Limits, PeerTls, Request, Transport, TransportOptions,
 };
 use crate::{CallError, Group, GroupHealth, GroupSpec, Machine, Member, NodeId, Role, Timing};
 use bytes::Bytes;
@@ -39,17 +39,17 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 /// How long a shutdown waits for leadership transfers.
-const HANDOVER: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for in-flight peer calls, most of which are forwarded to the new leaders.
-const CALLS_PATIENCE: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of a core's message queue. When it is full, proposers wait.
-const CORE_QUEUE: u64 = 1024;
+const CORE_QUEUE_CAPACITY: u64 = 1024;
 /// The maximum number of proposals that the core appends at once.
-const CORE_BATCH: u64 = 256;
+const CORE_BATCH_MAX: u64 = 256;
 /// The capacity of a core's notification queue (votes, flushes, responses).
-const NOTIFICATION_QUEUE: u64 = 4096;
+const NOTIFICATION_QUEUE_CAPACITY: u64 = 4096;
 /// The capacity of a state machine's command queue.
-const MACHINE_QUEUE: u64 = 128;
+const MACHINE_QUEUE_CAPACITY: u64 = 128;
 /// The maximum number of entries per AppendEntries request. The log store limits its size in bytes.
 const APPEND_ENTRIES_MAX: u64 = 512;
 /// The retry delays for an unreachable peer: short at first, then one second.
@@ -93,10 +93,10 @@ struct Inner {
     options: NodeOptions,
     transport: Transport,
     registry: Arc<GroupRegistry>,
-    room: ProposalBudget,
-    tally: Arc<RaftCounters>,
-    announcer: Arc<LeadershipChangeLogger>,
-    paces: Arc<CatchUpRateLimiters>,
+    proposal_budget: ProposalBudget,
+    counters: Arc<RaftCounters>,
+    leadership_logger: Arc<LeadershipChangeLogger>,
+    rate_limiters: Arc<CatchUpRateLimiters>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -108,10 +108,10 @@ const UNPOISONED: &str = "no one panics while holding the list of groups";
 struct GroupRegistry {
     groups: RwLock<BTreeMap<GroupId, Group>>,
     /// Groups that could not be opened.
-    unopened: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
+    open_failures: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
-    turns: Mutex<BTreeMap<GroupId, Weak<GroupLifecycleLock>>>,
-    upper: Arc<dyn Handler>,
+    lifecycle_locks: Mutex<BTreeMap<GroupId, Weak<GroupLifecycleLock>>>,
+    upper_layer: Arc<dyn Handler>,
 }
 
 /// The lock for opening or removing one group.
@@ -119,18 +119,18 @@ type GroupLifecycleLock = tokio::sync::Mutex<()>;
 
 impl GroupRegistry {
     /// Acquires the lock for opening or removing a group, so that a log never has two cores.
-    async fn turn(&self, id: GroupId) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut turns = self.turns.lock().expect(UNPOISONED);
-            turns.retain(|_, turn| turn.strong_count() > 0);
-            let known = turns.get(&id).and_then(Weak::upgrade);
-            known.unwrap_or_else(|| {
-                let turn = Arc::new(GroupLifecycleLock::new(()));
-                turns.insert(id, Arc::downgrade(&turn));
-                turn
+    async fn lock_group(&self, id: GroupId) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.lifecycle_locks.lock().expect(UNPOISONED);
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let existing = locks.get(&id).and_then(Weak::upgrade);
+            existing.unwrap_or_else(|| {
+                let lock = Arc::new(GroupLifecycleLock::new(()));
+                locks.insert(id, Arc::downgrade(&lock));
+                lock
             })
         };
-        turn.lock_owned().await
+        lock.lock_owned().await
     }
 
     fn group(&self, id: GroupId) -> Option<Group> {
@@ -154,27 +154,27 @@ impl GroupRegistry {
 
 impl Handler for GroupRegistry {
     fn admit(&self, hello: &Hello) -> Result<(), String> {
-        self.upper.admit(hello)
+        self.upper_layer.admit(hello)
     }
 
     fn may_replicate(&self, group: GroupId, node: NodeId) -> bool {
-        self.upper.may_replicate(group, node)
+        self.upper_layer.may_replicate(group, node)
     }
 
     fn name_of(&self, id: GroupId) -> String {
-        self.group(id).map_or_else(|| self.upper.name_of(id), |group| group.name().to_owned())
+        self.group(id).map_or_else(|| self.upper_layer.name_of(id), |group| group.name().to_owned())
     }
 
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer> {
-        if matches!(request.lane, Lane::Call | Lane::Read) {
-            return Arc::clone(&self.upper).handle(request);
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {
+        if matches!(request.lane, ConnectionClass::Call | ConnectionClass::Read) {
+            return Arc::clone(&self.upper_layer).handle(request);
         }
         async move {
-            if request.kind == Kind::CLAIMS {
-                return claims::answer(request.from, &request.body, |id| self.liveness(id));
+            if request.kind == RpcKind::CLAIMS {
+                return claims::handle_claims(request.from, &request.body, |id| self.liveness(id));
             }
-            let Some(kind) = Kind::of(request.kind) else {
-                return Ok(refuse(format!("unknown request {}", request.kind)));
+            let Some(kind) = RpcKind::from_byte(request.kind) else {
+                return Ok(reject(format!("unknown request {}", request.kind)));
             };
             let Request { from, group: id, body, .. } = request;
             match self.group(id) {
@@ -182,7 +182,7 @@ impl Handler for GroupRegistry {
                     let may_replicate = || self.may_replicate(id, from);
                     serve(&group.inner, from, may_replicate, kind, body).await
                 }
-                None => Ok(refuse(format!("group {id} is not open on this node"))),
+                None => Ok(reject(format!("group {id} is not open on this node"))),
             }
         }
         .boxed()
@@ -192,27 +192,27 @@ impl Handler for GroupRegistry {
 // Rarely called methods return boxed futures. An `async fn` is recompiled, along with everything it awaits, in each
 // crate that awaits it, and these methods pull in all of openraft.
 impl Node {
-    /// Starts the transport and the heartbeat ticker. `upper` admits peers and serves the `Call` lane.
+    /// Starts the transport and the heartbeat ticker. `upper_layer` admits peers and serves `Call` and `Read` connections.
     pub fn start(
         options: NodeOptions,
         listener: impl Into<Endpoint>,
-        upper: Arc<dyn Handler>,
+        upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
-        Self::start_on(options, listener.into(), upper)
+        Self::start_on(options, listener.into(), upper_layer)
     }
 
     fn start_on(
         options: NodeOptions,
         endpoint: Endpoint,
-        upper: Arc<dyn Handler>,
+        upper_layer: Arc<dyn Handler>,
     ) -> io::Result<Self> {
         let registry = Arc::new(GroupRegistry {
             groups: RwLock::default(),
-            unopened: Mutex::default(),
-            turns: Mutex::default(),
-            upper,
+            open_failures: Mutex::default(),
+            lifecycle_locks: Mutex::default(),
+            upper_layer,
         });
-        let us = TransportOptions {
+        let transport_options = TransportOptions {
             node: options.id,
             disk: options.disk,
             cluster: options.cluster,
@@ -224,18 +224,20 @@ impl Node {
         };
         let handler: Arc<GroupRegistry> = Arc::clone(&registry);
         // Allows two transport heartbeats to be lost or late.
-        let sign_of_life = options.timing.election_min / 3;
-        let limits = Limits { sign_of_life, ..Limits::default() };
-        let transport = Transport::start(limits, us, endpoint, handler)?;
+        let heartbeat_interval = options.timing.election_min / 3;
+        let limits = Limits { sign_of_life: heartbeat_interval, ..Limits::default() };
+        let transport = Transport::start(limits, transport_options, endpoint, handler)?;
         let node = Self {
             inner: Arc::new(Inner {
-                room: ProposalBudget::new(options.proposal_bytes_max),
-                paces: Arc::new(CatchUpRateLimiters::new(options.catch_up_bytes_per_second)),
+                proposal_budget: ProposalBudget::new(options.proposal_bytes_max),
+                rate_limiters: Arc::new(CatchUpRateLimiters::new(
+                    options.catch_up_bytes_per_second,
+                )),
                 options,
                 transport,
                 registry,
-                tally: Arc::default(),
-                announcer: Arc::default(),
+                counters: Arc::default(),
+                leadership_logger: Arc::default(),
                 tasks: TaskTracker::new(),
                 closing: CancellationToken::new(),
             }),
@@ -244,27 +246,27 @@ impl Node {
         node.inner.tasks.spawn(ticker::run(
             move || registry.liveness_of_all(),
             node.inner.options.timing,
-            Arc::clone(&node.inner.tally),
+            Arc::clone(&node.inner.counters),
             node.inner.transport.clone(),
             node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
         let registry = Arc::clone(&node.inner.registry);
-        node.inner.tasks.spawn(failover::watch(
+        node.inner.tasks.spawn(failover::watch_peer_exits(
             node.inner.transport.peer_events(),
             move || registry.liveness_of_all(),
             node.inner.tasks.clone(),
             node.inner.closing.clone(),
         ));
-        let (announcer, id) = (Arc::clone(&node.inner.announcer), node.id());
+        let (logger, id) = (Arc::clone(&node.inner.leadership_logger), node.id());
         let closing = node.inner.closing.clone();
-        node.inner.tasks.spawn(async move { announcer::run(&announcer, id, closing).await });
+        node.inner.tasks.spawn(async move { announcer::run(&logger, id, closing).await });
         Ok(node)
     }
 
     /// Sets the rate limit for sending and receiving the logs of new replicas, in bytes per second.
-    pub fn set_catch_up_bytes_per_second(&self, bytes: u64) {
-        self.inner.paces.set(bytes);
+    pub fn set_catch_up_bytes_per_second(&self, bytes_per_second: u64) {
+        self.inner.rate_limiters.set_rate(bytes_per_second);
     }
 
     /// Returns this node's id.
@@ -281,24 +283,24 @@ impl Node {
         machine: Box<dyn Machine>,
     ) -> BoxFuture<'_, io::Result<Group>> {
         async move {
-        let _turn = self.inner.registry.turn(spec.id).await;
+        let _guard = self.inner.registry.lock_group(spec.id).await;
         let (id, name) = (spec.id, spec.name.clone());
-        if let Some(open) = self.group(id) {
-            if open.health() == GroupHealth::Running {
-                return Ok(open);
+        if let Some(existing) = self.group(id) {
+            if existing.health() == GroupHealth::Running {
+                return Ok(existing);
             }
             self.inner.registry.groups.write().expect(UNPOISONED).remove(&id);
-            close(&open).await;
+            close(&existing).await;
         }
         match self.start_group(spec, machine).await {
             Ok(group) => {
-                self.inner.registry.unopened.lock().expect(UNPOISONED).remove(&id);
+                self.inner.registry.open_failures.lock().expect(UNPOISONED).remove(&id);
                 Ok(group)
             }
             Err(error) => {
                 tracing::error!(group = %id, node = %self.id(), "{name} cannot be opened: {error}");
-                let mut unopened = self.inner.registry.unopened.lock().expect(UNPOISONED);
-                unopened.insert(id, (error.to_string(), storage::fault::of_storage(&error)));
+                let mut failures = self.inner.registry.open_failures.lock().expect(UNPOISONED);
+                failures.insert(id, (error.to_string(), storage::fault::of_storage(&error)));
                 Err(error)
             }
         }
@@ -310,37 +312,39 @@ impl Node {
         let (store, id, flush, roll) = (options.store.clone(), spec.id, spec.flush, spec.roll);
         let name = spec.name.clone();
         let member = Member { node: options.id, incarnation: spec.incarnation };
-        let mut founders: Vec<Member> = spec.voters.iter().copied().map(Member::founder).collect();
-        if founders.is_empty() && planted!(NewcomerFounds) {
-            founders.push(member);
+        let mut initial_members: Vec<Member> =
+            spec.voters.iter().copied().map(Member::initial).collect();
+        if initial_members.is_empty() && planted!(NewcomerFounds) {
+            initial_members.push(member);
         }
-        let founds = spec.voters_are_common && founders.contains(&member);
-        let (replica, machine, loss, is_new) = blocking(move || {
+        let bootstraps = spec.voters_are_common && initial_members.contains(&member);
+        let (replica, machine, lost_entries, is_new) = blocking(move || {
             let log = store.named_log(id, &name)?;
             if spec.takes_over {
                 take_over(&log, member, Vec::new())?;
             }
             log.set_flush(flush);
             log.set_roll(roll);
-            let is_new = founds && found(&log, &founders)?;
+            let is_new = bootstraps && bootstrap(&log, &initial_members)?;
             let replica = Arc::new(Replica::new(log));
             // Check for lost entries before openraft overwrites the recorded commit position.
-            let loss = LostEntries::of(&replica.log)?;
+            let lost_entries = LostEntries::detect(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;
-            Ok((replica, machine, loss, is_new))
+            Ok((replica, machine, lost_entries, is_new))
         })
         .await?;
-        if let Some(why) = loss.told() {
-            tracing::warn!(group = %id, node = %options.id, "{}: {why}", spec.name);
+        if let Some(message) = lost_entries.describe() {
+            tracing::warn!(group = %id, node = %options.id, "{}: {message}", spec.name);
         }
-        let paces = Arc::clone(&self.inner.paces);
-        let network = Network::new(transport.clone(), Arc::clone(&replica), options.timing, paces);
+        let rate_limiters = Arc::clone(&self.inner.rate_limiters);
+        let network =
+            Network::new(transport.clone(), Arc::clone(&replica), options.timing, rate_limiters);
         let config = Arc::new(config(&spec.name, options.timing)?);
         let log_store = LogStore::new(Arc::clone(&replica));
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine)
             .await
             .map_err(io::Error::other)?;
-        let group = self.new_group(&spec, RaftHandle::new(raft), replica, loss, is_new);
+        let group = self.new_group(&spec, RaftHandle::new(raft), replica, lost_entries, is_new);
         registry.groups.write().expect(UNPOISONED).insert(id, group.clone());
         tasks.spawn(supervise(Arc::clone(&group.inner), spec.voters, is_new));
         Ok(group)
@@ -355,11 +359,20 @@ impl Node {
         loss: LostEntries,
         is_new: bool,
     ) -> Group {
-        let Inner { options, room, tally, announcer, paces, tasks, closing, .. } = &*self.inner;
+        let Inner {
+            options,
+            proposal_budget: room,
+            counters: tally,
+            leadership_logger: announcer,
+            rate_limiters: paces,
+            tasks,
+            closing,
+            ..
+        } = &*self.inner;
         let member = Member { node: options.id, incarnation: spec.incarnation };
         let is_preferred = spec.voters.first() == Some(&options.id);
         let heartbeat = if is_new && !is_preferred {
-            Heartbeat::waiting(START_AFTER)
+            Heartbeat::deferred(PREFERRED_LEADER_TIMEOUT)
         } else {
             Heartbeat::default()
         };
@@ -388,14 +401,14 @@ impl Node {
             raft,
             replica,
             role,
-            broken: Mutex::default(),
-            room: room.clone(),
-            turns: Arc::default(),
+            failure: Mutex::default(),
+            proposal_budget: room.clone(),
+            append_lock: Arc::default(),
             liveness,
             loss,
-            tally: Arc::clone(tally),
-            announcer: Arc::clone(announcer),
-            paces: Arc::clone(paces),
+            counters: Arc::clone(tally),
+            leadership_logger: Arc::clone(announcer),
+            rate_limiters: Arc::clone(paces),
             tasks: tasks.clone(),
             closing,
         })
@@ -421,12 +434,12 @@ impl Node {
 
     /// Returns the groups that failed to open or have stopped, with the reason.
     pub fn broken(&self) -> Vec<(GroupId, String)> {
-        let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
+        let failures = self.inner.registry.open_failures.lock().expect(UNPOISONED).clone();
         let mut broken: BTreeMap<GroupId, String> =
-            unopened.into_iter().map(|(id, (why, _))| (id, why)).collect();
+            failures.into_iter().map(|(id, (reason, _))| (id, reason)).collect();
         for group in self.groups() {
-            if let GroupHealth::Broken(why) = group.health() {
-                broken.insert(group.id(), why);
+            if let GroupHealth::Broken(reason) = group.health() {
+                broken.insert(group.id(), reason);
             }
         }
         broken.into_iter().collect()
@@ -434,36 +447,36 @@ impl Node {
 
     /// Returns the groups that failed to open or have stopped because their log had this kind of fault.
     pub fn stopped_by(&self, fault: Fault) -> Vec<GroupId> {
-        let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
-        let unopened = unopened.into_iter().map(|(id, (_, its))| (id, its));
-        let all = unopened
+        let failures = self.inner.registry.open_failures.lock().expect(UNPOISONED).clone();
+        let failures = failures.into_iter().map(|(id, (_, group_fault))| (id, group_fault));
+        let all = failures
             .chain(self.faulty_groups().into_iter().map(|group| (group.id(), group.fault())));
-        all.filter_map(|(id, its)| (its == Some(fault)).then_some(id)).collect()
+        all.filter_map(|(id, group_fault)| (group_fault == Some(fault)).then_some(id)).collect()
     }
 
     /// Returns the groups that are still running although part of their local log is unreadable, with the reason.
     pub fn damaged(&self) -> Vec<(GroupId, String)> {
         let running = |group: &Group| group.health() == GroupHealth::Running;
-        let damage = |group: Group| Some((group.id(), group.log().damage()?));
+        let damage = |group: Group| Some((group.id(), group.log().corruption()?));
         self.faulty_groups().into_iter().filter(running).filter_map(damage).collect()
     }
 
     /// Stops a replica with a damaged log and transfers its leadership, provided that the other replicas form a quorum.
     /// It stays stopped until the node restarts. Returns whether the replica is stopped.
-    pub fn retire<'a>(&'a self, id: GroupId, why: &'a str) -> BoxFuture<'a, bool> {
+    pub fn retire<'a>(&'a self, id: GroupId, reason: &'a str) -> BoxFuture<'a, bool> {
         async move {
-        let _turn = self.inner.registry.turn(id).await;
+        let _guard = self.inner.registry.lock_group(id).await;
         let Some(group) = self.group(id) else { return false };
         if group.health() != GroupHealth::Running {
             return true;
         }
-        if !group.is_dispensable() {
+        if !group.has_quorum_without_leader() {
             return false;
         }
-        drop(timeout(HANDOVER, hand_over(&group)).await);
-        group.inner.stop(why);
+        drop(timeout(TRANSFER_TIMEOUT, transfer_leadership(&group)).await);
+        group.inner.stop(reason);
         let name = group.name();
-        tracing::error!(group = %id, node = %self.id(), "{name} stopped, its log is damaged: {why}");
+        tracing::error!(group = %id, node = %self.id(), "{name} stopped, its log is damaged: {reason}");
         close(&group).await;
         true
     }.boxed()
@@ -472,7 +485,7 @@ impl Node {
     /// Stops a group and keeps its files.
     pub fn close(&self, id: GroupId) -> BoxFuture<'_, ()> {
         async move {
-            let _turn = self.inner.registry.turn(id).await;
+            let _guard = self.inner.registry.lock_group(id).await;
             let closed = self.inner.registry.groups.write().expect(UNPOISONED).remove(&id);
             if let Some(group) = closed {
                 close(&group).await;
@@ -484,12 +497,12 @@ impl Node {
     /// Stops a group and deletes its log, freeing its disk space.
     pub fn remove(&self, id: GroupId) -> BoxFuture<'_, io::Result<()>> {
         async move {
-            let _turn = self.inner.registry.turn(id).await;
+            let _guard = self.inner.registry.lock_group(id).await;
             let removed = self.inner.registry.groups.write().expect(UNPOISONED).remove(&id);
             if let Some(group) = removed {
                 close(&group).await;
             }
-            self.inner.registry.unopened.lock().expect(UNPOISONED).remove(&id);
+            self.inner.registry.open_failures.lock().expect(UNPOISONED).remove(&id);
             let store = self.inner.options.store.clone();
             blocking(move || store.remove(id)).await
         }
@@ -507,8 +520,8 @@ impl Node {
     }
 
     /// Adds a fallback address for a known peer.
-    pub fn also_at(&self, node: NodeId, address: &str) {
-        self.inner.transport.also_at(node, address);
+    pub fn add_fallback_address(&self, node: NodeId, address: &str) {
+        self.inner.transport.add_fallback_address(node, address);
     }
 
     /// Returns the currently unreachable peers, with the addresses tried and the errors.
@@ -517,8 +530,8 @@ impl Node {
     }
 
     /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
-    pub fn all_proved(&self) -> bool {
-        self.inner.transport.all_proved()
+    pub fn all_peers_authenticated(&self) -> bool {
+        self.inner.transport.all_peers_authenticated()
     }
 
     /// Does nothing, because peers always have to authenticate.
@@ -542,18 +555,18 @@ impl Node {
 
     /// Returns whether a previously seen peer has sent no heartbeat for long enough to trigger a failover.
     pub fn is_silent(&self, node: NodeId) -> bool {
-        let silence = self.inner.options.timing.election_min.max(2 * SIGN_OF_LIFE);
-        self.inner.transport.last_heard(node).is_some_and(|heard| heard.elapsed() > silence)
+        let timeout = self.inner.options.timing.election_min.max(2 * HEARTBEAT_INTERVAL);
+        self.inner.transport.last_contact(node).is_some_and(|contact| contact.elapsed() > timeout)
     }
 
     /// Returns the peer's reason if it rejected the last connection attempt.
-    pub fn refused_by(&self, node: NodeId) -> Option<String> {
-        self.inner.transport.refused_by(node)
+    pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
+        self.inner.transport.rejection_reason(node)
     }
 
     /// Returns the first peer that connected expecting this node to have a different disk id, if any.
-    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
-        self.inner.transport.known_with_another_disk()
+    pub fn disk_mismatch(&self) -> Option<&(NodeId, String)> {
+        self.inner.transport.disk_mismatch()
     }
 
     /// Returns the peer traffic counters since startup.
@@ -563,35 +576,35 @@ impl Node {
 
     /// Returns the memory used by proposals and by calls between nodes.
     pub fn memory(&self) -> Vec<MemoryPart> {
-        let mut parts = vec![self.inner.room.memory()];
+        let mut parts = vec![self.inner.proposal_budget.memory()];
         parts.extend(self.inner.transport.memory());
         parts
     }
 
     /// Returns the heartbeat and election counters of this node's groups since startup.
     pub fn group_counters(&self) -> GroupCounters {
-        self.inner.tally.read()
+        self.inner.counters.snapshot()
     }
 
-    /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` lane.
+    /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` connection.
     pub async fn call(
         &self,
         to: NodeId,
-        lane: Lane,
+        class: ConnectionClass,
         kind: u8,
         group: GroupId,
         body: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
-        self.inner.transport.call(to, lane, kind, group, body, deadline).await
+        self.inner.transport.call(to, class, kind, group, body, deadline).await
     }
 
     /// Transfers leadership of all groups to in-sync followers. The node keeps serving requests.
-    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+    pub fn transfer_leaderships(&self) -> BoxFuture<'_, ()> {
         async move {
             let groups = self.groups();
             // If this is the last running node, no transfer can succeed and the timeout ends the wait.
-            drop(timeout(HANDOVER, join_all(groups.iter().map(hand_over))).await);
+            drop(timeout(TRANSFER_TIMEOUT, join_all(groups.iter().map(transfer_leadership))).await);
         }
         .boxed()
     }
@@ -600,8 +613,8 @@ impl Node {
     /// joins tasks.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
-            self.hand_over().await;
-            self.inner.transport.leave(CALLS_PATIENCE).await;
+            self.transfer_leaderships().await;
+            self.inner.transport.drain(DRAIN_TIMEOUT).await;
             let groups = self.groups();
             self.inner.closing.cancel();
             join_all(groups.iter().map(close)).await;
@@ -614,23 +627,53 @@ impl Node {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Node {
+    #[deprecated(note = "renamed to `add_fallback_address`")]
+    pub fn also_at(&self, node: NodeId, address: &str) {
+        self.add_fallback_address(node, address);
+    }
+
+    #[deprecated(note = "renamed to `all_peers_authenticated`")]
+    pub fn all_proved(&self) -> bool {
+        self.all_peers_authenticated()
+    }
+
+    #[deprecated(note = "renamed to `rejection_reason`")]
+    pub fn refused_by(&self, node: NodeId) -> Option<String> {
+        self.rejection_reason(node)
+    }
+
+    #[deprecated(note = "renamed to `disk_mismatch`")]
+    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
+        self.disk_mismatch()
+    }
+
+    #[deprecated(note = "renamed to `transfer_leaderships`")]
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        self.transfer_leaderships()
+    }
+}
+
 /// Transfers a group's leadership to an in-sync follower and waits until this replica has stepped down.
-async fn hand_over(group: &Group) {
+async fn transfer_leadership(group: &Group) {
     let Some(replicas) = group.replicas() else { return };
-    let ready: Vec<NodeId> = replicas
+    let candidates: Vec<NodeId> = replicas
         .iter()
         .filter(|replica| replica.voter && replica.in_sync)
         .map(|replica| replica.member.node)
         .collect();
-    let count = u64::try_from(ready.len()).unwrap_or(1).max(1);
+    let count = u64::try_from(candidates.len()).unwrap_or(1).max(1);
     // Spread the groups over the followers.
-    let at = usize::try_from(group.id().get() % count).unwrap_or(0);
-    let Some(to) = ready.get(at) else { return };
+    let index = usize::try_from(group.id().get() % count).unwrap_or(0);
+    let Some(to) = candidates.get(index) else { return };
     if group.transfer_leader(*to).await.is_ok() {
         let mut roles = group.watch_role();
-        let gone = |role: &Role| !matches!(role, Role::Leading { .. } | Role::Taking { .. });
+        let stepped_down =
+            |role: &Role| !matches!(role, Role::Leading { .. } | Role::Taking { .. });
         // An error means that the group was dropped, so this replica no longer leads it.
-        drop(roles.wait_for(gone).await);
+        drop(roles.wait_for(stepped_down).await);
     }
 }
 
@@ -646,7 +689,7 @@ async fn close(group: &Group) {
 
 /// Builds the openraft configuration for one group.
 fn config(name: &str, timing: Timing) -> io::Result<Config> {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let election_min = millis(timing.election_min);
     let config = Config {
         cluster_name: name.to_owned(),
@@ -670,10 +713,10 @@ fn config(name: &str, timing: Timing) -> io::Result<Config> {
         purge_batch_size: 1,
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
-        api_channel_size: Some(CORE_QUEUE),
-        api_batch_capacity: CORE_BATCH,
-        notification_channel_size: Some(NOTIFICATION_QUEUE),
-        state_machine_channel_size: Some(MACHINE_QUEUE),
+        api_channel_size: Some(CORE_QUEUE_CAPACITY),
+        api_batch_capacity: CORE_BATCH_MAX,
+        notification_channel_size: Some(NOTIFICATION_QUEUE_CAPACITY),
+        state_machine_channel_size: Some(MACHINE_QUEUE_CAPACITY),
         log_stage_capacity: Some(16),
         backoff: BACKOFF.to_owned(),
         install_snapshot_timeout: 10_000,

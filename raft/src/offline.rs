@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use storage::{Entry, EntryKind, Index, Log, Position, StoredEntry, Term};
 
 /// The number of entry headers read at a time.
-const HEADERS: u64 = 4096;
+const HEADERS_PER_READ: u64 = 4096;
 
 /// The last vote that a replica cast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,45 +22,49 @@ pub struct LastVote {
 }
 
 /// Returns the newest membership in a log, which is empty if the log has none yet.
-pub fn members_in(log: &Log) -> io::Result<Membership> {
+pub fn read_membership(log: &Log) -> io::Result<Membership> {
     let state = log.state();
     let first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
     let mut end = state.last.map_or(first, |last| last.index.next());
     while end > first {
-        let start = first.max(Index::new(end.get().saturating_sub(HEADERS)));
+        let start = first.max(Index::new(end.get().saturating_sub(HEADERS_PER_READ)));
         if let Some(entry) = last_membership(log, start, end)? {
             let stored: config::Membership = storage::codec::decode(&entry.payload)?;
-            return Ok(Membership::of(&stored));
+            return Ok(Membership::from_raft(&stored));
         }
         end = start;
     }
     let Some((_, newest)) = log.checkpoints()?.pop() else { return Ok(Membership::default()) };
-    Ok(Membership::of(Checkpoint::decode(&newest)?.membership.membership()))
+    Ok(Membership::from_raft(Checkpoint::decode(&newest)?.membership.membership()))
 }
 
 fn last_membership(log: &Log, start: Index, end: Index) -> io::Result<Option<StoredEntry>> {
     let (mut next, mut found) = (start, None);
     while next < end {
-        let entries = log.headers(next..end, usize::try_from(HEADERS).unwrap_or(usize::MAX))?;
+        let entries =
+            log.headers(next..end, usize::try_from(HEADERS_PER_READ).unwrap_or(usize::MAX))?;
         let Some(last) = entries.last() else { break };
         next = last.header.position.index.next();
-        let membership = |entry: &StoredEntry| entry.header.kind == EntryKind::Membership;
-        found = entries.into_iter().rfind(membership).or(found);
+        let is_membership = |entry: &StoredEntry| entry.header.kind == EntryKind::Membership;
+        found = entries.into_iter().rfind(is_membership).or(found);
     }
     Ok(found)
 }
 
 /// Returns the last vote stored in a log.
-pub fn vote_in(log: &Log) -> io::Result<Option<LastVote>> {
+pub fn read_vote(log: &Log) -> io::Result<Option<LastVote>> {
     let Some(bytes) = log.vote()? else { return Ok(None) };
     let vote: config::Vote = storage::codec::decode(&bytes)?;
     let leader = vote.leader_id();
-    Ok(Some(LastVote { term: Term::new(leader.term), member: Member::of(leader.voted_for) }))
+    Ok(Some(LastVote {
+        term: Term::new(leader.term),
+        member: Member::from_raft_id(leader.voted_for),
+    }))
 }
 
 /// Bootstraps a new group by writing its initial membership. Every voter writes the same entry. Returns whether the
 /// replica is new; one that has voted but has an empty log has lost its entries.
-pub(crate) fn found(log: &Log, voters: &[Member]) -> io::Result<bool> {
+pub(crate) fn bootstrap(log: &Log, voters: &[Member]) -> io::Result<bool> {
     if log.state().last.is_some() {
         return Ok(false);
     }
@@ -79,23 +83,23 @@ pub(crate) fn found(log: &Log, voters: &[Member]) -> io::Result<bool> {
 /// The group must not be open. If the log already lists `member` and there are no commands, the takeover was done
 /// before and the log is left unchanged.
 pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Result<()> {
-    if members_in(log)?.has(&member) && commands.is_empty() {
+    if read_membership(log)?.contains(&member) && commands.is_empty() {
         return Ok(());
     }
     let state = log.state();
-    let voted = vote_in(log)?.map_or(Term::ZERO, |vote| vote.term);
+    let voted_term = read_vote(log)?.map_or(Term::ZERO, |vote| vote.term);
     // The lost replicas may have written in terms that this one never saw. Reusing one would give two different records the
     // same epoch and offset, and readers could not detect the truncation.
-    let known = voted.max(state.last.map_or(Term::ZERO, |last| last.term));
-    let term = Term::new(known.get() + 2 * RECOVERY_EPOCH_STEP);
+    let newest_term = voted_term.max(state.last.map_or(Term::ZERO, |last| last.term));
+    let term = Term::new(newest_term.get() + 2 * RECOVERY_EPOCH_STEP);
     // Save the vote first: no entry may have a later term than the vote.
     let vote = config::Vote::new_committed(term.get(), member.raft_id());
     let (done, saved) = mpsc::channel();
     log.save_vote(storage::codec::encode(&vote), Box::new(move |result| drop(done.send(result))))?;
     wait(log, &saved)?;
-    let alone = [member.raft_id()].into();
-    let alone = config::Membership::new_with_defaults(vec![alone], []);
-    let membership = (EntryKind::Membership, storage::codec::encode(&alone));
+    let sole_member = [member.raft_id()].into();
+    let sole_member = config::Membership::new_with_defaults(vec![sole_member], []);
+    let membership = (EntryKind::Membership, storage::codec::encode(&sole_member));
     let commands = commands.into_iter().map(|command| (EntryKind::Command, command));
     let first = state.last.map_or(Index::ZERO, |last| last.index.next());
     let entries = (first.get()..).zip([membership].into_iter().chain(commands));
@@ -117,6 +121,6 @@ fn append(log: &Log, entries: Vec<Entry>) -> io::Result<()> {
 
 /// Waits until the log has completed its queued work, and returns the result sent on `done`.
 fn wait(log: &Log, done: &mpsc::Receiver<io::Result<()>>) -> io::Result<()> {
-    log.work_off();
+    log.run_pending();
     done.recv().map_err(io::Error::other)?
 }

@@ -7,10 +7,10 @@ use storage::{Term, planted};
 ///
 /// | from | event | to |
 /// |---|---|---|
-/// | any | `Follows`: learns of a newer term, or of its leader | `Following` |
-/// | any | `Stands`: election timeout, or leadership transfer | `Electing` |
-/// | any | `Wins`: a quorum voted for it | `Taking(term)` |
-/// | `Taking(term)`, `Leading(term)` | `Wins` repeated for the same term | unchanged |
+/// | any | `BecameFollower`: learns of a newer term, or of its leader | `Following` |
+/// | any | `StartedElection`: election timeout, or leadership transfer | `Electing` |
+/// | any | `WonElection`: a quorum voted for it | `Taking(term)` |
+/// | `Taking(term)`, `Leading(term)` | `WonElection` repeated for the same term | unchanged |
 /// | `Taking(term)` | `Applied` the blank entry of its own term | `Leading(term)` |
 /// | any other | `Applied` | unchanged |
 /// | any | any event of an older term | unchanged |
@@ -42,21 +42,21 @@ pub enum Role {
 
 /// An event that may change a replica's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Event {
+pub(crate) enum RoleEvent {
     /// The replica is a follower or a learner.
-    Follows {
+    BecameFollower {
         /// The newest term that the replica knows.
         term: Term,
         /// The leader of that term, if known.
         leader: Option<NodeId>,
     },
     /// The replica started an election.
-    Stands {
+    StartedElection {
         /// The term of the election.
         term: Term,
     },
     /// The replica won an election.
-    Wins {
+    WonElection {
         /// The term of the election.
         term: Term,
     },
@@ -69,30 +69,33 @@ pub(crate) enum Event {
 
 impl Role {
     /// Returns the role after `event`, according to the transition table of this type.
-    pub(crate) fn on(self, event: Event) -> Self {
+    pub(crate) fn transition(self, event: RoleEvent) -> Self {
         if event.term() < self.term() {
             return self;
         }
         match (self, event) {
-            (Self::Leading { .. }, Event::Follows { .. }) if planted!(ServeDeposed) => self,
-            (_, Event::Wins { term }) if planted!(LeadTooEarly) => Self::Leading { term },
-            (_, Event::Follows { term, leader }) => Self::Following { term, leader },
-            (_, Event::Stands { term }) => Self::Electing { term },
-            (Self::Taking { term: own } | Self::Leading { term: own }, Event::Wins { term })
-                if own == term =>
-            {
+            (Self::Leading { .. }, RoleEvent::BecameFollower { .. }) if planted!(ServeDeposed) => {
                 self
             }
-            (_, Event::Wins { term }) => Self::Taking { term },
-            (Self::Taking { term: own }, Event::Applied { term }) if own == term => {
+            (_, RoleEvent::WonElection { term }) if planted!(LeadTooEarly) => {
                 Self::Leading { term }
             }
-            (_, Event::Applied { .. }) => self,
+            (_, RoleEvent::BecameFollower { term, leader }) => Self::Following { term, leader },
+            (_, RoleEvent::StartedElection { term }) => Self::Electing { term },
+            (
+                Self::Taking { term: current } | Self::Leading { term: current },
+                RoleEvent::WonElection { term },
+            ) if current == term => self,
+            (_, RoleEvent::WonElection { term }) => Self::Taking { term },
+            (Self::Taking { term: current }, RoleEvent::Applied { term }) if current == term => {
+                Self::Leading { term }
+            }
+            (_, RoleEvent::Applied { .. }) => self,
         }
     }
 
     /// Returns whether the replica is a candidate, or is elected but not serving yet.
-    pub(crate) fn is_campaign(self) -> bool {
+    pub(crate) fn is_campaigning(self) -> bool {
         match self {
             Self::Electing { .. } | Self::Taking { .. } => true,
             Self::Following { .. } | Self::Leading { .. } => false,
@@ -110,12 +113,12 @@ impl Role {
     }
 }
 
-impl Event {
+impl RoleEvent {
     fn term(self) -> Term {
         match self {
-            Self::Follows { term, .. }
-            | Self::Stands { term }
-            | Self::Wins { term }
+            Self::BecameFollower { term, .. }
+            | Self::StartedElection { term }
+            | Self::WonElection { term }
             | Self::Applied { term } => term,
         }
     }
@@ -126,74 +129,86 @@ mod tests {
     use super::*;
 
     const OLD: Term = Term::new(3);
-    const NOW: Term = Term::new(4);
+    const CURRENT: Term = Term::new(4);
     const NEW: Term = Term::new(5);
-    const FOLLOWING: Role = Role::Following { term: NOW, leader: Some(NodeId(2)) };
+    const FOLLOWING: Role = Role::Following { term: CURRENT, leader: Some(NodeId(2)) };
 
-    fn every_role() -> [Role; 4] {
+    fn all_roles() -> [Role; 4] {
         [
             FOLLOWING,
-            Role::Electing { term: NOW },
-            Role::Taking { term: NOW },
-            Role::Leading { term: NOW },
+            Role::Electing { term: CURRENT },
+            Role::Taking { term: CURRENT },
+            Role::Leading { term: CURRENT },
         ]
     }
 
     #[test]
     fn any_role_becomes_follower_on_a_newer_term() {
-        for role in every_role() {
-            let after = role.on(Event::Follows { term: NEW, leader: None });
+        for role in all_roles() {
+            let after = role.transition(RoleEvent::BecameFollower { term: NEW, leader: None });
             assert_eq!(after, Role::Following { term: NEW, leader: None });
         }
     }
 
     #[test]
     fn any_role_becomes_candidate_when_campaigning_in_a_newer_term() {
-        for role in every_role() {
-            assert_eq!(role.on(Event::Stands { term: NEW }), Role::Electing { term: NEW });
+        for role in all_roles() {
+            assert_eq!(
+                role.transition(RoleEvent::StartedElection { term: NEW }),
+                Role::Electing { term: NEW }
+            );
         }
     }
 
     #[test]
     fn any_role_that_wins_a_newer_term_begins_leader_takeover() {
-        for role in every_role() {
-            assert_eq!(role.on(Event::Wins { term: NEW }), Role::Taking { term: NEW });
+        for role in all_roles() {
+            assert_eq!(
+                role.transition(RoleEvent::WonElection { term: NEW }),
+                Role::Taking { term: NEW }
+            );
         }
     }
 
     #[test]
     fn winning_candidate_begins_leader_takeover() {
-        let role = Role::Electing { term: NOW };
-        assert_eq!(role.on(Event::Wins { term: NOW }), Role::Taking { term: NOW });
+        let role = Role::Electing { term: CURRENT };
+        assert_eq!(
+            role.transition(RoleEvent::WonElection { term: CURRENT }),
+            Role::Taking { term: CURRENT }
+        );
     }
 
     #[test]
     fn repeated_win_event_does_not_change_the_role() {
-        for role in [Role::Taking { term: NOW }, Role::Leading { term: NOW }] {
-            assert_eq!(role.on(Event::Wins { term: NOW }), role);
+        for role in [Role::Taking { term: CURRENT }, Role::Leading { term: CURRENT }] {
+            assert_eq!(role.transition(RoleEvent::WonElection { term: CURRENT }), role);
         }
     }
 
     #[test]
     fn takeover_completes_when_the_leaders_noop_entry_is_applied() {
-        let role = Role::Taking { term: NOW };
-        assert_eq!(role.on(Event::Applied { term: OLD }), role);
-        assert_eq!(role.on(Event::Applied { term: NOW }), Role::Leading { term: NOW });
+        let role = Role::Taking { term: CURRENT };
+        assert_eq!(role.transition(RoleEvent::Applied { term: OLD }), role);
+        assert_eq!(
+            role.transition(RoleEvent::Applied { term: CURRENT }),
+            Role::Leading { term: CURRENT }
+        );
     }
 
     #[test]
     fn applied_event_alone_does_not_change_the_role() {
-        for role in [FOLLOWING, Role::Electing { term: NOW }, Role::Leading { term: NOW }] {
-            assert_eq!(role.on(Event::Applied { term: NOW }), role);
+        for role in [FOLLOWING, Role::Electing { term: CURRENT }, Role::Leading { term: CURRENT }] {
+            assert_eq!(role.transition(RoleEvent::Applied { term: CURRENT }), role);
         }
     }
 
     #[test]
     fn deposed_leader_becomes_follower() {
-        for role in [Role::Taking { term: NOW }, Role::Leading { term: NOW }] {
+        for role in [Role::Taking { term: CURRENT }, Role::Leading { term: CURRENT }] {
             assert_eq!(
-                role.on(Event::Follows { term: NOW, leader: None }),
-                Role::Following { term: NOW, leader: None }
+                role.transition(RoleEvent::BecameFollower { term: CURRENT, leader: None }),
+                Role::Following { term: CURRENT, leader: None }
             );
         }
     }
@@ -201,14 +216,14 @@ mod tests {
     #[test]
     fn an_older_term_changes_nothing() {
         let old = [
-            Event::Follows { term: OLD, leader: None },
-            Event::Stands { term: OLD },
-            Event::Wins { term: OLD },
-            Event::Applied { term: OLD },
+            RoleEvent::BecameFollower { term: OLD, leader: None },
+            RoleEvent::StartedElection { term: OLD },
+            RoleEvent::WonElection { term: OLD },
+            RoleEvent::Applied { term: OLD },
         ];
-        for role in every_role() {
+        for role in all_roles() {
             for event in old {
-                assert_eq!(role.on(event), role);
+                assert_eq!(role.transition(event), role);
             }
         }
     }

@@ -32,7 +32,7 @@ mod pass;
 pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys};
 pub(crate) use lag::AppendTimes;
 pub use lag::CompactionLag;
-pub use pass::{Pass, Swept};
+pub use pass::{CompactionResult, Pass};
 
 use crate::retention::Extent;
 use raft::Offset;
@@ -41,11 +41,11 @@ use std::time::Duration;
 
 /// The maximum number of tracked compactions whose tombstones have not expired. At the limit, a new compaction replaces
 /// the most recent one, so that the older ones still expire.
-const WAITING_MAX: usize = 16;
+const PENDING_EXPIRIES_MAX: usize = 16;
 
 /// The compaction settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Cleaning {
+pub struct CompactionPolicy {
     /// The minimum fraction of a log's bytes that must be uncompacted before compaction runs.
     pub dirty_ratio_min: f64,
     /// The minimum time that a tombstone is retained after the first compaction that covers it.
@@ -93,21 +93,21 @@ impl Compactions {
         let below = self.goal.tombstones_below;
         self.waiting.retain(|(upto, _)| *upto > below);
         if grows && upto > below {
-            self.waiting.truncate(WAITING_MAX - 1);
+            self.waiting.truncate(PENDING_EXPIRIES_MAX - 1);
             self.waiting.push((upto, compact.at_ms));
         }
     }
 
-    /// Returns the offset below which tombstones have been retained for at least `kept`.
-    fn expired(&self, kept: Duration, now_ms: i64) -> Offset {
-        let is_over =
-            |at: i64| now_ms.checked_sub(at).is_some_and(|age| i128::from(age) >= ms(kept));
-        let over = self.waiting.iter().filter(|(_, at)| is_over(*at)).map(|(upto, _)| *upto);
-        over.max().unwrap_or_default().max(self.goal.tombstones_below)
+    /// Returns the offset below which tombstones have been retained for at least `retention`.
+    fn expired_below(&self, retention: Duration, now_ms: i64) -> Offset {
+        let is_expired =
+            |at: i64| now_ms.checked_sub(at).is_some_and(|age| i128::from(age) >= ms(retention));
+        let expired = self.waiting.iter().filter(|(_, at)| is_expired(*at)).map(|(upto, _)| *upto);
+        expired.max().unwrap_or_default().max(self.goal.tombstones_below)
     }
 }
 
-impl Cleaning {
+impl CompactionPolicy {
     /// Returns the next compaction decision for a topic without a compaction lag, if one is due.
     pub fn due(&self, log: Extent<'_>, decided: &Compactions, now_ms: i64) -> Option<Compact> {
         self.due_with_lag(log, decided, CompactionLag::default(), None, now_ms)
@@ -123,29 +123,29 @@ impl Cleaning {
         overdue: Option<Offset>,
         now_ms: i64,
     ) -> Option<Compact> {
-        let done = decided.goal();
+        let current = decided.goal();
         let sealed = log.sealed.iter().filter(|end| {
             let next = end.marker.next_offset;
             log.log_start < next && next <= log.high_watermark
         });
-        let (mut total, mut dirty, mut limit) = (0_u64, 0_u64, done.upto);
+        let (mut total, mut dirty, mut limit) = (0_u64, 0_u64, current.upto);
         for end in sealed {
             let is_new = end.marker.next_offset > limit;
             if is_new && lag.protects(end.appended_ms.unwrap_or(end.max_timestamp), now_ms) {
                 break;
             }
             total = total.saturating_add(end.bytes);
-            if end.marker.next_offset > done.upto {
+            if end.marker.next_offset > current.upto {
                 dirty = dirty.saturating_add(end.bytes);
                 limit = end.marker.next_offset;
             }
         }
-        let is_dirty = limit > done.upto && kib(dirty) >= self.dirty_ratio_min * kib(total);
-        let upto = if is_dirty { limit } else { done.upto };
+        let is_dirty = limit > current.upto && kib(dirty) >= self.dirty_ratio_min * kib(total);
+        let upto = if is_dirty { limit } else { current.upto };
         let upto = overdue.map_or(upto, |overdue| overdue.max(limit));
-        let tombstones_below = decided.expired(self.tombstones_kept, now_ms).min(upto);
+        let tombstones_below = decided.expired_below(self.tombstones_kept, now_ms).min(upto);
         let goal = Goal { upto, tombstones_below };
-        (goal != done).then_some(Compact { goal, at_ms: now_ms })
+        (goal != current).then_some(Compact { goal, at_ms: now_ms })
     }
 }
 
@@ -158,14 +158,18 @@ fn ms(duration: Duration) -> i128 {
     i128::try_from(duration.as_millis()).unwrap_or(i128::MAX)
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{CompactionPolicy as Cleaning, CompactionResult as Swept};
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use storage::{Index, Marker, Position, SealedEnd, Term};
 
     const NOW: i64 = 1_000_000;
-    const CLEANING: Cleaning =
-        Cleaning { dirty_ratio_min: 0.5, tombstones_kept: Duration::from_secs(100) };
+    const POLICY: CompactionPolicy =
+        CompactionPolicy { dirty_ratio_min: 0.5, tombstones_kept: Duration::from_secs(100) };
 
     fn goal(upto: u64, tombstones_below: u64) -> Goal {
         Goal { upto: Offset::new(upto), tombstones_below: Offset::new(tombstones_below) }
@@ -183,7 +187,7 @@ mod tests {
 
     /// Returns the goal that is due for sealed segments `(next offset, KiB)` in a log with high watermark `high`.
     fn due(
-        cleaning: Cleaning,
+        policy: CompactionPolicy,
         sealed: &[(u64, u64)],
         (log_start, high): (u64, u64),
         decided: &Compactions,
@@ -206,20 +210,20 @@ mod tests {
             log_start: Offset::new(log_start),
             high_watermark: Offset::new(high),
         };
-        let due = cleaning.due(log, decided, NOW)?;
+        let due = policy.due(log, decided, NOW)?;
         assert_eq!(due.at_ms, NOW);
         Some(due.goal)
     }
 
     #[test]
     fn a_log_without_sealed_segments_is_not_compacted() {
-        assert_eq!(due(CLEANING, &[], (0, 10), &decided(&[])), None);
+        assert_eq!(due(POLICY, &[], (0, 10), &decided(&[])), None);
     }
 
     #[test]
     fn segments_that_were_never_compacted_are_dirty() {
-        assert_eq!(due(CLEANING, &[(10, 64)], (0, 15), &decided(&[])), Some(goal(10, 0)));
-        let always = Cleaning { dirty_ratio_min: 0.0, ..CLEANING };
+        assert_eq!(due(POLICY, &[(10, 64)], (0, 15), &decided(&[])), Some(goal(10, 0)));
+        let always = CompactionPolicy { dirty_ratio_min: 0.0, ..POLICY };
         assert_eq!(due(always, &[(10, 64)], (0, 15), &decided(&[])), Some(goal(10, 0)));
     }
 
@@ -227,11 +231,11 @@ mod tests {
     fn compaction_is_due_once_the_dirty_ratio_is_reached() {
         let before = decided(&[(20, 0, NOW)]);
         let sealed = [(10, 60), (20, 60), (30, 60), (40, 60)];
-        assert_eq!(due(CLEANING, &sealed[..3], (0, 50), &before), None, "a third is new");
-        assert_eq!(due(CLEANING, &sealed, (0, 50), &before), Some(goal(40, 0)), "half is new");
-        let rarely = Cleaning { dirty_ratio_min: 0.6, ..CLEANING };
+        assert_eq!(due(POLICY, &sealed[..3], (0, 50), &before), None, "a third is new");
+        assert_eq!(due(POLICY, &sealed, (0, 50), &before), Some(goal(40, 0)), "half is new");
+        let rarely = CompactionPolicy { dirty_ratio_min: 0.6, ..POLICY };
         assert_eq!(due(rarely, &sealed, (0, 50), &before), None);
-        let always = Cleaning { dirty_ratio_min: 0.0, ..CLEANING };
+        let always = CompactionPolicy { dirty_ratio_min: 0.0, ..POLICY };
         assert_eq!(due(always, &sealed[..3], (0, 50), &before), Some(goal(30, 0)));
         assert_eq!(due(always, &sealed[..2], (0, 50), &before), None, "nothing is new");
     }
@@ -239,30 +243,30 @@ mod tests {
     #[test]
     fn nothing_beyond_the_high_watermark_is_compacted() {
         let sealed = [(10, 60), (20, 60)];
-        assert_eq!(due(CLEANING, &sealed, (0, 19), &decided(&[])), Some(goal(10, 0)));
-        assert_eq!(due(CLEANING, &sealed, (0, 9), &decided(&[])), None);
+        assert_eq!(due(POLICY, &sealed, (0, 19), &decided(&[])), Some(goal(10, 0)));
+        assert_eq!(due(POLICY, &sealed, (0, 9), &decided(&[])), None);
     }
 
     #[test]
-    fn segments_below_the_log_start_do_not_count_toward_retention() {
+    fn segments_below_the_log_start_do_not_count_toward_the_dirty_ratio() {
         let before = decided(&[(20, 0, NOW)]);
         let sealed = [(10, 600), (20, 60), (30, 60)];
-        assert_eq!(due(CLEANING, &sealed, (0, 30), &before), None);
-        assert_eq!(due(CLEANING, &sealed, (10, 30), &before), Some(goal(30, 0)));
+        assert_eq!(due(POLICY, &sealed, (0, 30), &before), None);
+        assert_eq!(due(POLICY, &sealed, (10, 30), &before), Some(goal(30, 0)));
     }
 
     #[test]
     fn tombstones_are_removed_after_their_retention_time() {
         let sealed = [(10, 60), (20, 60)];
-        let kept = 100_000;
-        let young = decided(&[(10, 0, NOW - kept - 1), (20, 0, NOW - kept + 1)]);
-        assert_eq!(due(CLEANING, &sealed, (0, 20), &young), Some(goal(20, 10)));
-        let old = decided(&[(10, 0, NOW - kept - 1), (20, 0, NOW - kept)]);
-        assert_eq!(due(CLEANING, &sealed, (0, 20), &old), Some(goal(20, 20)));
+        let retention_ms = 100_000;
+        let young = decided(&[(10, 0, NOW - retention_ms - 1), (20, 0, NOW - retention_ms + 1)]);
+        assert_eq!(due(POLICY, &sealed, (0, 20), &young), Some(goal(20, 10)));
+        let old = decided(&[(10, 0, NOW - retention_ms - 1), (20, 0, NOW - retention_ms)]);
+        assert_eq!(due(POLICY, &sealed, (0, 20), &old), Some(goal(20, 20)));
         let gone = decided(&[(10, 0, 0), (20, 0, 0), (20, 20, 1)]);
-        assert_eq!(due(CLEANING, &sealed, (0, 20), &gone), None, "already removed");
-        let for_ever = Cleaning { tombstones_kept: Duration::MAX, ..CLEANING };
-        assert_eq!(due(for_ever, &sealed, (0, 20), &old), None);
+        assert_eq!(due(POLICY, &sealed, (0, 20), &gone), None, "already removed");
+        let forever = CompactionPolicy { tombstones_kept: Duration::MAX, ..POLICY };
+        assert_eq!(due(forever, &sealed, (0, 20), &old), None);
     }
 
     #[test]
@@ -281,7 +285,7 @@ mod tests {
         let log = Extent { sealed: &sealed, active: None, log_start, high_watermark };
         let upto = |decided: &Compactions, min_ms, overdue: Option<u64>| {
             let (lag, overdue) = (CompactionLag { min_ms, max_ms: None }, overdue.map(Offset::new));
-            CLEANING.due_with_lag(log, decided, lag, overdue, NOW).map(|due| due.goal.upto.get())
+            POLICY.due_with_lag(log, decided, lag, overdue, NOW).map(|due| due.goal.upto.get())
         };
         let goals = [100, 101, 300, 301].map(|min_ms| upto(&decided(&[]), min_ms, None));
         assert_eq!(goals, [Some(30), Some(20), Some(10), None]);
@@ -299,14 +303,14 @@ mod tests {
 
     #[test]
     fn pending_tombstone_expiries_are_bounded_and_all_eventually_expire() {
-        let often: Vec<(u64, u64, i64)> =
+        let decisions: Vec<(u64, u64, i64)> =
             (1..=1000).map(|number| (number * 10, 0, i64::try_from(number).unwrap())).collect();
-        let compactions = decided(&often);
-        assert_eq!(compactions.waiting.len(), WAITING_MAX);
+        let compactions = decided(&decisions);
+        assert_eq!(compactions.waiting.len(), PENDING_EXPIRIES_MAX);
         assert_eq!(compactions.waiting.first(), Some(&(Offset::new(10), 1)));
         assert_eq!(compactions.waiting.last(), Some(&(Offset::new(10_000), 1000)));
         let hour = Duration::from_hours(1);
-        assert_eq!(compactions.expired(hour, 3_600_001), Offset::new(10));
-        assert_eq!(compactions.expired(hour, 3_601_000), Offset::new(10_000));
+        assert_eq!(compactions.expired_below(hour, 3_600_001), Offset::new(10));
+        assert_eq!(compactions.expired_below(hour, 3_601_000), Offset::new(10_000));
     }
 }

@@ -51,7 +51,7 @@ pub enum LogFormat {
 
 /// An initial member of a cluster, written as `id=host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Founder {
+pub struct InitialMember {
     /// The id of the node.
     pub id: u64,
     /// The node's peer address.
@@ -62,7 +62,7 @@ pub struct Founder {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Bootstrap {
     /// Bootstraps a cluster of these nodes, which include this one. An empty list means a single-node cluster.
-    Found(Vec<Founder>),
+    Found(Vec<InitialMember>),
     /// Joins an existing cluster through one of these peer addresses.
     Join(Vec<String>),
 }
@@ -208,7 +208,7 @@ pub struct Config {
     pub rack: Option<String>,
     /// Bootstrap a cluster from these node ids and peer addresses, including this node
     #[arg(long, env = "OTTLA_INITIAL", value_name = "ID=HOST:PORT", value_delimiter = ',')]
-    pub initial: Vec<Founder>,
+    pub initial: Vec<InitialMember>,
     /// Join an existing cluster through any of these peer addresses
     #[arg(long, env = "OTTLA_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub join: Vec<String>,
@@ -342,7 +342,7 @@ fn milliseconds(text: &str) -> Result<Duration, std::num::ParseIntError> {
 /// that the previous release cannot read.
 pub const FEATURE_LEVEL: u32 = 2;
 /// The maximum decompressed size of a stored batch when the node reads its records.
-pub const INFLATED_BATCH_BYTES_MAX: usize = 128 << 20;
+pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
 
 /// The minimum segment size, in bytes.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
@@ -375,15 +375,15 @@ impl Config {
 
     /// Validates the configuration. The error names the invalid or conflicting settings.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let refuse = |why: String| Err(ConfigError(why));
+        let invalid = |message: String| Err(ConfigError(message));
         if self.node_id == 0 {
-            return refuse("node-id is 0: ids begin at 1".into());
+            return invalid("node-id is 0: ids begin at 1".into());
         }
         if self.node_id > NodeId::MAX.0 {
-            return refuse(format!("node-id is {}: the maximum is {}", self.node_id, NodeId::MAX));
+            return invalid(format!("node-id is {}: the maximum is {}", self.node_id, NodeId::MAX));
         }
         if self.heartbeat.is_zero() || self.heartbeat * 2 > self.election_min {
-            return refuse(format!(
+            return invalid(format!(
                 "heartbeat-ms {} and election-min-ms {}: the election timeout must cover at least two \
                  heartbeats",
                 self.heartbeat.as_millis(),
@@ -391,40 +391,42 @@ impl Config {
             ));
         }
         if self.election_min >= self.election_max {
-            return refuse(format!(
+            return invalid(format!(
                 "election-min-ms {} is not below election-max-ms {}",
                 self.election_min.as_millis(),
                 self.election_max.as_millis()
             ));
         }
         if self.segment_bytes < SEGMENT_BYTES_MIN {
-            return refuse(format!(
+            return invalid(format!(
                 "segment-bytes {} is below {SEGMENT_BYTES_MIN}",
                 self.segment_bytes
             ));
         }
         if self.retention_check < RETENTION_CHECK_MIN {
-            return refuse(format!(
+            return invalid(format!(
                 "retention-check-ms {} is below {}",
                 self.retention_check.as_millis(),
                 RETENTION_CHECK_MIN.as_millis()
             ));
         }
         if self.offset_retention < OFFSET_RETENTION_MIN {
-            let (set, least) =
+            let (actual, min) =
                 (self.offset_retention.as_millis(), OFFSET_RETENTION_MIN.as_millis());
-            return refuse(format!("offset-retention-ms {set} is below {least}"));
+            return invalid(format!("offset-retention-ms {actual} is below {min}"));
         }
         if self.drain > DRAIN_MAX {
-            let (drain, most) = (self.drain.as_millis(), DRAIN_MAX.as_millis());
-            return refuse(format!("drain-ms {drain} is above {most}"));
+            let (drain, max) = (self.drain.as_millis(), DRAIN_MAX.as_millis());
+            return invalid(format!("drain-ms {drain} is above {max}"));
         }
         if self.coordinators == 0 || self.coordinators > COORDINATORS_MAX {
             let count = self.coordinators;
-            return refuse(format!("coordinators is {count}: 1 to {COORDINATORS_MAX} are allowed"));
+            return invalid(format!(
+                "coordinators is {count}: 1 to {COORDINATORS_MAX} are allowed"
+            ));
         }
         if self.rebalance_delay > REBALANCE_DELAY_MAX {
-            return refuse(format!(
+            return invalid(format!(
                 "rebalance-delay-ms {} is above {}",
                 self.rebalance_delay.as_millis(),
                 REBALANCE_DELAY_MAX.as_millis()
@@ -471,46 +473,46 @@ impl Config {
     }
 
     fn check_bootstrap(&self) -> Result<(), ConfigError> {
-        let refuse = |why: String| Err(ConfigError(why));
+        let invalid = |message: String| Err(ConfigError(message));
         if self.allow_plaintext && self.secure.is_none() {
-            return refuse(
+            return invalid(
                 "allow-plaintext requires secure; an unsecured node accepts only plaintext".into(),
             );
         }
         if self.require_client_certificates && (self.secure.is_none() || self.allow_plaintext) {
-            return refuse(
+            return invalid(
                 "require-client-certificates requires secure and excludes allow-plaintext".into(),
             );
         }
         if self.oidc_issuer.is_some() && self.secure.is_none() {
-            return refuse(
+            return invalid(
                 "oidc-issuer requires secure: an unsecured node does not authenticate".into(),
             );
         }
         if self.oidc_issuer.is_none()
             && (self.oidc_user_prefix.is_some() || !self.oidc_admins.is_empty())
         {
-            return refuse("oidc-admin and oidc-user-prefix require oidc-issuer".into());
+            return invalid("oidc-admin and oidc-user-prefix require oidc-issuer".into());
         }
         if !self.initial.is_empty() && !self.join.is_empty() {
-            let why = "initial and join are mutually exclusive: a node either bootstraps a cluster or joins one";
-            return refuse(why.into());
+            let message = "initial and join are mutually exclusive: a node either bootstraps a cluster or joins one";
+            return invalid(message.into());
         }
-        if let Some(address) = self.join.iter().find(|at| !is_host_port(at)) {
-            return refuse(format!("join: {address:?} is not HOST:PORT"));
+        if let Some(address) = self.join.iter().find(|peer| !is_host_port(peer)) {
+            return invalid(format!("join: {address:?} is not HOST:PORT"));
         }
-        let mut ids: Vec<u64> = self.initial.iter().map(|founder| founder.id).collect();
+        let mut ids: Vec<u64> = self.initial.iter().map(|member| member.id).collect();
         ids.sort_unstable();
         if ids.array_windows().any(|[a, b]| a == b) {
-            return refuse("initial names a node twice".into());
+            return invalid("initial names a node twice".into());
         }
-        let mut addresses: Vec<&str> = self.initial.iter().map(|one| &*one.peer).collect();
+        let mut addresses: Vec<&str> = self.initial.iter().map(|member| &*member.peer).collect();
         addresses.sort_unstable();
         if let Some([address, _]) = addresses.array_windows().find(|[a, b]| a == b) {
-            return refuse(format!("initial lists two nodes with the address {address}"));
+            return invalid(format!("initial lists two nodes with the address {address}"));
         }
         if !ids.is_empty() && !ids.contains(&self.node_id) {
-            return refuse(format!(
+            return invalid(format!(
                 "initial lists nodes {ids:?}, but node-id is {}: the list must include this node",
                 self.node_id
             ));
@@ -521,14 +523,14 @@ impl Config {
 
 /// Returns whether `address` has the form `HOST:PORT` with a nonzero port.
 fn is_host_port(address: &str) -> bool {
-    let port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
-    address.rsplit_once(':').is_some_and(|(host, after)| !host.is_empty() && port(after))
+    let is_port = |is_port: &str| is_port.parse::<u16>().is_ok_and(|is_port| is_port > 0);
+    address.rsplit_once(':').is_some_and(|(host, suffix)| !host.is_empty() && is_port(suffix))
 }
 
 /// The upper bound of every limit, so that it fits a semaphore's permits and a 32-bit byte count.
 const LIMIT_MAX: usize = 1 << 31;
 
-impl FromStr for Founder {
+impl FromStr for InitialMember {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let (id, peer) =
@@ -544,7 +546,7 @@ impl FromStr for Founder {
     }
 }
 
-impl fmt::Display for Founder {
+impl fmt::Display for InitialMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.id, self.peer)
     }
@@ -553,25 +555,31 @@ impl fmt::Display for Founder {
 /// Returns the candidate that is most similar to `name`, if any is similar enough.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     /// The similarity score that a candidate must exceed.
-    const NEAR: f64 = 0.7;
+    const SIMILARITY_MIN: f64 = 0.7;
     candidates
         .map(|candidate| (strsim::jaro_winkler(name, candidate), candidate))
-        .filter(|(score, _)| *score > NEAR)
+        .filter(|(score, _)| *score > SIMILARITY_MIN)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, candidate)| candidate)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DECOMPRESSED_BATCH_BYTES_MAX as INFLATED_BATCH_BYTES_MAX, InitialMember as Founder,
+};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(words: &[&str]) -> Config {
-        let matches = flags().get_matches_from([&[NAME], words].concat());
+    fn parse(args: &[&str]) -> Config {
+        let matches = flags().get_matches_from([&[NAME], args].concat());
         Config::from_arg_matches(&matches).unwrap()
     }
 
-    fn refusal(words: &[&str]) -> String {
-        read(words).check().unwrap_err().0
+    fn check_error(args: &[&str]) -> String {
+        parse(args).check().unwrap_err().0
     }
 
     #[test]
@@ -589,28 +597,30 @@ mod tests {
 
     #[test]
     fn the_error_for_conflicting_settings_names_both() {
-        for (words, names) in [
+        for (args, names) in [
             (["--heartbeat-ms", "500"].as_slice(), ["heartbeat-ms", "election-min-ms"]),
             (&["--election-min-ms", "2000"], ["election-min-ms", "election-max-ms"]),
             (&["--initial", "1=a:1", "--join", "b:1"], ["initial", "join"]),
             (&["--node-id", "4", "--initial", "1=a:1,2=b:1"], ["node-id", "initial"]),
         ] {
-            let error = refusal(words);
+            let error = check_error(args);
             assert!(names.iter().all(|name| error.contains(name)), "{error}");
         }
     }
 
     #[test]
     fn initial_members_are_parsed_and_must_be_distinct() {
-        let config = read(&["--initial", "1=a:7001,2=b:7001"]);
-        let founder = |id, peer: &str| Founder { id, peer: peer.into() };
-        let expected = Bootstrap::Found(vec![founder(1, "a:7001"), founder(2, "b:7001")]);
+        let config = parse(&["--initial", "1=a:7001,2=b:7001"]);
+        let member = |id, peer: &str| InitialMember { id, peer: peer.into() };
+        let expected = Bootstrap::Found(vec![member(1, "a:7001"), member(2, "b:7001")]);
         assert_eq!((config.check(), config.bootstrap()), (Ok(()), expected));
-        assert!(refusal(&["--initial", "1=a:1,1=b:1"]).contains("twice"));
-        assert!(refusal(&["--initial", "1=a:1,2=a:1"]).contains("two nodes with the address a:1"));
-        assert!(refusal(&["--join", "a:1,b"]).contains("\"b\" is not HOST:PORT"));
+        assert!(check_error(&["--initial", "1=a:1,1=b:1"]).contains("twice"));
+        assert!(
+            check_error(&["--initial", "1=a:1,2=a:1"]).contains("two nodes with the address a:1")
+        );
+        assert!(check_error(&["--join", "a:1,b"]).contains("\"b\" is not HOST:PORT"));
         for bad in ["a:1", "0=a:1", "x=a:1", "1=a", "1=a:", "1=:1", "1=a:0", "1=a:70000", "1=a:b"] {
-            assert!(bad.parse::<Founder>().is_err(), "{bad}");
+            assert!(bad.parse::<InitialMember>().is_err(), "{bad}");
         }
     }
 }

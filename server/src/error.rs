@@ -1,6 +1,6 @@
 //! The error returned to clients: a kind from the shared error table, with the details of the failure.
 
-pub use protocol::{ErrorKind, Row, WriteOutcome};
+pub use protocol::{ErrorKind, ErrorProperties, WriteOutcome};
 
 use protocol::InvalidValue;
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,12 @@ pub struct Error {
     /// How long the client should wait before it retries.
     pub retry_after: Option<Duration>,
     /// The sequence number or epoch that an idempotent producer needs in order to continue.
-    pub due: Option<Due>,
+    pub due: Option<ExpectedProducerState>,
 }
 
 /// The value that the partition expected from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Due {
+pub enum ExpectedProducerState {
     /// The expected sequence number, returned with [`ErrorKind::OutOfOrderSequence`].
     Sequence(i32),
     /// The minimum producer epoch, returned with [`ErrorKind::ProducerFenced`].
@@ -46,21 +46,30 @@ impl Error {
 
     /// Attaches the time that the client should wait before it retries.
     #[must_use]
-    pub fn with_retry_after(mut self, after: Duration) -> Self {
-        self.retry_after = Some(after);
+    pub fn with_retry_after(mut self, delay: Duration) -> Self {
+        self.retry_after = Some(delay);
         self
     }
 
     /// Attaches the sequence number or epoch expected from an idempotent producer.
     #[must_use]
-    pub fn with_due(mut self, due: Due) -> Self {
-        self.due = Some(due);
+    pub fn with_expected(mut self, expected: ExpectedProducerState) -> Self {
+        self.due = Some(expected);
         self
     }
 
     /// Returns the status and the code of the error.
-    pub fn row(&self) -> Row {
+    pub fn row(&self) -> ErrorProperties {
         self.kind.row()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Error {
+    #[deprecated(note = "renamed to `with_expected`")]
+    pub fn with_due(self, expected: ExpectedProducerState) -> Self {
+        self.with_expected(expected)
     }
 }
 
@@ -77,3 +86,7 @@ impl From<InvalidValue> for Error {
         Self::new(kind, message)
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ErrorProperties as Row, ExpectedProducerState as Due};

@@ -15,9 +15,9 @@ mod machine;
 
 pub use append::{BatchAppend, Receipt};
 pub use lookup::EpochEnd;
-pub use machine::{Command, PartitionMachine, Replicated};
+pub use machine::{Command, PartitionMachine, ReplicatedState};
 
-use crate::config::INFLATED_BATCH_BYTES_MAX;
+use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
 use protocol::batch::{BatchError, RecordBatch};
@@ -71,7 +71,7 @@ pub struct LogEnds {
 
 /// The reason why this replica cannot serve a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refused {
+pub enum PartitionReadError {
     /// This replica is not the leader, or is a new leader that does not know the commit index yet.
     NotLeader {
         /// The current leader, if known.
@@ -94,20 +94,20 @@ pub enum Refused {
     Damaged(String),
 }
 
-impl From<ReadRefused> for Refused {
-    fn from(refused: ReadRefused) -> Self {
-        match refused {
+impl From<ReadRefused> for PartitionReadError {
+    fn from(error: ReadRefused) -> Self {
+        match error {
             ReadRefused::NotLeader { leader } => Self::NotLeader { leader },
             ReadRefused::TimedOut => Self::TimedOut,
-            ReadRefused::Broken(why) => Self::Broken(why),
+            ReadRefused::Broken(reason) => Self::Broken(reason),
         }
     }
 }
 
-impl From<io::Error> for Refused {
+impl From<io::Error> for PartitionReadError {
     fn from(error: io::Error) -> Self {
         match storage::fault::of_storage(&error) {
-            Some(fault) if !fault.passes() => Self::Damaged(error.to_string()),
+            Some(fault) if !fault.is_transient() => Self::Damaged(error.to_string()),
             Some(_) | None => Self::Broken(error.to_string()),
         }
     }
@@ -115,7 +115,7 @@ impl From<io::Error> for Refused {
 
 /// The parameters of a fetch from one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct Reading {
+pub struct PartitionFetchParams {
     /// The start position of the fetch.
     pub from: FetchFrom,
     /// The size at which no more batches are added. The first batch is returned even if it is larger.
@@ -135,7 +135,7 @@ pub struct Reading {
 
 /// The result of a fetch.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct PartitionFetchResult {
     /// The resolved start offset.
     pub from: u64,
     /// Whole batches; the first may begin before `from`.
@@ -158,8 +158,8 @@ impl Partition {
     }
 
     /// Returns whether this replica is the leader and ready to serve.
-    pub fn leads_here(&self) -> bool {
-        self.leads().is_ok()
+    pub fn is_leader(&self) -> bool {
+        self.leader_term().is_ok()
     }
 
     /// Returns the number of in-sync replicas including the leader, or `None` if this replica is not the leader.
@@ -169,18 +169,26 @@ impl Partition {
     }
 
     /// Advances the log start offset to `offset`, which must not exceed the high watermark.
-    pub async fn trim(&self, offset: Offset, deadline: Instant) -> Result<Outcome, Refused> {
-        let tail = self.tail(Freshness::Linearizable, deadline).await?;
-        if offset.get() > tail.high_watermark {
-            return Err(out_of_range(offset.get(), &tail));
+    pub async fn trim(
+        &self,
+        offset: Offset,
+        deadline: Instant,
+    ) -> Result<Outcome, PartitionReadError> {
+        let ends = self.log_ends(Freshness::Linearizable, deadline).await?;
+        if offset.get() > ends.high_watermark {
+            return Err(out_of_range(offset.get(), &ends));
         }
         Ok(self.group.trim(offset, deadline).await)
     }
 
     /// Returns the log start offset and the high watermark at the requested consistency level.
-    pub async fn tail(&self, freshness: Freshness, deadline: Instant) -> Result<LogEnds, Refused> {
-        let term = self.leads()?;
-        let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
+    pub async fn log_ends(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<LogEnds, PartitionReadError> {
+        let term = self.leader_term()?;
+        let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
         let watermark = match freshness {
             Freshness::Leader => {
                 self.group.renew_lease(deadline).await?;
@@ -188,109 +196,112 @@ impl Partition {
             }
             Freshness::Linearizable => self.group.linearize(deadline).await?,
         };
-        let mut tail = self.seen(term, &watermark);
+        let mut ends = self.ends_from(term, &watermark);
         if planted!(StaleLatest) && freshness == Freshness::Linearizable {
-            tail.high_watermark = tail.high_watermark.saturating_sub(1).max(tail.log_start);
+            ends.high_watermark = ends.high_watermark.saturating_sub(1).max(ends.log_start);
         }
-        Ok(tail)
+        Ok(ends)
     }
 
     /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes.
-    pub async fn fetch(&self, reading: Reading) -> Result<Found, Refused> {
+    pub async fn fetch(
+        &self,
+        params: PartitionFetchParams,
+    ) -> Result<PartitionFetchResult, PartitionReadError> {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
-        let from = self.resolve(&reading).await?;
+        let from = self.resolve(&params).await?;
         let mut batches: Vec<RecordBatch> = Vec::new();
         let (mut next, mut bytes) = (from, 0);
         // Whether the last batch contains any of the requested records.
-        let mut gives = true;
+        let mut has_records = true;
         loop {
-            let term = self.leads()?;
+            let term = self.leader_term()?;
             watermarks.borrow_and_update();
             roles.borrow_and_update();
-            let before = next;
-            let reads = stages::begin(Stage::Read, Some(self.group.id()));
-            let read = self.group.read(next, reading.bytes_max.saturating_sub(bytes)).await?;
-            drop(reads);
+            let previous = next;
+            let read_stage = stages::begin(Stage::Read, Some(self.group.id()));
+            let read = self.group.read(next, params.bytes_max.saturating_sub(bytes)).await?;
+            drop(read_stage);
             for batch in read {
-                next = end_of(&batch);
+                next = end_offset(&batch);
                 // A batch without requested records only marks how far the log was read. It does not count towards
                 // `bytes_min`, and the next batch replaces it.
-                if !gives {
+                if !has_records {
                     batches.pop();
                 }
-                gives = reaches(&batch, from).await;
-                bytes += if gives { batch.bytes().len() } else { 0 };
+                has_records = has_record_from(&batch, from).await;
+                bytes += if has_records { batch.bytes().len() } else { 0 };
                 batches.push(batch);
             }
             let watermark = self.group.watermark();
-            let tail = self.seen(term, &watermark);
-            if batches.is_empty() && next.get() < tail.log_start {
+            let ends = self.ends_from(term, &watermark);
+            if batches.is_empty() && next.get() < ends.log_start {
                 // The log was trimmed after the start offset was resolved.
-                if !reading.skips_removed {
-                    return Err(out_of_range(next.get(), &tail));
+                if !params.skips_removed {
+                    return Err(out_of_range(next.get(), &ends));
                 }
-                next = Offset::new(tail.log_start);
+                next = Offset::new(ends.log_start);
                 continue;
             }
-            let enough = bytes >= reading.bytes_min || bytes >= reading.bytes_max;
-            if !enough && next > before && next.get() < tail.high_watermark {
+            let has_enough = bytes >= params.bytes_min || bytes >= params.bytes_max;
+            if !has_enough && next > previous && next.get() < ends.high_watermark {
                 // A purge cut the read short, or it found only compacted batches. More records follow.
                 continue;
             }
-            if enough || Instant::now() >= reading.wait_until {
+            if has_enough || Instant::now() >= params.wait_until {
                 // During the wait, a new leader may have accepted records that this one does not know about.
-                let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
-                self.group.renew_lease(reading.deadline).await?;
-                return Ok(Found { from: from.get(), batches, tail });
+                let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
+                self.group.renew_lease(params.deadline).await?;
+                return Ok(PartitionFetchResult { from: from.get(), batches, tail: ends });
             }
-            let _waits = stages::begin(Stage::Wait, Some(self.group.id()));
+            let _wait_stage = stages::begin(Stage::Wait, Some(self.group.id()));
             tokio::select! {
-                changed = watermarks.changed() => if changed.is_err() { return Err(gone()) },
-                changed = roles.changed() => if changed.is_err() { return Err(gone()) },
-                () = sleep_until(reading.wait_until) => {}
+                changed = watermarks.changed() => if changed.is_err() { return Err(shutting_down()) },
+                changed = roles.changed() => if changed.is_err() { return Err(shutting_down()) },
+                () = sleep_until(params.wait_until) => {}
             }
-            if self.leads().is_err() && !batches.is_empty() {
+            if self.leader_term().is_err() && !batches.is_empty() {
                 // Leadership was lost during the wait, but the batches already read are committed.
-                return Ok(Found { from: from.get(), batches, tail });
+                return Ok(PartitionFetchResult { from: from.get(), batches, tail: ends });
             }
         }
     }
 
-    /// Resolves the start position of `reading` to an offset.
-    async fn resolve(&self, reading: &Reading) -> Result<Offset, Refused> {
+    /// Resolves the start position of `params` to an offset.
+    async fn resolve(&self, params: &PartitionFetchParams) -> Result<Offset, PartitionReadError> {
         // `latest` must follow every previously acknowledged record, whichever leader acknowledged it.
-        let freshness = match reading.from {
+        let freshness = match params.from {
             FetchFrom::Latest => Freshness::Linearizable,
             FetchFrom::Offset(_)
             | FetchFrom::Earliest
             | FetchFrom::Last(_)
-            | FetchFrom::Timestamp(_) => reading.freshness,
+            | FetchFrom::Timestamp(_) => params.freshness,
         };
-        let tail = self.tail(freshness, reading.deadline).await?;
-        let offset = match reading.from {
+        let ends = self.log_ends(freshness, params.deadline).await?;
+        let offset = match params.from {
             FetchFrom::Offset(offset) => offset,
-            FetchFrom::Earliest => tail.log_start,
-            FetchFrom::Latest => tail.high_watermark,
-            FetchFrom::Last(count) => tail.high_watermark.saturating_sub(count).max(tail.log_start),
+            FetchFrom::Earliest => ends.log_start,
+            FetchFrom::Latest => ends.high_watermark,
+            FetchFrom::Last(count) => ends.high_watermark.saturating_sub(count).max(ends.log_start),
             FetchFrom::Timestamp(timestamp) => {
-                let log_start = Offset::new(tail.log_start);
+                let log_start = Offset::new(ends.log_start);
                 let first = self.first_since(timestamp, log_start).await?;
-                first.map_or(tail.high_watermark, |offset| offset.get().min(tail.high_watermark))
+                first.map_or(ends.high_watermark, |offset| offset.get().min(ends.high_watermark))
             }
         };
-        let tail = if offset > tail.high_watermark {
+        let ends = if offset > ends.high_watermark {
             // An isolated leader may not know that it was deposed, so an offset above its high watermark may have been
             // acknowledged by a new leader. "Out of range" is a definitive error, so confirm first.
-            self.tail(Freshness::Linearizable, reading.deadline).await?
+            self.log_ends(Freshness::Linearizable, params.deadline).await?
         } else {
-            tail
+            ends
         };
-        if offset < tail.log_start && reading.skips_removed {
-            return Ok(Offset::new(tail.log_start));
+        if offset < ends.log_start && params.skips_removed {
+            return Ok(Offset::new(ends.log_start));
         }
-        if offset < tail.log_start || offset > tail.high_watermark {
-            return Err(out_of_range(offset, &tail));
+        if offset < ends.log_start || offset > ends.high_watermark {
+            return Err(out_of_range(offset, &ends));
         }
         Ok(Offset::new(offset))
     }
@@ -300,7 +311,7 @@ impl Partition {
         &self,
         timestamp: i64,
         mut from: Offset,
-    ) -> Result<Option<Offset>, Refused> {
+    ) -> Result<Option<Offset>, PartitionReadError> {
         loop {
             let Some(header) = self.group.find_timestamp(timestamp, from).await? else {
                 return Ok(None);
@@ -311,12 +322,12 @@ impl Partition {
             let Some(batch) = read.into_iter().next() else { return Ok(None) };
             // Decompression takes milliseconds, so it must not block a runtime thread.
             let decoded = blocking(move || {
-                let records = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
+                let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
                 let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
-                let mut found = records.iter_from(from).filter(|record| {
+                let mut matching = records.iter_from(from).filter(|record| {
                     record.as_ref().map_or(true, |record| record.timestamp >= timestamp)
                 });
-                found.next().transpose().map(|found| found.map(|record| record.offset))
+                matching.next().transpose().map(|matching| matching.map(|record| record.offset))
             });
             match decoded.await {
                 Ok(Ok(Some(offset))) => {
@@ -331,26 +342,44 @@ impl Partition {
     }
 
     /// Returns the current term if this replica is the leader and ready to serve.
-    fn leads(&self) -> Result<Term, Refused> {
-        if let GroupHealth::Broken(why) = self.group.health() {
-            return Err(Refused::Broken(why));
+    fn leader_term(&self) -> Result<Term, PartitionReadError> {
+        if let GroupHealth::Broken(reason) = self.group.health() {
+            return Err(PartitionReadError::Broken(reason));
         }
         match self.group.role() {
             Role::Leading { term } => Ok(term),
             Role::Following { .. } | Role::Electing { .. } | Role::Taking { .. } => {
                 let leader = self.group.leader().filter(|leader| *leader != self.node);
-                Err(Refused::NotLeader { leader })
+                Err(PartitionReadError::NotLeader { leader })
             }
         }
     }
 
-    fn seen(&self, term: Term, watermark: &Watermark) -> LogEnds {
+    fn ends_from(&self, term: Term, watermark: &Watermark) -> LogEnds {
         LogEnds {
             log_start: watermark.log_start.get(),
             high_watermark: watermark.high_watermark.get(),
             leader: self.node,
             leader_epoch: term.get(),
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Partition {
+    #[deprecated(note = "renamed to `is_leader`")]
+    pub fn leads_here(&self) -> bool {
+        self.is_leader()
+    }
+
+    #[deprecated(note = "renamed to `log_ends`")]
+    pub async fn tail(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<LogEnds, PartitionReadError> {
+        self.log_ends(freshness, deadline).await
     }
 }
 
@@ -362,16 +391,16 @@ pub fn is_durable(policy: FlushPolicy) -> bool {
     }
 }
 
-fn out_of_range(offset: u64, tail: &LogEnds) -> Refused {
-    Refused::OutOfRange { offset, start: tail.log_start, end: tail.high_watermark }
+fn out_of_range(offset: u64, ends: &LogEnds) -> PartitionReadError {
+    PartitionReadError::OutOfRange { offset, start: ends.log_start, end: ends.high_watermark }
 }
 
-fn gone() -> Refused {
-    Refused::NotLeader { leader: None }
+fn shutting_down() -> PartitionReadError {
+    PartitionReadError::NotLeader { leader: None }
 }
 
 /// Returns whether a batch has a record at or after offset `from`.
-async fn reaches(batch: &RecordBatch, from: Offset) -> bool {
+async fn has_record_from(batch: &RecordBatch, from: Offset) -> bool {
     let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
     let (records, is_whole) = (batch.record_count(), batch.record_count() == batch.span());
     if records == 0 || is_whole || batch.base_offset() >= from {
@@ -379,15 +408,22 @@ async fn reaches(batch: &RecordBatch, from: Offset) -> bool {
     }
     // In a compacted batch, all remaining records may be below `from`.
     let batch = batch.clone();
-    let looked = blocking(move || {
-        let records = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
+    let decoded = blocking(move || {
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
         let found = records.iter_from(from).next().is_some();
         Ok::<_, BatchError>(found)
     });
     // An undecodable batch is returned anyway, so that the client sees the error.
-    !matches!(looked.await, Ok(Ok(false)))
+    !matches!(decoded.await, Ok(Ok(false)))
 }
 
-fn end_of(batch: &RecordBatch) -> Offset {
+fn end_offset(batch: &RecordBatch) -> Offset {
     Offset::new(u64::try_from(batch.next_offset()).unwrap_or(0))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    PartitionFetchParams as Reading, PartitionFetchResult as Found, PartitionReadError as Refused,
+    ReplicatedState as Replicated,
+};

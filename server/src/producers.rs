@@ -14,5 +14,17 @@ mod sequencer;
 mod table;
 
 pub use id::{KEY_BYTES_MAX, NAME_BYTES_MAX, ProducerId};
-pub use sequencer::{Change, Claim, Claimed, Ledger, Patience};
-pub use table::{Known, REMEMBERED, Refusal, Remembered, Stored, Table};
+pub use sequencer::{Claim, ClaimResult, GapWait, ProducerChange, ProducerStateManager};
+pub use table::{
+    ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, RETAINED_BATCHES, SequenceRejection,
+    Table,
+};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClaimResult as Claimed, GapWait as Patience, ProducerChange as Change,
+    ProducerCheckpoint as Stored, ProducerMemoryUsage as Remembered,
+    ProducerStateManager as Ledger, ProducerSummary as Known, RETAINED_BATCHES as REMEMBERED,
+    SequenceRejection as Refusal,
+};

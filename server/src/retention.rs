@@ -48,23 +48,23 @@ impl Retention {
     /// Returns the new log start offset, or `None` if nothing is due for deletion.
     pub fn trim_to(&self, log: Extent<'_>, now_ms: i64) -> Option<Offset> {
         // Segments that end below the log start offset are already being deleted.
-        let left = |end: &&SealedEnd| end.marker.next_offset > log.log_start;
-        let sealed = log.sealed.iter().filter(left);
-        let active = log.active.as_ref().filter(left);
+        let is_retained = |end: &&SealedEnd| end.marker.next_offset > log.log_start;
+        let sealed = log.sealed.iter().filter(is_retained);
+        let active = log.active.as_ref().filter(is_retained);
         let mut bytes: u64 = sealed.clone().chain(active).map(|end| end.bytes).sum();
         let mut start = log.log_start;
         let segments = sealed.map(|end| (end, true)).chain(active.map(|end| (end, false)));
         for (end, is_sealed) in segments {
-            let without = bytes.saturating_sub(end.bytes);
+            let remaining = bytes.saturating_sub(end.bytes);
             let has_records = end.marker.next_offset > start;
-            let is_over = self.is_expired(end, now_ms)
-                || (is_sealed && self.is_enough(without))
+            let is_deletable = self.is_expired(end, now_ms)
+                || (is_sealed && self.meets_size_limit(remaining))
                 || (is_sealed && planted!(RetentionTooFar));
-            if end.marker.next_offset > log.high_watermark || (has_records && !is_over) {
+            if end.marker.next_offset > log.high_watermark || (has_records && !is_deletable) {
                 break;
             }
             start = end.marker.next_offset;
-            bytes = without;
+            bytes = remaining;
         }
         (start > log.log_start).then_some(start)
     }
@@ -75,7 +75,7 @@ impl Retention {
         self.ms.zip(age).is_some_and(|(limit, age)| age > limit)
     }
 
-    fn is_enough(&self, bytes: u64) -> bool {
+    fn meets_size_limit(&self, bytes: u64) -> bool {
         self.bytes.is_some_and(|limit| bytes >= limit)
     }
 }
@@ -108,104 +108,108 @@ mod tests {
         retention.trim_to(log, NOW).map(Offset::get)
     }
 
-    fn aged(ms: u64) -> Retention {
+    fn by_age(ms: u64) -> Retention {
         Retention { ms: Some(ms), ..NONE }
     }
 
-    fn sized(bytes: u64) -> Retention {
+    fn by_size(bytes: u64) -> Retention {
         Retention { bytes: Some(bytes), ..NONE }
     }
 
-    const FOUR: [(u64, i64); 4] = [(10, 1_000), (20, 2_000), (30, 3_000), (40, 4_000)];
+    const SEGMENTS: [(u64, i64); 4] = [(10, 1_000), (20, 2_000), (30, 3_000), (40, 4_000)];
 
     #[test]
     fn without_limits_everything_is_kept() {
-        assert_eq!(trim(NONE, &FOUR, (0, 40)), None);
+        assert_eq!(trim(NONE, &SEGMENTS, (0, 40)), None);
     }
 
     #[test]
     fn a_segment_is_deleted_when_its_newest_record_expires() {
-        assert_eq!(trim(aged(9_000), &FOUR, (0, 40)), None, "the age must exceed the limit");
-        assert_eq!(trim(aged(8_999), &FOUR, (0, 40)), Some(10));
-        assert_eq!(trim(aged(7_500), &FOUR, (0, 40)), Some(20));
+        assert_eq!(trim(by_age(9_000), &SEGMENTS, (0, 40)), None, "the age must exceed the limit");
+        assert_eq!(trim(by_age(8_999), &SEGMENTS, (0, 40)), Some(10));
+        assert_eq!(trim(by_age(7_500), &SEGMENTS, (0, 40)), Some(20));
     }
 
     #[test]
     fn time_retention_also_deletes_the_active_segment() {
-        assert_eq!(trim(aged(5_000), &FOUR, (0, 40)), Some(40));
-        assert_eq!(trim(aged(5_000), &FOUR[..1], (0, 10)), Some(10));
+        assert_eq!(trim(by_age(5_000), &SEGMENTS, (0, 40)), Some(40));
+        assert_eq!(trim(by_age(5_000), &SEGMENTS[..1], (0, 10)), Some(10));
     }
 
     #[test]
     fn an_unexpired_segment_prevents_deletion_of_later_segments() {
         let mixed = [(10, 1_000), (20, 9_999), (30, 1_000), (40, 1_000)];
-        assert_eq!(trim(aged(5_000), &mixed, (0, 40)), Some(10));
+        assert_eq!(trim(by_age(5_000), &mixed, (0, 40)), Some(10));
     }
 
     #[test]
     fn a_timestamp_in_the_future_is_not_old() {
-        assert_eq!(trim(aged(0), &[(10, NOW + 1), (20, i64::MAX)], (0, 20)), None);
+        assert_eq!(trim(by_age(0), &[(10, NOW + 1), (20, i64::MAX)], (0, 20)), None);
     }
 
     #[test]
     fn a_segment_is_deleted_only_if_retention_bytes_remain_without_it() {
-        assert_eq!(trim(sized(400), &FOUR, (0, 40)), None);
-        assert_eq!(trim(sized(301), &FOUR, (0, 40)), None);
-        assert_eq!(trim(sized(300), &FOUR, (0, 40)), Some(10));
-        assert_eq!(trim(sized(150), &FOUR, (0, 40)), Some(20));
+        assert_eq!(trim(by_size(400), &SEGMENTS, (0, 40)), None);
+        assert_eq!(trim(by_size(301), &SEGMENTS, (0, 40)), None);
+        assert_eq!(trim(by_size(300), &SEGMENTS, (0, 40)), Some(10));
+        assert_eq!(trim(by_size(150), &SEGMENTS, (0, 40)), Some(20));
     }
 
     #[test]
     fn size_retention_never_deletes_the_active_segment() {
-        assert_eq!(trim(sized(0), &FOUR, (0, 40)), Some(30));
+        assert_eq!(trim(by_size(0), &SEGMENTS, (0, 40)), Some(30));
     }
 
     #[test]
     fn nothing_above_the_high_watermark_is_deleted() {
-        assert_eq!(trim(aged(0), &FOUR, (0, 29)), Some(20));
-        assert_eq!(trim(sized(0), &FOUR, (0, 9)), None);
-        assert_eq!(trim(aged(0), &FOUR, (0, 39)), Some(30), "the active segment is kept too");
+        assert_eq!(trim(by_age(0), &SEGMENTS, (0, 29)), Some(20));
+        assert_eq!(trim(by_size(0), &SEGMENTS, (0, 9)), None);
+        assert_eq!(trim(by_age(0), &SEGMENTS, (0, 39)), Some(30), "the active segment is kept too");
     }
 
     #[test]
     fn segments_below_the_log_start_do_not_count_toward_retention() {
-        assert_eq!(trim(sized(200), &FOUR, (20, 40)), None);
-        assert_eq!(trim(sized(100), &FOUR, (20, 40)), Some(30));
-        assert_eq!(trim(aged(0), &FOUR, (40, 40)), None);
-        assert_eq!(trim(sized(200), &FOUR, (15, 40)), Some(20), "a partial segment counts in full");
+        assert_eq!(trim(by_size(200), &SEGMENTS, (20, 40)), None);
+        assert_eq!(trim(by_size(100), &SEGMENTS, (20, 40)), Some(30));
+        assert_eq!(trim(by_age(0), &SEGMENTS, (40, 40)), None);
+        assert_eq!(
+            trim(by_size(200), &SEGMENTS, (15, 40)),
+            Some(20),
+            "a partial segment counts in full"
+        );
     }
 
     #[test]
     fn retention_skips_empty_segments() {
         let blank = [(10, 1_000), (10, -1), (20, 1_000), (30, 9_999)];
-        assert_eq!(trim(aged(5_000), &blank, (0, 30)), Some(20));
+        assert_eq!(trim(by_age(5_000), &blank, (0, 30)), Some(20));
     }
 
     #[test]
     fn records_without_a_timestamp_never_age() {
-        assert_eq!(trim(aged(0), &[(10, -1), (20, 1_000)], (0, 20)), None);
-        assert_eq!(trim(sized(100), &[(10, -1), (20, 1_000)], (0, 20)), Some(10));
+        assert_eq!(trim(by_age(0), &[(10, -1), (20, 1_000)], (0, 20)), None);
+        assert_eq!(trim(by_size(100), &[(10, -1), (20, 1_000)], (0, 20)), Some(10));
     }
 
     #[test]
     fn record_age_uses_append_time_regardless_of_the_producer_timestamp() {
         for timestamp in [-1, 0, 1_000, NOW, i64::MAX] {
-            let came = |appended_ms| {
+            let trim_if_appended_at = |appended_ms| {
                 let sealed =
                     [SealedEnd { appended_ms: Some(appended_ms), ..segment((10, timestamp)) }];
                 let (log_start, high_watermark) = (Offset::ZERO, Offset::new(10));
                 let log = Extent { sealed: &sealed, active: None, log_start, high_watermark };
-                aged(500).trim_to(log, NOW)
+                by_age(500).trim_to(log, NOW)
             };
-            assert_eq!(came(NOW - 500), None, "{timestamp}");
-            assert_eq!(came(NOW - 501), Some(Offset::new(10)), "{timestamp}");
+            assert_eq!(trim_if_appended_at(NOW - 500), None, "{timestamp}");
+            assert_eq!(trim_if_appended_at(NOW - 501), Some(Offset::new(10)), "{timestamp}");
         }
     }
 
     #[test]
     fn the_stricter_of_both_limits_holds() {
         let both = |ms, bytes| Retention { ms: Some(ms), bytes: Some(bytes) };
-        assert_eq!(trim(both(7_500, 400), &FOUR, (0, 40)), Some(20));
-        assert_eq!(trim(both(9_000, 200), &FOUR, (0, 40)), Some(20));
+        assert_eq!(trim(both(7_500, 400), &SEGMENTS, (0, 40)), Some(20));
+        assert_eq!(trim(both(9_000, 200), &SEGMENTS, (0, 40)), Some(20));
     }
 }

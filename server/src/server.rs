@@ -15,7 +15,7 @@ use crate::broker::{
     AccessOptions, Broker, BrokerLimits, BrokerOptions, LoginPolicy, connections_max,
 };
 use crate::config::{Config, Engine, KafkaListener, LiveConfig};
-use crate::http::{self, Access, Console, HttpOptions, Limits, OtherMetrics};
+use crate::http::{self, Console, HostPolicy, HttpOptions, Limits, OtherMetrics};
 use crate::kafka::{self, KafkaMetrics, KafkaOptions};
 use crate::metadata::Listeners;
 use crate::metadata::identity::{self, Identity};
@@ -23,7 +23,7 @@ use crate::security::Tls;
 use crate::tasks::{Tasks, blocking};
 pub use addresses::{Endpoints, free_port};
 use addresses::{
-    advertised, advertised_peer, check_exposure, kafka_listeners, warn_if_unreachable,
+    advertised_address, advertised_peer, check_exposure, kafka_listeners, warn_if_unreachable,
     write_addresses,
 };
 use node_security::NodeSecurity;
@@ -40,12 +40,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between checks for a failed disk or metadata group.
-const DISK_EVERY: Duration = Duration::from_millis(250);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time that the HTTP interface may take to close, in addition to the grace period for in-flight requests.
-const HTTP_PATIENCE: Duration = Duration::from_secs(5);
-/// The timeout for a single-node cluster to become ready. Readiness is polled every `READY_EVERY`.
-const READY_PATIENCE: Duration = Duration::from_secs(10);
-const READY_EVERY: Duration = Duration::from_millis(5);
+const HTTP_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for a single-node cluster to become ready. Readiness is polled every `READY_POLL_INTERVAL`.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A fatal failure of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,32 +108,33 @@ impl Server {
         let listening = kafka.iter().map(|address| ("kafka", *address));
         let listening =
             [("http", http_address), ("peer", peer_address)].into_iter().chain(listening);
-        let secured = NodeSecurity::read(&config)?;
-        let is_open = secured.logins() != LoginPolicy::Required;
-        check_exposure(is_open, config.insecure, listening)?;
+        let security = NodeSecurity::read(&config)?;
+        let is_unsecured = security.login_policy() != LoginPolicy::Required;
+        check_exposure(is_unsecured, config.insecure, listening)?;
         warn_if_unreachable(http_address, &kafka);
-        let advertise_http = advertised("http", config.advertise_http.as_deref(), http_address)?;
-        let said_peer = advertised_peer(&config, peer_address)?;
-        let advertise_peer = advertised("peer", said_peer, peer_address)?;
+        let advertise_http =
+            advertised_address("http", config.advertise_http.as_deref(), http_address)?;
+        let configured_peer = advertised_peer(&config, peer_address)?;
+        let advertise_peer = advertised_address("peer", configured_peer, peer_address)?;
         // Open the store before writing any file, because on a full disk this releases the reserved space.
         let store = store.await?;
         if let Some(path) = &config.addresses_file {
             write_addresses(path, config.node_id, http_address, peer_address, &kafka)?;
         }
         if Identity::read(store.state())?.is_none() {
-            check_alone(&config)?;
+            check_implicit_bootstrap(&config)?;
         }
-        let is_older = !secret::is_kept(&config.data);
-        let secret::ResolvedClusterSecret { secret, mut unkept } =
-            if secured.logins() == LoginPolicy::Required {
+        let predates_secret = !secret::is_saved(&config.data);
+        let secret::ResolvedClusterSecret { secret, mut unsaved } =
+            if security.login_policy() == LoginPolicy::Required {
                 secret::none()
             } else {
                 secret::find(config.cluster_secret_file.as_deref(), &config.data)?
             };
         // If the cluster predates secrets, `contact` saves the secret once all peers have proved that they share it.
-        let awaits_peers = is_older && !identity::peers(store.state())?.is_empty();
-        if !awaits_peers && let Some(secret) = unkept.take() {
-            secret.keep_if_possible();
+        let awaits_peers = predates_secret && !identity::peers(store.state())?.is_empty();
+        if !awaits_peers && let Some(secret) = unsaved.take() {
+            secret.save_or_warn();
         }
         let advertise_kafka: Listeners = kafka_listeners
             .iter()
@@ -145,15 +146,15 @@ impl Server {
             kafka: advertise_kafka,
         };
         let live = LiveConfig::new(config.clone());
-        let options = broker_options(&live, store.clone(), advertised, secret, &secured);
+        let options = broker_options(&live, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
-        let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
+        let tasks = serve_clients(&config, &broker, http, listeners, security.tls.as_ref());
         let reload = Arc::default();
-        if let Some(tls) = secured.tls {
-            tasks.spawn("certificate", node_security::keep_fresh(tls, Arc::clone(&reload)));
+        if let Some(tls) = security.tls {
+            tasks.spawn("certificate", node_security::reload_loop(tls, Arc::clone(&reload)));
         }
-        tasks.spawn("contact", connectivity::watch(broker.clone(), unkept));
+        tasks.spawn("contact", connectivity::watch(broker.clone(), unsaved));
         tracing::info!(
             node = config.node_id,
             http = %http_address,
@@ -170,19 +171,19 @@ impl Server {
     /// Starts a single-node cluster on free loopback ports and waits until it is ready. Intended for trying Ottla and
     /// for testing applications that use it.
     pub async fn start_alone(data: &Path) -> io::Result<Self> {
-        let any = || "127.0.0.1:0".to_owned();
+        let any_port = || "127.0.0.1:0".to_owned();
         let config = Config {
             data: data.to_owned(),
-            http: any(),
-            peer: any(),
-            kafka: vec![KafkaListener::new(&any())],
+            http: any_port(),
+            peer: any_port(),
+            kafka: vec![KafkaListener::new(&any_port())],
             ..Config::default()
         };
         let server = Self::start(config).await?;
-        let deadline = Instant::now() + READY_PATIENCE;
-        let mut looks = interval(READY_EVERY);
+        let deadline = Instant::now() + READY_TIMEOUT;
+        let mut ticker = interval(READY_POLL_INTERVAL);
         loop {
-            looks.tick().await;
+            ticker.tick().await;
             match server.broker.cluster().ready() {
                 Ok(()) => return Ok(server),
                 Err(reasons) if Instant::now() >= deadline => {
@@ -231,11 +232,11 @@ impl Server {
     /// Waits for a fatal failure: the node cannot persist its votes or metadata, or its cluster rejects it. A failure
     /// of any other log stops only that replica.
     pub async fn failure(&self) -> Failure {
-        let mut looks = interval(DISK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let disk_gone = async {
+        let mut ticker = interval(FAILURE_POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let disk_failure = async {
             loop {
-                looks.tick().await;
+                ticker.tick().await;
                 if let Some((fault, why)) = self.store.failure() {
                     let why = format!("the state of this node cannot be persisted: {why}");
                     return Failure { why, cause: Cause::Disk(fault) };
@@ -247,15 +248,15 @@ impl Server {
             }
         };
         tokio::select! {
-            failure = disk_gone => failure,
-            why = self.broker.cluster().refused() => Failure { why, cause: Cause::Refused },
+            failure = disk_failure => failure,
+            why = self.broker.cluster().await_rejection() => Failure { why, cause: Cause::Refused },
         }
     }
 
     /// Shuts the node down without losing requests, in the order described in the module documentation.
     pub async fn shutdown(self) -> io::Result<()> {
         self.broker.drain(self.live.now().drain).await;
-        let grace = Limits::DEFAULT.shutdown_grace + HTTP_PATIENCE;
+        let grace = Limits::DEFAULT.shutdown_grace + HTTP_CLOSE_TIMEOUT;
         self.tasks.close(grace).await;
         self.broker.shutdown().await;
         let store = self.store;
@@ -276,7 +277,7 @@ fn broker_options(
     store: Store,
     advertised: AdvertisedAddresses,
     secret: ClusterSecret,
-    secured: &NodeSecurity,
+    security: &NodeSecurity,
 ) -> BrokerOptions {
     let AdvertisedAddresses { http, peer, kafka: listeners } = advertised;
     let config = live.now();
@@ -294,11 +295,11 @@ fn broker_options(
         secret,
         #[expect(deprecated, reason = "a struct literal must set every field")]
         takes_unproven: false,
-        tls: secured.peers(),
-        founding: secured.founding.clone(),
+        tls: security.peer_tls(),
+        founding: security.bootstrap.clone(),
         access: AccessOptions {
-            logins: secured.logins(),
-            provider: secured.provider.clone(),
+            logins: security.login_policy(),
+            provider: security.provider.clone(),
             audit_file: config.audit_file.clone(),
             audit_topic: config.audit_topic.clone(),
             public_metrics: config.public_metrics,
@@ -319,9 +320,9 @@ fn broker_options(
 }
 
 /// Allows only node 1 to bootstrap a cluster implicitly. For any other id, the operator probably forgot `--join`.
-fn check_alone(config: &Config) -> io::Result<()> {
-    let alone = config.initial.is_empty() && config.join.is_empty();
-    if !alone || config.node_id == Config::default().node_id {
+fn check_implicit_bootstrap(config: &Config) -> io::Result<()> {
+    let has_no_peers = config.initial.is_empty() && config.join.is_empty();
+    if !has_no_peers || config.node_id == Config::default().node_id {
         return Ok(());
     }
     let id = config.node_id;
@@ -346,9 +347,9 @@ async fn open_store(config: Config) -> io::Result<Store> {
         reserve: config.disk_reserve_bytes,
     };
     let opened = blocking(move || Store::open_with(options, space)).await;
-    opened
-        .map_err(io::Error::other)?
-        .map_err(|error| fault::named(&error, format!("data {}: {error}", config.data.display())))
+    opened.map_err(io::Error::other)?.map_err(|error| {
+        fault::with_message(&error, format!("data {}: {error}", config.data.display()))
+    })
 }
 
 fn engine_kind(engine: Engine) -> EngineKind {
@@ -371,7 +372,7 @@ fn serve_clients(
     let kafka_metrics = KafkaMetrics::default();
     let options = HttpOptions {
         limits: http_limits(config),
-        access: Access::of(config),
+        access: HostPolicy::of(config),
         console: Console::of(config),
         other_metrics: Some(OtherMetrics {
             metrics: Box::new(kafka_metrics.clone().registration()),

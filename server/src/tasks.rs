@@ -115,13 +115,13 @@ impl Tasks {
         }));
     }
 
-    /// Signals every task to stop and waits up to `patience` for them. Logs the names of the tasks that are still
+    /// Signals every task to stop and waits up to `timeout` for them. Logs the names of the tasks that are still
     /// running.
-    pub async fn close(&self, patience: Duration) {
+    pub async fn close(&self, timeout: Duration) {
         self.stop.cancel();
         self.tracker.close();
-        if tokio::time::timeout(patience, self.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = ?self.running(), "tasks are still running after {patience:?}");
+        if tokio::time::timeout(timeout, self.tracker.wait()).await.is_err() {
+            tracing::warn!(tasks = ?self.running(), "tasks are still running after {timeout:?}");
         }
     }
 
@@ -181,7 +181,7 @@ mod tests {
     async fn only_background_work_runs_at_a_lower_priority() {
         let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();
-        let there = in_background(async move { nice() }).await.unwrap();
-        assert_eq!((there, nice()), ((before + BACKGROUND_NICE).min(19), before));
+        let in_task = in_background(async move { nice() }).await.unwrap();
+        assert_eq!((in_task, nice()), ((before + BACKGROUND_NICE).min(19), before));
     }
 }

@@ -1,7 +1,7 @@
 //! Network and disk faults and their repairs, independent of the software under test.
 
 use crate::machine::{CYCLE_MS_MAX, Machine};
-use crate::wires::Wires;
+use crate::wires::SimNetwork;
 use raft::NodeId;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 /// A network or disk fault that can be repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Breakage {
+pub enum InfraFault {
     /// All links between a node and its peers are cut in both directions.
     Isolate,
     /// A node still receives from its peers, but its outgoing links are cut.
@@ -33,7 +33,7 @@ pub enum Breakage {
 
 /// The repair that ends a fault.
 #[derive(Debug, Clone)]
-pub enum Mending {
+pub enum RepairAction {
     /// Reconnects these links.
     Join(Vec<(NodeId, NodeId)>),
     /// Restores the normal latency of these links.
@@ -44,78 +44,93 @@ pub enum Mending {
 
 /// Returns the outgoing and the incoming links between `node` and `others`.
 pub fn links_of(node: NodeId, others: &[NodeId]) -> [Vec<(NodeId, NodeId)>; 2] {
-    let sends = others.iter().map(|other| (node, *other)).collect();
-    [sends, others.iter().map(|other| (*other, node)).collect()]
+    let outgoing = others.iter().map(|other| (node, *other)).collect();
+    [outgoing, others.iter().map(|other| (*other, node)).collect()]
 }
 
-impl Breakage {
+impl InfraFault {
     /// Injects this fault into `machine` or its links to `others`. Returns the repair and the range, in milliseconds,
     /// from which to draw the delay before it.
+    pub fn inject(
+        self,
+        machine: &Machine,
+        others: &[NodeId],
+        network: &SimNetwork,
+        rng: &mut StdRng,
+    ) -> (RepairAction, std::ops::Range<u64>) {
+        let (cut_duration_ms, fault_duration_ms) = (100..12_000, 500..10_000);
+        let node = machine.id;
+        let [outgoing, incoming] = links_of(node, others);
+        let both = || [outgoing.clone(), incoming.clone()].concat();
+        let links = match self {
+            Self::Isolate => both(),
+            Self::OneWay => outgoing,
+            Self::PairCut => {
+                let other = *others.choose(rng).unwrap();
+                vec![(node, other), (other, node)]
+            }
+            Self::SlowLinks => {
+                let delay = rng.random_range(20..600);
+                for (from, to) in both() {
+                    network.set_delay(from, to, Some(delay));
+                }
+                return (RepairAction::Speed(both()), fault_duration_ms);
+            }
+            Self::SlowDisk => {
+                machine.cycle_ms_max.store(rng.random_range(50..3000), Ordering::Relaxed);
+                return (RepairAction::Disk(node), fault_duration_ms);
+            }
+            Self::FailedSync => {
+                machine.disk.fail_syncs(rng.random_range(1..4));
+                return (RepairAction::Disk(node), fault_duration_ms);
+            }
+            Self::FailedWrite => {
+                machine.disk.shorten_next_write(rng.random_range(0..2000));
+                return (RepairAction::Disk(node), fault_duration_ms);
+            }
+            Self::FailedRead => {
+                machine.disk.fail_reads(rng.random_range(1..4));
+                return (RepairAction::Disk(node), fault_duration_ms);
+            }
+            Self::FullDisk => {
+                machine.disk.limit_space(Some(rng.random_range(0..200_000)));
+                return (RepairAction::Disk(node), fault_duration_ms);
+            }
+        };
+        for (from, to) in &links {
+            network.cut(*from, *to, true);
+        }
+        (RepairAction::Join(links), cut_duration_ms)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl InfraFault {
+    #[deprecated(note = "renamed to `inject`")]
     pub fn strike(
         self,
         machine: &Machine,
         others: &[NodeId],
-        wires: &Wires,
-        chance: &mut StdRng,
-    ) -> (Mending, std::ops::Range<u64>) {
-        let (cuts, harms) = (100..12_000, 500..10_000);
-        let node = machine.id;
-        let [sends, hears] = links_of(node, others);
-        let both = || [sends.clone(), hears.clone()].concat();
-        let links = match self {
-            Self::Isolate => both(),
-            Self::OneWay => sends,
-            Self::PairCut => {
-                let other = *others.choose(chance).unwrap();
-                vec![(node, other), (other, node)]
-            }
-            Self::SlowLinks => {
-                let delay = chance.random_range(20..600);
-                for (from, to) in both() {
-                    wires.slow(from, to, Some(delay));
-                }
-                return (Mending::Speed(both()), harms);
-            }
-            Self::SlowDisk => {
-                machine.cycle_ms_max.store(chance.random_range(50..3000), Ordering::Relaxed);
-                return (Mending::Disk(node), harms);
-            }
-            Self::FailedSync => {
-                machine.disk.fail_syncs(chance.random_range(1..4));
-                return (Mending::Disk(node), harms);
-            }
-            Self::FailedWrite => {
-                machine.disk.shorten_next_write(chance.random_range(0..2000));
-                return (Mending::Disk(node), harms);
-            }
-            Self::FailedRead => {
-                machine.disk.fail_reads(chance.random_range(1..4));
-                return (Mending::Disk(node), harms);
-            }
-            Self::FullDisk => {
-                machine.disk.limit_space(Some(chance.random_range(0..200_000)));
-                return (Mending::Disk(node), harms);
-            }
-        };
-        for (from, to) in &links {
-            wires.cut(*from, *to, true);
-        }
-        (Mending::Join(links), cuts)
+        network: &SimNetwork,
+        rng: &mut StdRng,
+    ) -> (RepairAction, std::ops::Range<u64>) {
+        self.inject(machine, others, network, rng)
     }
 }
 
-impl Mending {
+impl RepairAction {
     /// Performs the repair. `machine` looks up the machine of a node.
-    pub fn carry_out<'a>(self, wires: &Wires, machine: impl FnOnce(NodeId) -> &'a Machine) {
+    pub fn apply<'a>(self, network: &SimNetwork, machine: impl FnOnce(NodeId) -> &'a Machine) {
         match self {
             Self::Join(links) => {
                 for (from, to) in links {
-                    wires.cut(from, to, false);
+                    network.cut(from, to, false);
                 }
             }
             Self::Speed(links) => {
                 for (from, to) in links {
-                    wires.slow(from, to, None);
+                    network.set_delay(from, to, None);
                 }
             }
             Self::Disk(node) => {
@@ -126,5 +141,14 @@ impl Mending {
                 disk.limit_space(None);
             }
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl RepairAction {
+    #[deprecated(note = "renamed to `apply`")]
+    pub fn carry_out<'a>(self, network: &SimNetwork, machine: impl FnOnce(NodeId) -> &'a Machine) {
+        self.apply(network, machine);
     }
 }

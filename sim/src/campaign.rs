@@ -3,7 +3,7 @@
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options, Task};
-use crate::process::{in_a_process, seed_after_seed};
+use crate::process::{run_in_subprocess, run_seeds};
 use crate::report::{Case, Report, Verdict};
 use crate::runner::Simulation;
 use crate::shrink::shrink;
@@ -14,17 +14,17 @@ use std::time::Instant;
 use storage::sabotage::{Bug, VARIABLE};
 
 /// The number of times a planted bug is detected to compute the median simulated time to detection.
-const CATCHES: usize = 3;
+const DETECTIONS: usize = 3;
 /// The number of seeds tried per planted bug, unless `--runs` is given.
-const HUNTED_SEEDS: u64 = 30;
+const SEEDS_PER_BUG: u64 = 30;
 
 impl Simulation {
     /// Runs the task selected by the test binary's command-line arguments.
     pub fn main(&self) -> ExitCode {
         let options = match Options::parse(std::env::args().skip(1)) {
             Ok(options) => options,
-            Err(why) => {
-                eprintln!("{why}");
+            Err(message) => {
+                eprintln!("{message}");
                 return ExitCode::from(2);
             }
         };
@@ -37,107 +37,109 @@ impl Simulation {
             planted: std::env::var(VARIABLE).ok(),
         };
         let format = options.format;
-        let is_well = match (&options.task, options.seed, options.runs) {
+        let succeeded = match (&options.task, options.seed, options.runs) {
             (Task::List, ..) => {
                 println!("simulation: test");
                 true
             }
-            _ if !options.is_wanted() => true,
+            _ if !options.is_selected() => true,
             (Task::Hunt(bugs), _, runs) => {
-                let hunted =
-                    |bug: &&Bug| hunt(**bug, &case, runs.unwrap_or(HUNTED_SEEDS), &options);
-                bugs.iter().filter(hunted).count() == bugs.len()
+                let is_detected =
+                    |bug: &&Bug| detect_bug(**bug, &case, runs.unwrap_or(SEEDS_PER_BUG), &options);
+                bugs.iter().filter(is_detected).count() == bugs.len()
             }
             (_, Some(_), None) => return self.run(case, &options),
-            (_, None, None) if options.minutes.is_none() => self.twice(&case, format),
-            (_, _, runs) => match self.batch(&case, runs.unwrap_or(1), &options) {
+            (_, None, None) if options.minutes.is_none() => self.check_determinism(&case, format),
+            (_, _, runs) => match self.run_batch(&case, runs.unwrap_or(1), &options) {
                 Some(failed) => {
-                    shrunk(failed).print(self.package, format);
+                    shrink_failure(failed).print(self.package, format);
                     false
                 }
                 None => true,
             },
         };
-        if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     /// Runs one seed twice and checks that both runs pass and are identical. This is the default under `cargo test`.
-    fn twice(&self, case: &Case, format: Format) -> bool {
+    fn check_determinism(&self, case: &Case, format: Format) -> bool {
         let (seed, minutes) = self.repeated;
-        let [one, other] = [(); 2].map(|()| in_a_process(Case { seed, minutes, ..case.clone() }));
-        one.print(self.package, format);
-        other.print(self.package, format);
-        if one != other {
+        let [first, second] =
+            [(); 2].map(|()| run_in_subprocess(Case { seed, minutes, ..case.clone() }));
+        first.print(self.package, format);
+        second.print(self.package, format);
+        if first != second {
             eprintln!("seed {seed} produced two different histories");
         }
-        one == other && one.failure().is_none()
+        first == second && first.failure().is_none()
     }
 
     /// Runs seeds until one fails and returns its report. If all pass, prints how often each fault occurred in each
     /// cluster state.
-    fn batch(&self, first: &Case, runs: u64, options: &Options) -> Option<Report> {
+    fn run_batch(&self, first: &Case, runs: u64, options: &Options) -> Option<Report> {
         let format = options.format;
-        let (mut met, mut seconds, began) = (Coverage::default(), 0, Instant::now());
-        for report in seed_after_seed(first.clone(), runs, options.jobs) {
+        let (mut coverage, mut seconds, started) = (Coverage::default(), 0, Instant::now());
+        for report in run_seeds(first.clone(), runs, options.jobs) {
             report.print(self.package, format);
             let Verdict::Passed { faults, .. } = &report.verdict else { return Some(report) };
-            met.add(faults);
+            coverage.add(faults);
             seconds += report.seconds;
         }
         if format == Format::Text {
-            met.print(self.states);
+            coverage.print(self.states);
         }
-        eprintln!("{seconds} simulated seconds in {:.1?}", began.elapsed());
+        eprintln!("{seconds} simulated seconds in {:.1?}", started.elapsed());
         None
     }
 }
 
 /// Returns the run with the fewest faults found that still fails the same check.
-fn shrunk(failed: Report) -> Report {
+fn shrink_failure(failed: Report) -> Report {
     let Some((check, faults)) = failed.failure() else { return failed };
     let (count, mut smallest) = (faults.len(), failed.clone());
     let minutes = failed.case.minutes.min(failed.seconds.div_ceil(60) + 1);
-    let left = shrink(faults, |faults| {
+    let remaining = shrink(faults, |faults| {
         eprintln!("shrinking: a run with {} of {count} faults", faults.len());
         let only_faults = Some(faults.to_vec());
-        let report = in_a_process(Case { minutes, only_faults, ..failed.case.clone() });
-        let (_, came) = report.failure().filter(|(its, _)| *its == check)?;
+        let report = run_in_subprocess(Case { minutes, only_faults, ..failed.case.clone() });
+        let (_, injected) = report.failure().filter(|(failed_check, _)| *failed_check == check)?;
         smallest =
-            Report { case: Case { only_faults: Some(came.clone()), ..report.case }, ..report };
-        Some(came)
+            Report { case: Case { only_faults: Some(injected.clone()), ..report.case }, ..report };
+        Some(injected)
     });
-    eprintln!("the failure reproduces with {} of {count} faults", left.len());
+    eprintln!("the failure reproduces with {} of {count} faults", remaining.len());
     smallest
 }
 
 /// Runs successive seeds with `bug` planted and prints the simulated time to detection. Returns whether the bug was
 /// detected.
-fn hunt(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
-    let (name, mut catches, mut seconds) = (bug.name(), Vec::new(), 0);
+fn detect_bug(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
+    let (name, mut detections, mut seconds) = (bug.name(), Vec::new(), 0);
     let first = Case { planted: Some(name.to_owned()), ..first.clone() };
-    for report in seed_after_seed(first, runs, options.jobs) {
+    for report in run_seeds(first, runs, options.jobs) {
         seconds += report.seconds;
-        if let Verdict::Failed { why, .. } = report.verdict {
-            catches.push((std::mem::take(&mut seconds), report.case.seed, why));
+        if let Verdict::Failed { why: reason, .. } = report.verdict {
+            detections.push((std::mem::take(&mut seconds), report.case.seed, reason));
         }
-        if catches.len() == CATCHES {
+        if detections.len() == DETECTIONS {
             break;
         }
     }
-    catches.sort();
-    let (count, median) = (catches.len(), catches.get(catches.len() / 2));
+    detections.sort();
+    let (count, median) = (detections.len(), detections.get(detections.len() / 2));
     match (options.format, median) {
         (Format::Json, None) => {
             println!("{}", json!({ "bug": name, "catches": 0, "seconds": seconds }));
         }
-        (Format::Json, Some((seconds, seed, why))) => {
-            let row = json!({ "bug": name, "catches": count, "seconds": seconds, "seed": seed, "why": why });
+        (Format::Json, Some((seconds, seed, reason))) => {
+            let row = json!({ "bug": name, "catches": count, "seconds": seconds, "seed": seed, "why": reason });
             println!("{row}");
         }
         (Format::Text, None) => println!("{name:<22} NOT FOUND in {seconds} simulated seconds"),
-        (Format::Text, Some((seconds, seed, why))) => {
-            let why: String = why.lines().next().unwrap_or_default().chars().take(120).collect();
-            println!("{name:<22} found {count} times, median {seconds} s; seed {seed}: {why}");
+        (Format::Text, Some((seconds, seed, reason))) => {
+            let reason: String =
+                reason.lines().next().unwrap_or_default().chars().take(120).collect();
+            println!("{name:<22} found {count} times, median {seconds} s; seed {seed}: {reason}");
         }
     }
     median.is_some()

@@ -9,9 +9,9 @@ pub struct Coverage(BTreeMap<String, BTreeMap<String, u64>>);
 
 impl Coverage {
     /// Records that `fault` was injected while the cluster was in `states`.
-    pub fn count(&mut self, fault: &str, states: &[&str]) {
+    pub fn record(&mut self, fault: &str, states: &[&str]) {
         for state in states {
-            *self.of(fault, state) += 1;
+            *self.counter_mut(fault, state) += 1;
         }
     }
 
@@ -19,16 +19,16 @@ impl Coverage {
     pub(crate) fn add(&mut self, other: &Self) {
         for (fault, states) in &other.0 {
             for (state, count) in states {
-                *self.of(fault, state) += count;
+                *self.counter_mut(fault, state) += count;
             }
         }
     }
 
     /// Prints a row for each fault, and a column for each of these states.
     pub(crate) fn print(&self, states: &[&str]) {
-        let print_row = |head: &str, cell: &dyn Fn(&str) -> String| {
+        let print_row = |label: &str, cell: &dyn Fn(&str) -> String| {
             let cells: Vec<_> = states.iter().map(|state| format!("{:>15}", cell(state))).collect();
-            println!("{head:<14}{}", cells.concat());
+            println!("{label:<14}{}", cells.concat());
         };
         print_row("fault", &str::to_owned);
         for (fault, counts) in &self.0 {
@@ -36,7 +36,16 @@ impl Coverage {
         }
     }
 
-    fn of(&mut self, fault: &str, state: &str) -> &mut u64 {
+    fn counter_mut(&mut self, fault: &str, state: &str) -> &mut u64 {
         self.0.entry(fault.to_owned()).or_default().entry(state.to_owned()).or_default()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Coverage {
+    #[deprecated(note = "renamed to `record`")]
+    pub fn count(&mut self, fault: &str, states: &[&str]) {
+        self.record(fault, states);
     }
 }

@@ -33,13 +33,13 @@ macro_rules! faults {
 }
 
 /// Draws a random item from `table` with a probability proportional to its weight.
-pub fn draw_weighted<T: Copy>(table: &[(T, u32)], chance: &mut StdRng) -> T {
+pub fn draw_weighted<T: Copy>(table: &[(T, u32)], rng: &mut StdRng) -> T {
     let sum: u32 = table.iter().map(|(_, weight)| weight).sum();
-    let mut at = chance.random_range(0..sum);
-    for (drawn, weight) in table {
-        match at.checked_sub(*weight) {
-            None => return *drawn,
-            Some(rest) => at = rest,
+    let mut remainder = rng.random_range(0..sum);
+    for (item, weight) in table {
+        match remainder.checked_sub(*weight) {
+            None => return *item,
+            Some(rest) => remainder = rest,
         }
     }
     unreachable!("the drawn value is less than the sum of the weights")

@@ -40,13 +40,21 @@ mod timeline;
 mod trace;
 mod wires;
 
-pub use breakage::{Breakage, Mending, links_of};
+pub use breakage::{InfraFault, RepairAction, links_of};
 pub use coverage::Coverage;
-pub use entropy::set_time_of_day;
+pub use entropy::set_wall_clock_offset;
 pub use fault_table::draw_weighted;
-pub use machine::{CYCLE_MS_MAX, End, Life, Machine, StoreSizes};
+pub use machine::{CYCLE_MS_MAX, Machine, ProcessResources, StoreSizes, Termination};
 pub use options::{Format, Options};
 pub use runner::{Run, Simulation, Summary};
-pub use schedule::{Due, Repair, Schedule, Strike};
+pub use schedule::{Repair, Schedule, ScheduledEvent, ScheduledFault};
 pub use trace::Trace;
-pub use wires::{PEER_PORT, Place, Wires, address_of};
+pub use wires::{PEER_PORT, SimEndpoint, SimNetwork, address_of};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    InfraFault as Breakage, ProcessResources as Life, RepairAction as Mending,
+    ScheduledEvent as Due, ScheduledFault as Strike, SimEndpoint as Place, SimNetwork as Wires,
+    Termination as End, set_wall_clock_offset as set_time_of_day,
+};

@@ -28,7 +28,7 @@ pub const CYCLE_MS_MAX: u64 = 6;
 
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum Termination {
     /// The process is killed but its machine stays up: all written data survives, synced or not.
     Killed,
     /// The machine loses power: unsynced data is randomly kept, lost or torn.
@@ -45,7 +45,7 @@ pub struct StoreSizes {
 }
 
 /// The machine resources that a process holds during its lifetime.
-pub struct Life {
+pub struct ProcessResources {
     /// The store that holds the node's logs.
     pub store: Store,
     /// Cancelled when the process dies.
@@ -67,14 +67,14 @@ pub struct Machine {
     /// The longest commit cycle, in milliseconds.
     pub cycle_ms_max: Arc<AtomicU64>,
     seed: u64,
-    lives: u64,
+    starts: u64,
 }
 
 impl Machine {
     /// Creates a machine with an empty disk.
     pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
         let cycle_ms_max = Arc::new(AtomicU64::new(CYCLE_MS_MAX));
-        Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, lives: 0 }
+        Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, starts: 0 }
     }
 
     /// Returns the data directory. The path is relative so that it is identical in every run.
@@ -87,15 +87,19 @@ impl Machine {
         self.dir().join("segments").join(group.to_string())
     }
 
-    fn picture(&self) -> PathBuf {
+    fn snapshot_dir(&self) -> PathBuf {
         PathBuf::from(format!("picture-{}", self.id))
     }
 
     /// Opens the store for a new process and spawns its commit loop on `tasks`.
-    pub fn begin(&mut self, sizes: StoreSizes, tasks: &TaskTracker) -> io::Result<Life> {
-        self.lives += 1;
+    pub fn start_process(
+        &mut self,
+        sizes: StoreSizes,
+        tasks: &TaskTracker,
+    ) -> io::Result<ProcessResources> {
+        self.starts += 1;
         let work = Arc::new(Notify::new());
-        let told = Arc::clone(&work);
+        let notifier = Arc::clone(&work);
         let options = StoreOptions {
             dir: self.dir(),
             engine: self.engine,
@@ -104,59 +108,65 @@ impl Machine {
             tail_cache_bytes: sizes.tail_cache_bytes,
         };
         let clock = || Instant::now().into_std();
-        let opened =
-            Store::open_stepped(options, SpaceOptions::default(), clock, move || told.notify_one());
+        let opened = Store::open_stepped(options, SpaceOptions::default(), clock, move || {
+            notifier.notify_one();
+        });
         let (store, cycles) = opened?;
         let (death, ended) = (CancellationToken::new(), CancellationToken::new());
-        let (state, picture, dead) =
-            (self.dir().join("state"), self.picture().join("state"), death.clone());
-        copy(&state, &picture);
+        let (state, snapshot, killed) =
+            (self.dir().join("state"), self.snapshot_dir().join("state"), death.clone());
+        copy_dir(&state, &snapshot);
         store.state().after_flush(move || {
-            if !dead.is_cancelled() {
-                copy(&state, &picture);
+            if !killed.is_cancelled() {
+                copy_dir(&state, &snapshot);
             }
         });
-        let committing = CommitCycleTask {
+        let commit_task = CommitCycleTask {
             cycles,
             work,
             cycle_ms_max: Arc::clone(&self.cycle_ms_max),
-            chance: StdRng::seed_from_u64(self.seed ^ (self.lives << 32)),
-            death: death.clone(),
+            rng: StdRng::seed_from_u64(self.seed ^ (self.starts << 32)),
+            killed: death.clone(),
         };
-        let until = ended.clone();
+        let stop = ended.clone();
         tasks.spawn(async move {
-            until.run_until_cancelled(committing.run()).await;
+            stop.run_until_cancelled(commit_task.run()).await;
         });
-        Ok(Life { store, death, ended, since: Instant::now() })
+        Ok(ProcessResources { store, death, ended, since: Instant::now() })
     }
 
     /// Terminates the process. It loses access to the disk immediately, and to its peers once the network is notified.
     /// If `is_flushed` is set, its writes to the state store since the last flush survive.
-    pub fn end(&mut self, life: &Life, end: End, is_flushed: bool) {
+    pub fn terminate_process(
+        &mut self,
+        process: &ProcessResources,
+        termination: Termination,
+        is_flushed: bool,
+    ) {
         if is_flushed {
-            life.store.state().durable_flush().unwrap();
+            process.store.state().durable_flush().unwrap();
         }
-        life.death.cancel();
-        self.disk = match end {
-            End::Killed => self.disk.process_killed(),
-            End::PowerCut => self.disk.power_cut(),
+        process.death.cancel();
+        self.disk = match termination {
+            Termination::Killed => self.disk.process_killed(),
+            Termination::PowerCut => self.disk.power_cut(),
         };
         let dir = self.dir();
         if self.engine == EngineKind::Sled {
-            copy(&dir.join("entries"), &self.picture().join("entries"));
+            copy_dir(&dir.join("entries"), &self.snapshot_dir().join("entries"));
         }
         // The dead process keeps its files open until it is dropped, so the next process starts from the copy.
         fs::remove_dir_all(&dir).unwrap();
-        fs::rename(self.picture(), dir).unwrap();
+        fs::rename(self.snapshot_dir(), dir).unwrap();
     }
 
     /// In two of three calls, makes the disk stop partway through its next operations and waits for that, so that the
     /// process can be killed mid-I/O.
-    pub async fn stop_midway(&self, chance: &mut StdRng) {
-        if chance.random_range(0..3) == 0 {
+    pub async fn stop_midway(&self, rng: &mut StdRng) {
+        if rng.random_range(0..3) == 0 {
             return;
         }
-        self.disk.stop_after(chance.random_range(0..40));
+        self.disk.stop_after(rng.random_range(0..40));
         for _ in 0..100 {
             if !self.disk.is_on() {
                 break;
@@ -166,20 +176,38 @@ impl Machine {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Machine {
+    #[deprecated(note = "renamed to `start_process`")]
+    pub fn begin(
+        &mut self,
+        sizes: StoreSizes,
+        tasks: &TaskTracker,
+    ) -> io::Result<ProcessResources> {
+        self.start_process(sizes, tasks)
+    }
+
+    #[deprecated(note = "renamed to `terminate_process`")]
+    pub fn end(&mut self, process: &ProcessResources, termination: Termination, is_flushed: bool) {
+        self.terminate_process(process, termination, is_flushed);
+    }
+}
+
 /// The task that runs a store's commit cycles. Each cycle takes simulated time, during which further writes arrive.
 struct CommitCycleTask {
     cycles: CommitCycles,
     work: Arc<Notify>,
     cycle_ms_max: Arc<AtomicU64>,
-    chance: StdRng,
-    death: CancellationToken,
+    rng: StdRng,
+    killed: CancellationToken,
 }
 
 impl CommitCycleTask {
     async fn run(mut self) {
         let mut due = None;
         loop {
-            let later = async {
+            let timer = async {
                 match due {
                     Some(due) => sleep_until(Instant::from_std(due)).await,
                     None => std::future::pending().await,
@@ -188,17 +216,17 @@ impl CommitCycleTask {
             tokio::select! {
                 biased;
                 () = self.work.notified() => {}
-                () = later => {}
+                () = timer => {}
             }
-            let took = self.chance.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
-            self.death.run_until_cancelled(sleep(Duration::from_millis(took))).await;
+            let duration_ms = self.rng.random_range(0..=self.cycle_ms_max.load(Ordering::Relaxed));
+            self.killed.run_until_cancelled(sleep(Duration::from_millis(duration_ms))).await;
             due = self.cycles.run();
         }
     }
 }
 
 /// Copies a directory recursively, replacing the destination.
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     if to.exists() {
         fs::remove_dir_all(to).unwrap();
     }
@@ -206,7 +234,7 @@ fn copy(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).unwrap();
         }

@@ -84,10 +84,10 @@ impl Options {
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
             match argument.as_str() {
-                "--seed" => options.seed = Some(number("--seed", &value()?)?),
-                "--runs" => options.runs = Some(number("--runs", &value()?)?),
-                "--minutes" => options.minutes = Some(number("--minutes", &value()?)?),
-                "--jobs" => options.jobs = Some(number("--jobs", &value()?)?),
+                "--seed" => options.seed = Some(parse_number("--seed", &value()?)?),
+                "--runs" => options.runs = Some(parse_number("--runs", &value()?)?),
+                "--minutes" => options.minutes = Some(parse_number("--minutes", &value()?)?),
+                "--jobs" => options.jobs = Some(parse_number("--jobs", &value()?)?),
                 "--engine" => match value()?.as_str() {
                     name @ ("segment" | "sled") => options.engine = Some(name.to_owned()),
                     other => {
@@ -130,12 +130,22 @@ impl Options {
     }
 
     /// Returns whether the filters given to `cargo test` select this test.
-    pub fn is_wanted(&self) -> bool {
-        let is_named = self.filters.iter().any(|filter| "simulation".contains(filter.as_str()));
-        self.task != Task::Nothing && (self.filters.is_empty() || is_named)
+    pub fn is_selected(&self) -> bool {
+        let matches_filter =
+            self.filters.iter().any(|filter| "simulation".contains(filter.as_str()));
+        self.task != Task::Nothing && (self.filters.is_empty() || matches_filter)
     }
 }
 
-fn number(name: &str, value: &str) -> Result<u64, String> {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Options {
+    #[deprecated(note = "renamed to `is_selected`")]
+    pub fn is_wanted(&self) -> bool {
+        self.is_selected()
+    }
+}
+
+fn parse_number(name: &str, value: &str) -> Result<u64, String> {
     value.parse().map_err(|error| format!("{name}: {value:?} is not a number: {error}"))
 }

@@ -1,7 +1,7 @@
 //! Runs each case in its own process, so that no state carries over between runs.
 
 use crate::report::{Case, Report, Verdict};
-use crate::runner::dir_of;
+use crate::runner::scratch_dir;
 use std::collections::VecDeque;
 use std::process::{Child, Command, Stdio};
 use std::thread::available_parallelism;
@@ -14,17 +14,13 @@ struct Process {
 }
 
 /// Runs a case in a child process and returns its report.
-pub(crate) fn in_a_process(case: Case) -> Report {
+pub(crate) fn run_in_subprocess(case: Case) -> Report {
     Process::start(case).report()
 }
 
 /// Runs `runs` consecutive seeds starting at that of `first`, `jobs` at a time (by default one per core). Yields the
 /// reports in seed order.
-pub(crate) fn seed_after_seed(
-    first: Case,
-    runs: u64,
-    jobs: Option<u64>,
-) -> impl Iterator<Item = Report> {
+pub(crate) fn run_seeds(first: Case, runs: u64, jobs: Option<u64>) -> impl Iterator<Item = Report> {
     let cores = available_parallelism().map_or(1, usize::from);
     let jobs = jobs.map_or(cores, |jobs| usize::try_from(jobs.max(1)).unwrap());
     let mut cases =
@@ -48,9 +44,9 @@ impl Process {
         let text = std::io::read_to_string(self.child.stdout.take().unwrap()).unwrap();
         let status = self.child.wait().unwrap();
         text.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| {
-            let (why, check) =
+            let (reason, check) =
                 ("the process exited without a report".to_owned(), status.to_string());
-            let verdict = Verdict::Failed { why, check, timeline: Vec::new() };
+            let verdict = Verdict::Failed { why: reason, check, timeline: Vec::new() };
             Report { case: self.case.clone(), seconds: 0, verdict }
         })
     }
@@ -60,6 +56,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         drop(self.child.kill().and_then(|()| self.child.wait()));
         // The child removes its own files unless it was killed.
-        drop(std::fs::remove_dir_all(dir_of(self.child.id())));
+        drop(std::fs::remove_dir_all(scratch_dir(self.child.id())));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use storage::EngineKind;
 
 /// The maximum number of faults and repairs shown in a timeline; the most recent ones are kept.
-const DRAWN_MAX: usize = 60;
+const TIMELINE_EVENTS_MAX: usize = 60;
 
 /// The inputs that fully determine a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +64,9 @@ impl Case {
     /// Returns the arguments that reproduce this case, except for the planted bug.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let faults = self.only_faults.as_ref().map(|only| format!("--faults={}", only.join(",")));
-        let always = [format!("--seed={}", self.seed), format!("--minutes={}", self.minutes)];
+        let required = [format!("--seed={}", self.seed), format!("--minutes={}", self.minutes)];
         let engine = self.engine.as_ref().map(|name| format!("--engine={name}"));
-        always.into_iter().chain(engine).chain(faults).collect()
+        required.into_iter().chain(engine).chain(faults).collect()
     }
 
     /// Returns the shell command that reproduces this case.
@@ -83,7 +83,7 @@ impl Report {
     /// Returns the failed check and the names of the faults injected before it, or `None` if the run passed.
     pub(crate) fn failure(&self) -> Option<(&str, Vec<String>)> {
         let Verdict::Failed { check, timeline, .. } = &self.verdict else { return None };
-        Some((check, timeline.iter().filter_map(|moment| moment.fault.clone()).collect()))
+        Some((check, timeline.iter().filter_map(|event| event.fault.clone()).collect()))
     }
 
     pub(crate) fn print(&self, target: &str, format: Format) {
@@ -100,7 +100,12 @@ impl Report {
             }
             (Format::Text, Verdict::Failed { why, check, timeline }) => {
                 println!("seed {seed} failed after {seconds} simulated seconds: {why} ({check})");
-                print!("{}", timeline::draw(&timeline[timeline.len().saturating_sub(DRAWN_MAX)..]));
+                print!(
+                    "{}",
+                    timeline::render(
+                        &timeline[timeline.len().saturating_sub(TIMELINE_EVENTS_MAX)..]
+                    )
+                );
                 println!("to reproduce: {}", case.command(target));
             }
         }

@@ -19,7 +19,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 const STACK_BYTES: usize = 64 << 20;
 
 /// The CPU time allowed while simulated time does not advance. It is far longer than the slowest check.
-const STILL_MAX: Duration = Duration::from_secs(30);
+const STALL_CPU_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A simulation that can be run from a seed.
 pub struct Simulation {
@@ -72,17 +72,17 @@ struct CurrentRun {
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
 
 /// The run of this process.
-static RUNNING: OnceLock<CurrentRun> = OnceLock::new();
+static CURRENT_RUN: OnceLock<CurrentRun> = OnceLock::new();
 
 impl Simulation {
     /// Runs one seed in this process.
     pub(crate) fn run(&self, case: Case, options: &Options) -> ExitCode {
-        let dir = dir_of(std::process::id());
+        let dir = scratch_dir(std::process::id());
         std::fs::create_dir_all(&dir).unwrap();
         std::env::set_current_dir(&dir).unwrap();
         let Case { seed, minutes, only_faults: faults, .. } = case.clone();
         let engine = case.engine();
-        let running = RUNNING.get_or_init(|| CurrentRun {
+        let current = CURRENT_RUN.get_or_init(|| CurrentRun {
             target: self.package,
             case,
             format: options.format,
@@ -90,8 +90,8 @@ impl Simulation {
             trace: OnceLock::new(),
         });
         std::panic::set_hook(Box::new(|panic| {
-            let why = panic.payload_as_str().unwrap_or("a panic without a message");
-            running.fail(why, panic.location().map(ToString::to_string).unwrap_or_default());
+            let message = panic.payload_as_str().unwrap_or("a panic without a message");
+            current.fail(message, panic.location().map(ToString::to_string).unwrap_or_default());
         }));
         if let Some(level) = options.log {
             let log = tracing_subscriber::fmt().with_max_level(level).with_timer(SimulatedTime);
@@ -100,64 +100,71 @@ impl Simulation {
         assert!(entropy::seed(seed), "this process was already seeded");
         let (simulate, is_traced) = (self.simulate, options.trace);
         let thread = Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
-        let simulating = thread.spawn(move || {
+        let handle = thread.spawn(move || {
             // The runtime's clock advances only when all tasks are idle, and std's clocks follow it.
             entropy::set_time(Duration::ZERO);
             let mut runtime = tokio::runtime::Builder::new_current_thread();
-            let began = std::time::Instant::now();
+            let started = std::time::Instant::now();
             runtime.on_thread_unpark(move || {
-                let now = tokio::time::Instant::now().into_std() - began;
+                let now = tokio::time::Instant::now().into_std() - started;
                 NOW_MS.store(now.as_millis().try_into().unwrap(), Ordering::Relaxed);
                 entropy::set_time(now);
             });
             let runtime = runtime.enable_time().start_paused(true).build().unwrap();
             runtime.block_on(async {
                 let trace = Arc::new(Trace::new(is_traced));
-                drop(running.trace.set(Arc::clone(&trace)));
-                let time = Duration::from_mins(minutes);
-                let summary =
-                    simulate(Run { seed, engine, time, faults, trace: Arc::clone(&trace) }).await;
+                drop(current.trace.set(Arc::clone(&trace)));
+                let duration = Duration::from_mins(minutes);
+                let summary = simulate(Run {
+                    seed,
+                    engine,
+                    time: duration,
+                    faults,
+                    trace: Arc::clone(&trace),
+                })
+                .await;
                 // Exit immediately: the remaining tasks do not need a graceful shutdown.
-                running.end(passed(summary, &trace));
+                current.finish(passed_verdict(summary, &trace));
             });
         });
-        let simulating = simulating.unwrap();
-        let (mut now, mut since) = (0, entropy::processor_time());
-        while !simulating.is_finished() {
+        let handle = handle.unwrap();
+        let (mut now, mut cpu_at_progress) = (0, entropy::processor_time());
+        while !handle.is_finished() {
             std::thread::park_timeout(Duration::from_secs(1));
-            let before = std::mem::replace(&mut now, NOW_MS.load(Ordering::Relaxed));
-            if now != before {
-                since = entropy::processor_time();
-            } else if entropy::processor_time().saturating_sub(since) > STILL_MAX {
-                let why = "simulated time is not advancing: a task is looping without waiting";
-                running.fail(why, "simulated time watchdog".to_owned());
+            let previous = std::mem::replace(&mut now, NOW_MS.load(Ordering::Relaxed));
+            if now != previous {
+                cpu_at_progress = entropy::processor_time();
+            } else if entropy::processor_time().saturating_sub(cpu_at_progress) > STALL_CPU_TIME_MAX
+            {
+                let message = "simulated time is not advancing: a task is looping without waiting";
+                current.fail(message, "simulated time watchdog".to_owned());
             }
         }
         ExitCode::FAILURE
     }
 }
 
-fn passed(summary: Summary, trace: &Trace) -> Verdict {
+fn passed_verdict(summary: Summary, trace: &Trace) -> Verdict {
     let (Summary { nodes, figures, coverage }, (hash, events)) = (summary, trace.hash());
     let figures = figures.into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
     Verdict::Passed { nodes, hash: format!("{hash:016x}"), events, figures, faults: coverage }
 }
 
 /// Returns the directory for the real files of a process, on an in-memory file system if one is available.
-pub(crate) fn dir_of(process: u32) -> PathBuf {
-    let memory = PathBuf::from("/dev/shm");
-    let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
-    parent.join(format!("ottla-simulation-{process}"))
+pub(crate) fn scratch_dir(pid: u32) -> PathBuf {
+    let tmpfs = PathBuf::from("/dev/shm");
+    let parent = if tmpfs.is_dir() { tmpfs } else { std::env::temp_dir() };
+    parent.join(format!("ottla-simulation-{pid}"))
 }
 
 impl CurrentRun {
-    fn fail(&self, why: &str, check: String) -> ! {
+    fn fail(&self, reason: &str, check: String) -> ! {
         let timeline = self.trace.get().map(|trace| trace.timeline()).unwrap_or_default();
-        self.end(Verdict::Failed { why: why.to_owned(), check, timeline })
+        self.finish(Verdict::Failed { why: reason.to_owned(), check, timeline })
     }
 
     /// Prints the result and ends the process.
-    fn end(&self, verdict: Verdict) -> ! {
+    fn finish(&self, verdict: Verdict) -> ! {
         let seconds = NOW_MS.load(Ordering::Relaxed) / 1000;
         let report = Report { case: self.case.clone(), seconds, verdict };
         report.print(self.target, self.format);
@@ -170,8 +177,8 @@ impl CurrentRun {
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
-    fn format_time(&self, to: &mut Writer<'_>) -> std::fmt::Result {
-        let trace = RUNNING.get().and_then(|running| running.trace.get());
-        write!(to, "{:.3}", trace.map_or(0.0, |trace| trace.seconds()))
+    fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
+        let trace = CURRENT_RUN.get().and_then(|current| current.trace.get());
+        write!(writer, "{:.3}", trace.map_or(0.0, |trace| trace.seconds()))
     }
 }

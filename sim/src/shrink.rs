@@ -1,7 +1,7 @@
 //! Minimizes the set of faults that causes a failure, by delta debugging (Zeller and Hildebrandt, 2002).
 
 /// The maximum number of runs used to shrink one failure.
-const TRIES_MAX: usize = 60;
+const ATTEMPTS_MAX: usize = 60;
 
 /// Tries omitting all faults, then halves, quarters and so on, and keeps each omission with which the run still fails.
 /// `fails` runs the simulation with the given faults; if the run fails, it returns the faults injected before the
@@ -11,15 +11,15 @@ pub(crate) fn shrink<T: Clone>(
     mut fails: impl FnMut(&[T]) -> Option<Vec<T>>,
 ) -> Vec<T> {
     let (mut from, mut count) = (0, faults.len());
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         if from >= faults.len() {
             if count <= 1 || faults.is_empty() {
                 break;
             }
             (from, count) = (0, count.min(faults.len()).div_ceil(2));
         }
-        let others = [&faults[..from], faults.get(from + count..).unwrap_or_default()].concat();
-        match fails(&others) {
+        let candidate = [&faults[..from], faults.get(from + count..).unwrap_or_default()].concat();
+        match fails(&candidate) {
             Some(fewer) => faults = fewer,
             None => from += count,
         }
@@ -43,12 +43,12 @@ mod tests {
 
     #[test]
     fn shrinking_stops_after_the_maximum_number_of_attempts() {
-        let mut tries = 0;
-        let never = |_: &[u32]| {
-            tries += 1;
+        let mut attempts = 0;
+        let never_fails = |_: &[u32]| {
+            attempts += 1;
             None
         };
-        assert_eq!(shrink((0..1000).collect(), never).len(), 1000);
-        assert_eq!(tries, TRIES_MAX);
+        assert_eq!(shrink((0..1000).collect(), never_fails).len(), 1000);
+        assert_eq!(attempts, ATTEMPTS_MAX);
     }
 }

@@ -16,15 +16,15 @@ pub(crate) struct TimelineEvent {
 }
 
 /// Renders the timeline with time running downwards: `x` marks a fault and `o` a repair.
-pub(crate) fn draw(moments: &[TimelineEvent]) -> String {
-    let nodes: BTreeSet<u64> = moments.iter().map(|moment| moment.node).collect();
+pub(crate) fn render(events: &[TimelineEvent]) -> String {
+    let nodes: BTreeSet<u64> = events.iter().map(|event| event.node).collect();
     let columns = |cell: &dyn Fn(u64) -> String| {
         nodes.iter().map(|node| format!("{:>5}", cell(*node))).collect::<Vec<_>>().concat()
     };
     let mut text = format!("  seconds  fault{}\n", columns(&|node| format!("n{node}")));
-    for TimelineEvent { seconds, fault, node, what } in moments {
-        let (name, sign) = fault.as_deref().map_or(("", "o"), |name| (name, "x"));
-        let lines = columns(&|of| if of == *node { sign } else { "|" }.to_owned());
+    for TimelineEvent { seconds, fault, node, what } in events {
+        let (name, marker) = fault.as_deref().map_or(("", "o"), |name| (name, "x"));
+        let lines = columns(&|column| if column == *node { marker } else { "|" }.to_owned());
         writeln!(text, "{seconds:>9.3}{name:>7}{lines}  {what}").unwrap();
     }
     text
@@ -36,16 +36,16 @@ mod tests {
 
     #[test]
     fn timeline_draws_one_column_per_node() {
-        let moment = |seconds, fault: Option<&str>, node, what: &str| TimelineEvent {
+        let event = |seconds, fault: Option<&str>, node, what: &str| TimelineEvent {
             seconds,
             fault: fault.map(str::to_owned),
             node,
             what: what.to_owned(),
         };
-        let moments = [
-            moment(1.5, Some("1.2"), 3, "kill"),
-            moment(2.0, Some("1.4"), 1, "isolate"),
-            moment(12.25, None, 3, "starts"),
+        let events = [
+            event(1.5, Some("1.2"), 3, "kill"),
+            event(2.0, Some("1.4"), 1, "isolate"),
+            event(12.25, None, 3, "starts"),
         ];
         let expected = [
             "  seconds  fault   n1   n3",
@@ -53,6 +53,6 @@ mod tests {
             "    2.000    1.4    x    |  isolate",
             "   12.250           |    o  starts",
         ];
-        assert_eq!(draw(&moments).lines().collect::<Vec<_>>(), expected);
+        assert_eq!(render(&events).lines().collect::<Vec<_>>(), expected);
     }
 }

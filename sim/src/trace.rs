@@ -1,7 +1,7 @@
 //! The events of a run with their simulated times. They are hashed so that runs can be compared, and optionally
 //! printed.
 
-use crate::breakage::Mending;
+use crate::breakage::RepairAction;
 use crate::schedule::Repair;
 use crate::timeline::TimelineEvent;
 use raft::NodeId;
@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 /// The events of a run.
 pub struct Trace {
-    began: Instant,
+    started: Instant,
     is_printed: bool,
-    seen: Mutex<TraceState>,
+    state: Mutex<TraceState>,
 }
 
 #[derive(Default)]
@@ -28,63 +28,77 @@ struct TraceState {
 impl Trace {
     /// Creates an empty trace whose clock starts now.
     pub fn new(is_printed: bool) -> Self {
-        Self { began: Instant::now(), is_printed, seen: Mutex::default() }
+        Self { started: Instant::now(), is_printed, state: Mutex::default() }
     }
 
     /// Records an event.
-    pub fn note(&self, event: fmt::Arguments<'_>) {
+    pub fn record(&self, event: fmt::Arguments<'_>) {
         let line = format!("{:>11.3} {event}", self.seconds());
-        let mut seen = self.seen.lock().unwrap();
-        seen.hasher.write(line.as_bytes());
-        seen.events += 1;
+        let mut state = self.state.lock().unwrap();
+        state.hasher.write(line.as_bytes());
+        state.events += 1;
         if self.is_printed {
             println!("{line}");
         }
     }
 
     /// Records a fault under its name in the schedule.
-    pub(crate) fn fault(&self, name: String, kind: &str, node: NodeId, states: &[&str]) {
-        self.note(format_args!("fault {name}: {kind} of {node} while {states:?}"));
-        self.mark(Some(name), node, format!("{kind} ({})", states.join(", ")));
+    pub(crate) fn record_fault(&self, name: String, kind: &str, node: NodeId, states: &[&str]) {
+        self.record(format_args!("fault {name}: {kind} of {node} while {states:?}"));
+        self.push_timeline_event(Some(name), node, format!("{kind} ({})", states.join(", ")));
     }
 
     /// Records a timeline event that occurs regardless of which faults are omitted.
-    pub fn happens(&self, node: NodeId, what: String) {
-        self.note(format_args!("{node}: {what}"));
-        self.mark(None, node, what);
+    pub fn record_node_event(&self, node: NodeId, description: String) {
+        self.record(format_args!("{node}: {description}"));
+        self.push_timeline_event(None, node, description);
     }
 
     /// Records the repair of a fault.
-    pub(crate) fn repair(&self, repair: &Repair) {
-        self.note(format_args!("repair: {repair:?}"));
-        let (node, what) = match repair {
+    pub(crate) fn record_repair(&self, repair: &Repair) {
+        self.record(format_args!("repair: {repair:?}"));
+        let (node, description) = match repair {
             Repair::Start(node) => (*node, "starts"),
-            Repair::Mend(Mending::Disk(node)) => (*node, "disk repaired"),
-            Repair::Mend(Mending::Join(links) | Mending::Speed(links)) => {
+            Repair::Mend(RepairAction::Disk(node)) => (*node, "disk repaired"),
+            Repair::Mend(RepairAction::Join(links) | RepairAction::Speed(links)) => {
                 (links[0].0, "links repaired")
             }
         };
-        self.mark(None, node, what.to_owned());
+        self.push_timeline_event(None, node, description.to_owned());
     }
 
-    fn mark(&self, fault: Option<String>, NodeId(node): NodeId, what: String) {
-        let moment = TimelineEvent { seconds: self.seconds(), fault, node, what };
-        self.seen.lock().unwrap().timeline.push(moment);
+    fn push_timeline_event(&self, fault: Option<String>, NodeId(node): NodeId, what: String) {
+        let event = TimelineEvent { seconds: self.seconds(), fault, node, what };
+        self.state.lock().unwrap().timeline.push(event);
     }
 
     /// Returns the faults and repairs so far.
     pub(crate) fn timeline(&self) -> Vec<TimelineEvent> {
-        self.seen.lock().unwrap().timeline.clone()
+        self.state.lock().unwrap().timeline.clone()
     }
 
     /// Returns the simulated seconds since the start of the run.
     pub fn seconds(&self) -> f64 {
-        self.began.elapsed().as_secs_f64()
+        self.started.elapsed().as_secs_f64()
     }
 
     /// Returns the hash and the number of all events so far.
     pub fn hash(&self) -> (u64, u64) {
-        let seen = self.seen.lock().unwrap();
-        (seen.hasher.finish(), seen.events)
+        let state = self.state.lock().unwrap();
+        (state.hasher.finish(), state.events)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Trace {
+    #[deprecated(note = "renamed to `record`")]
+    pub fn note(&self, event: fmt::Arguments<'_>) {
+        self.record(event);
+    }
+
+    #[deprecated(note = "renamed to `record_node_event`")]
+    pub fn happens(&self, node: NodeId, description: String) {
+        self.record_node_event(node, description);
     }
 }

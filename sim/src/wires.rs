@@ -51,7 +51,7 @@ type Incoming = (DuplexStream, SocketAddr, CancellationToken);
 
 /// The network state of one machine.
 #[derive(Default)]
-struct Machine {
+struct Host {
     is_on: bool,
     /// The accept queue of each listening port.
     listeners: BTreeMap<u16, mpsc::UnboundedSender<Incoming>>,
@@ -60,8 +60,8 @@ struct Machine {
 }
 
 struct State {
-    chance: StdRng,
-    machines: BTreeMap<NodeId, Machine>,
+    rng: StdRng,
+    machines: BTreeMap<NodeId, Host>,
     links: BTreeMap<(NodeId, NodeId), Link>,
     /// Cancelled to reset all existing connections.
     reset: CancellationToken,
@@ -69,7 +69,7 @@ struct State {
 
 /// All links and machines of the simulated network. Clones share the same network.
 #[derive(Clone)]
-pub struct Wires {
+pub struct SimNetwork {
     state: Arc<Mutex<State>>,
     changed: Arc<watch::Sender<()>>,
     tasks: TaskTracker,
@@ -81,14 +81,14 @@ pub fn address_of(machine: NodeId, port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(machine.0).unwrap()], port))
 }
 
-impl Wires {
+impl SimNetwork {
     /// Creates a fully connected network of `nodes`, all initially powered off.
     pub fn new(seed: u64, nodes: &[NodeId], trace: Arc<Trace>) -> Self {
-        let well = Link { is_cut: false, delay_ms_max: DELAY_MS_MAX };
-        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| ((*from, *to), well)));
+        let healthy = Link { is_cut: false, delay_ms_max: DELAY_MS_MAX };
+        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| ((*from, *to), healthy)));
         let state = State {
-            chance: StdRng::seed_from_u64(seed),
-            machines: nodes.iter().map(|node| (*node, Machine::default())).collect(),
+            rng: StdRng::seed_from_u64(seed),
+            machines: nodes.iter().map(|node| (*node, Host::default())).collect(),
             links: pairs.collect(),
             reset: CancellationToken::new(),
         };
@@ -99,18 +99,18 @@ impl Wires {
     /// Attaches a newly started process to the network. It is disconnected when `process` is cancelled.
     pub fn join(&self, node: NodeId, process: &CancellationToken) {
         let (listeners, process) = (BTreeMap::new(), process.clone());
-        self.lock().machines.insert(node, Machine { is_on: true, listeners, process });
+        self.lock().machines.insert(node, Host { is_on: true, listeners, process });
         self.changed.send_replace(());
     }
 
     /// Listens on `port` for the process that runs on `node`.
-    pub fn listen(&self, node: NodeId, port: u16) -> Arc<Place> {
+    pub fn listen(&self, node: NodeId, port: u16) -> Arc<SimEndpoint> {
         let (listener, incoming) = mpsc::unbounded_channel();
         let mut state = self.lock();
         let machine = state.machines.get_mut(&node).unwrap();
         machine.listeners.insert(port, listener);
         let (process, incoming) = (machine.process.clone(), tokio::sync::Mutex::new(incoming));
-        Arc::new(Place { node, port, process, incoming, wires: self.clone() })
+        Arc::new(SimEndpoint { node, port, process, incoming, network: self.clone() })
     }
 
     /// Detaches a dead process from the network. `is_on` is false if its machine has also lost power.
@@ -130,7 +130,7 @@ impl Wires {
     }
 
     /// Sets the maximum delay of one direction of a link. `None` restores the default.
-    pub fn slow(&self, from: NodeId, to: NodeId, delay_ms_max: Option<u64>) {
+    pub fn set_delay(&self, from: NodeId, to: NodeId, delay_ms_max: Option<u64>) {
         let delay_ms_max = delay_ms_max.unwrap_or(DELAY_MS_MAX);
         self.lock().links.get_mut(&(from, to)).unwrap().delay_ms_max = delay_ms_max;
     }
@@ -141,11 +141,11 @@ impl Wires {
     }
 
     /// Waits until data sent now would arrive.
-    async fn travel(&self, from: NodeId, to: NodeId) {
+    async fn transmit_delay(&self, from: NodeId, to: NodeId) {
         let delay = {
             let mut state = self.lock();
             let delay_ms_max = state.links[&(from, to)].delay_ms_max;
-            state.chance.random_range(0..=delay_ms_max)
+            state.rng.random_range(0..=delay_ms_max)
         };
         sleep(Duration::from_millis(delay)).await;
         let mut changes = self.changed.subscribe();
@@ -168,9 +168,9 @@ impl Wires {
         to: NodeId,
         port: u16,
     ) -> io::Result<DuplexStream> {
-        self.travel(from, to).await;
-        let (dialler, near) = duplex(BUFFER_BYTES);
-        let (acceptor, far) = duplex(BUFFER_BYTES);
+        self.transmit_delay(from, to).await;
+        let (dialler, dialler_side) = duplex(BUFFER_BYTES);
+        let (acceptor, acceptor_side) = duplex(BUFFER_BYTES);
         let relay = {
             let state = self.lock();
             let machine = &state.machines[&to];
@@ -179,15 +179,15 @@ impl Wires {
                 listener.send((acceptor, from, process.clone())).is_ok()
             });
             accepted.then(|| Relay {
-                wires: self.clone(),
+                network: self.clone(),
                 ends: [from, to],
                 processes: [process.clone(), machine.process.clone()],
                 reset: state.reset.clone(),
             })
         };
-        self.travel(to, from).await;
+        self.transmit_delay(to, from).await;
         let Some(relay) = relay else { return Err(io::ErrorKind::ConnectionRefused.into()) };
-        self.tasks.spawn(relay.run(near, far));
+        self.tasks.spawn(relay.run(dialler_side, acceptor_side));
         Ok(dialler)
     }
 
@@ -196,9 +196,18 @@ impl Wires {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl SimNetwork {
+    #[deprecated(note = "renamed to `set_delay`")]
+    pub fn slow(&self, from: NodeId, to: NodeId, delay_ms_max: Option<u64>) {
+        self.set_delay(from, to, delay_ms_max);
+    }
+}
+
 /// A connection between two processes.
 struct Relay {
-    wires: Wires,
+    network: SimNetwork,
     ends: [NodeId; 2],
     processes: [CancellationToken; 2],
     reset: CancellationToken,
@@ -206,29 +215,29 @@ struct Relay {
 
 impl Relay {
     /// Relays bytes until one end closes. The other end sees the close once the link delivers it.
-    async fn run(self, near: DuplexStream, far: DuplexStream) {
+    async fn run(self, dialler: DuplexStream, acceptor: DuplexStream) {
         let [from, to] = self.ends;
-        let (mut near_reads, mut near_writes) = split(near);
-        let (mut far_reads, mut far_writes) = split(far);
+        let (mut dialler_read, mut dialler_write) = split(dialler);
+        let (mut acceptor_read, mut acceptor_write) = split(acceptor);
         let closed_by = tokio::select! {
             biased;
             () = self.reset.cancelled() => return,
             () = self.processes[0].cancelled() => from,
             () = self.processes[1].cancelled() => to,
-            closed_by = self.carry(from, to, &mut near_reads, &mut far_writes) => closed_by,
-            closed_by = self.carry(to, from, &mut far_reads, &mut near_writes) => closed_by,
+            closed_by = self.forward(from, to, &mut dialler_read, &mut acceptor_write) => closed_by,
+            closed_by = self.forward(to, from, &mut acceptor_read, &mut dialler_write) => closed_by,
         };
         if closed_by == from {
-            drop((near_reads, near_writes));
-            self.wires.travel(from, to).await;
+            drop((dialler_read, dialler_write));
+            self.network.transmit_delay(from, to).await;
         } else {
-            drop((far_reads, far_writes));
-            self.wires.travel(to, from).await;
+            drop((acceptor_read, acceptor_write));
+            self.network.transmit_delay(to, from).await;
         }
     }
 
     /// Relays one direction and returns the node that closed the connection.
-    async fn carry(
+    async fn forward(
         &self,
         from: NodeId,
         to: NodeId,
@@ -240,9 +249,11 @@ impl Relay {
             chunk.clear();
             let Ok(count @ 1..) = source.read_buf(&mut chunk).await else { return from };
             let bytes = &chunk[..count];
-            self.wires.travel(from, to).await;
-            let sum = crc32c::crc32c(bytes);
-            self.wires.trace.note(format_args!("{from} to {to}: {count} bytes, {sum:08x}"));
+            self.network.transmit_delay(from, to).await;
+            let checksum = crc32c::crc32c(bytes);
+            self.network
+                .trace
+                .record(format_args!("{from} to {to}: {count} bytes, {checksum:08x}"));
             if target.write_all(bytes).await.is_err() {
                 return to;
             }
@@ -251,21 +262,21 @@ impl Relay {
 }
 
 /// A process's network endpoint, which makes outbound connections and listens on one port.
-pub struct Place {
+pub struct SimEndpoint {
     node: NodeId,
     port: u16,
     process: CancellationToken,
     incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<Incoming>>,
-    wires: Wires,
+    network: SimNetwork,
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for SimEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.local_addr().fmt(f)
     }
 }
 
-impl Network for Place {
+impl Network for SimEndpoint {
     fn local_addr(&self) -> SocketAddr {
         address_of(self.node, self.port)
     }
@@ -274,10 +285,10 @@ impl Network for Place {
         async move {
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
             let port = address.port();
-            let is_there = |node: &NodeId| address_of(*node, port) == address;
-            let known = self.wires.lock().machines.keys().copied().find(is_there);
-            let to = known.ok_or(io::ErrorKind::HostUnreachable)?;
-            let connecting = self.wires.connect(self.node, &self.process, to, port);
+            let has_address = |node: &NodeId| address_of(*node, port) == address;
+            let host = self.network.lock().machines.keys().copied().find(has_address);
+            let to = host.ok_or(io::ErrorKind::HostUnreachable)?;
+            let connecting = self.network.connect(self.node, &self.process, to, port);
             let connected = self.process.run_until_cancelled(connecting).await;
             let stream = connected.unwrap_or_else(|| Err(io::ErrorKind::NetworkDown.into()))?;
             let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));

@@ -119,146 +119,151 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let BenchArgs { command, compare } = args;
     // Validate the earlier result before starting a run that may take hours.
-    let earlier = compare.map(|path| PreviousResult::read(&path, command.name())).transpose()?;
-    let (results, stop) = (&mut ResultSink { output, earlier }, &mut ShutdownSignals::listen()?);
+    let previous = compare.map(|path| PreviousResult::read(&path, command.name())).transpose()?;
+    let (results, stop) = (&mut ResultSink { output, previous }, &mut ShutdownSignals::listen()?);
     match command {
         BenchCommand::Suite(args) => {
-            measure(scenarios::suite::plan(&args)?, client, results, stop).await
+            run_plan(scenarios::suite::plan(&args)?, client, results, stop).await
         }
-        BenchCommand::Produce(args) => measure(Plan::produce(&args)?, client, results, stop).await,
-        BenchCommand::E2e(args) => measure(Plan::end_to_end(&args)?, client, results, stop).await,
+        BenchCommand::Produce(args) => run_plan(Plan::produce(&args)?, client, results, stop).await,
+        BenchCommand::E2e(args) => run_plan(Plan::end_to_end(&args)?, client, results, stop).await,
         BenchCommand::Consume(args) => {
-            measure(Plan::scan(&args, WorkloadKind::Consume)?, client, results, stop).await
+            run_plan(Plan::scan(&args, WorkloadKind::Consume)?, client, results, stop).await
         }
         BenchCommand::Mixed(args) => {
-            measure(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
+            run_plan(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
         BenchCommand::Work(args) => {
-            let wanted = TemporaryClusterOptions::open(args.engine);
-            on_nodes(wanted, client, results, stop, scenarios::work::run).await.map(drop)
+            let options = TemporaryClusterOptions::unsecured(args.engine);
+            run_on_temporary_nodes(options, client, results, stop, scenarios::work::run)
+                .await
+                .map(drop)
         }
         BenchCommand::Failover(args) => failover(&args, client, results, stop).await,
         BenchCommand::Decommission(args) => decommission(&args, client, results, stop).await,
         BenchCommand::Idle(args) => {
-            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let options = TemporaryClusterOptions::unsecured(args.engine.clone());
             let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::idle::run(&args, nodes, client, output).await
             };
-            on_nodes(wanted, client, results, stop, measure).await.map(drop)
+            run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Churn(args) => {
-            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let options = TemporaryClusterOptions::unsecured(args.engine.clone());
             let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::churn::run(&args, nodes, client, output).await
             };
-            on_nodes(wanted, client, results, stop, measure).await.map(drop)
+            run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Connections(args) => {
-            let wanted = TemporaryClusterOptions {
-                access: args.closed.access(),
-                ..TemporaryClusterOptions::open(None)
+            let options = TemporaryClusterOptions {
+                auth_mode: args.closed.auth_mode(),
+                ..TemporaryClusterOptions::unsecured(None)
             };
             let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::connections::run(&args, nodes, client, output).await
             };
-            on_nodes(wanted, client, results, stop, measure).await.map(drop)
+            run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
         }
     }?;
     Ok(Exit::Done)
 }
 
 /// Executes the runs of a plan in sequence. Reports the completed runs even if a later one fails.
-async fn measure(
+async fn run_plan(
     plan: Plan,
     client: &Client,
     results: &mut ResultSink<'_>,
     stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(plan.html.as_deref())?;
-    if let Some(earlier) = &results.earlier {
-        earlier.check_runs(plan.is_series)?;
+    if let Some(previous) = &results.previous {
+        previous.check_runs(plan.is_series)?;
     }
-    let (mut runs, mut ended, output) = (Vec::<Run>::new(), Ok(()), &*results.output);
+    let (mut runs, mut result, output) = (Vec::<Run>::new(), Ok(()), &*results.output);
     for step in plan.steps {
         if plan.is_series {
             output.note(format!("== {}", step.label));
         }
-        let done = match step.job(runs.last().map(|run| &run.report)) {
-            Ok(job) => one(&job, &plan.nodes, client, output, stop).await,
+        let outcome = match step.job(runs.last().map(|run| &run.report)) {
+            Ok(job) => run_job(&job, &plan.nodes, client, output, stop).await,
             Err(failure) => Err(failure),
         };
-        ended = done.and_then(|(report, removed)| {
+        result = outcome.and_then(|(report, cleanup)| {
             runs.push(Run::new(step.name, step.label, step.percent, report));
-            removed
+            cleanup
         });
         // Stop here, but still report the runs that completed.
-        if ended.is_err() {
+        if result.is_err() {
             break;
         }
     }
     if runs.is_empty() {
-        return ended;
+        return result;
     }
     if plan.is_series {
         let report = SeriesReport { bench: plan.bench, version: env!("CARGO_PKG_VERSION"), runs };
-        results.tell(&report)?;
+        results.write_report(&report)?;
         report.check()?;
     } else if let Some(Run { report, .. }) = runs.first() {
         if let Some(path) = &plan.html {
-            html::of_run(report, path)?;
+            html::write_run(report, path)?;
         }
-        results.tell(report)?;
+        results.write_report(report)?;
         report.check()?;
     }
-    ended
+    result
 }
 
 /// Executes one run on temporary nodes or an existing cluster. Returns its report and the result of deleting its topic.
-async fn one(
+async fn run_job(
     job: &Job,
     nodes: &NodesArgs,
     client: &Client,
     output: &Output,
     stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
-    let (nodes, client) = begin(nodes, client, output, stop).await?;
-    let place = RunEnvironment { client: &client, nodes: nodes.as_ref(), output };
-    let report = Box::pin(on_a_topic(job, &place, stop)).await;
-    end(nodes, output).await;
+    let (nodes, client) = select_cluster(nodes, client, output, stop).await?;
+    let environment = RunEnvironment { client: &client, nodes: nodes.as_ref(), output };
+    let report = Box::pin(run_on_temporary_topic(job, &environment, stop)).await;
+    stop_nodes(nodes, output).await;
     report
 }
 
 /// Executes a run on a temporary topic, which is deleted even if the run fails. Returns the report and the deletion
 /// result.
-async fn on_a_topic(
+async fn run_on_temporary_topic(
     job: &Job,
-    place: &RunEnvironment<'_>,
+    environment: &RunEnvironment<'_>,
     stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
-    let client = place.client;
+    let client = environment.client;
     // Check connectivity first: if the cluster is unreachable, there is no topic to clean up.
-    stop.unless(async { Ok(client.discover().await?) }).await?;
-    let topic = wire::target::name();
-    if place.nodes.is_none() {
-        place.output.note(format!("writing to topic {topic}, which will be deleted afterwards"));
+    stop.run_cancellable(async { Ok(client.discover().await?) }).await?;
+    let topic = wire::target::unique_name();
+    if environment.nodes.is_none() {
+        environment
+            .output
+            .note(format!("writing to topic {topic}, which will be deleted afterwards"));
     }
-    let report = match stop.after(wire::target::make(client, &topic, &job.load)).await {
-        Ok(()) => stop.unless(scenarios::run::run(job, topic.clone(), place)).await,
+    let report = match stop.run_to_completion(wire::target::create(client, &topic, &job.load)).await
+    {
+        Ok(()) => stop.run_cancellable(scenarios::run::run(job, topic.clone(), environment)).await,
         Err(failure) => Err(failure),
     };
     // Temporary nodes are removed together with their data.
-    let removed = match place.nodes {
+    let cleanup = match environment.nodes {
         Some(_) => Ok(()),
-        None => wire::target::remove(client, &topic, stop).await,
+        None => wire::target::delete(client, &topic, stop).await,
     };
-    match (report, removed) {
-        (Ok(report), removed) => Ok((report, removed)),
+    match (report, cleanup) {
+        (Ok(report), cleanup) => Ok((report, cleanup)),
         (Err(failure), Ok(())) => Err(failure),
-        (Err(failure), Err(left)) if failure.message.is_empty() => Err(left),
-        (Err(failure), Err(left)) => {
-            let hint = left.hint.clone();
-            let both = failure.and(left);
-            Err(Failure { hint: hint.or(both.hint.clone()), ..both })
+        (Err(failure), Err(cleanup_failure)) if failure.message.is_empty() => Err(cleanup_failure),
+        (Err(failure), Err(cleanup_failure)) => {
+            let hint = cleanup_failure.hint.clone();
+            let combined = failure.and(cleanup_failure);
+            Err(Failure { hint: hint.or(combined.hint.clone()), ..combined })
         }
     }
 }
@@ -270,16 +275,18 @@ async fn failover(
     stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(args.html.as_deref())?;
-    let (wanted, output) = (TemporaryClusterOptions::open(args.engine.clone()), &*results.output);
-    let (mut nodes, client) = start(wanted, client, output, stop).await?;
+    let (options, output) =
+        (TemporaryClusterOptions::unsecured(args.engine.clone()), &*results.output);
+    let (mut nodes, client) = start_nodes(options, client, output, stop).await?;
     let report =
-        Box::pin(stop.unless(scenarios::failover::run(args, &mut nodes, &client, output))).await;
-    end(Some(nodes), output).await;
+        Box::pin(stop.run_cancellable(scenarios::failover::run(args, &mut nodes, &client, output)))
+            .await;
+    stop_nodes(Some(nodes), output).await;
     let report = report?;
     if let Some(path) = &args.html {
-        html::of_failover(&report, path)?;
+        html::write_failover(&report, path)?;
     }
-    results.tell(&report)?;
+    results.write_report(&report)?;
     report.check()
 }
 
@@ -290,35 +297,35 @@ async fn decommission(
     stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let engine = args.engine.clone();
-    let wanted = TemporaryClusterOptions {
-        count: scenarios::decommission::NODES,
-        ..TemporaryClusterOptions::open(engine)
+    let options = TemporaryClusterOptions {
+        node_count: scenarios::decommission::NODES,
+        ..TemporaryClusterOptions::unsecured(engine)
     };
     let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
         scenarios::decommission::run(args, nodes, client, output).await
     };
-    on_nodes(wanted, client, results, stop, measure).await?.comparison.check()
+    run_on_temporary_nodes(options, client, results, stop, measure).await?.comparison.check()
 }
 
 /// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the result.
-async fn on_nodes<T: Comparable>(
-    wanted: TemporaryClusterOptions,
+async fn run_on_temporary_nodes<T: Comparable>(
+    options: TemporaryClusterOptions,
     client: &Client,
     results: &mut ResultSink<'_>,
     stop: &mut ShutdownSignals,
     measure: impl AsyncFnOnce(&TemporaryCluster, &Client, &Output) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let output = &*results.output;
-    let (nodes, client) = start(wanted, client, output, stop).await?;
-    let report = Box::pin(stop.unless(measure(&nodes, &client, output))).await;
-    end(Some(nodes), output).await;
+    let (nodes, client) = start_nodes(options, client, output, stop).await?;
+    let report = Box::pin(stop.run_cancellable(measure(&nodes, &client, output))).await;
+    stop_nodes(Some(nodes), output).await;
     let report = report?;
-    results.tell(&report)?;
+    results.write_report(&report)?;
     Ok(report)
 }
 
 /// Starts temporary nodes if `--demo` is set. Returns them, if any, and a client for the cluster to measure.
-async fn begin(
+async fn select_cluster(
     args: &NodesArgs,
     client: &Client,
     output: &Output,
@@ -327,26 +334,26 @@ async fn begin(
     if !args.demo {
         return Ok((None, client.clone()));
     }
-    let wanted = TemporaryClusterOptions {
-        access: args.closed.access(),
-        ..TemporaryClusterOptions::open(args.engine.clone())
+    let options = TemporaryClusterOptions {
+        auth_mode: args.closed.auth_mode(),
+        ..TemporaryClusterOptions::unsecured(args.engine.clone())
     };
-    let (nodes, client) = start(wanted, client, output, stop).await?;
+    let (nodes, client) = start_nodes(options, client, output, stop).await?;
     Ok((Some(nodes), client))
 }
 
 /// Starts temporary nodes and returns them with a client that is connected to them.
-async fn start(
-    wanted: TemporaryClusterOptions,
+async fn start_nodes(
+    options: TemporaryClusterOptions,
     client: &Client,
     output: &Output,
     stop: &mut ShutdownSignals,
 ) -> Result<(TemporaryCluster, Client), Failure> {
-    output.note(format!("starting {} nodes", wanted.count));
-    stop.unless(TemporaryCluster::start(wanted, client.timeout())).await
+    output.note(format!("starting {} nodes", options.node_count));
+    stop.run_cancellable(TemporaryCluster::start(options, client.timeout())).await
 }
 
-async fn end(nodes: Option<TemporaryCluster>, output: &Output) {
+async fn stop_nodes(nodes: Option<TemporaryCluster>, output: &Output) {
     if let Some(nodes) = nodes {
         output.note("stopping the nodes");
         nodes.stop().await;

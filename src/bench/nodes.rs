@@ -34,8 +34,8 @@ pub(super) struct BenchSecureFlag {
 
 impl BenchSecureFlag {
     /// Returns whether the nodes are secured or unsecured.
-    pub(super) fn access(self) -> ClusterAuthMode {
-        if self.secure { ClusterAuthMode::Closed } else { ClusterAuthMode::Open }
+    pub(super) fn auth_mode(self) -> ClusterAuthMode {
+        if self.secure { ClusterAuthMode::Secured } else { ClusterAuthMode::Unsecured }
     }
 }
 
@@ -46,11 +46,11 @@ pub(super) fn check_disk(nodes: &TemporaryCluster) -> Result<(), Failure> {
     if free >= DISK_FREE_BYTES_MIN {
         return Ok(());
     }
-    let at = nodes.data().display();
-    let why = format!(
-        "{at}: only {free} B are free on this disk, below the reserve of {DISK_FREE_BYTES_MIN} B"
+    let path = nodes.data().display();
+    let message = format!(
+        "{path}: only {free} B are free on this disk, below the reserve of {DISK_FREE_BYTES_MIN} B"
     );
-    Err(Failure::new(Exit::Failed, why).hint(
+    Err(Failure::new(Exit::Failed, message).hint(
         "use a shorter --duration or a lower --rate, pass --keep 4GiB to `produce`, or set \
          TMPDIR to another disk",
     ))

@@ -14,93 +14,95 @@ const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 
 /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit code
 /// as the error.
-pub(crate) fn read() -> Result<Cli, ExitCode> {
-    let words: Vec<OsString> = std::env::args_os().collect();
+pub(crate) fn parse() -> Result<Cli, ExitCode> {
+    let args: Vec<OsString> = std::env::args_os().collect();
     let mut command = command();
-    let matches = command.try_get_matches_from_mut(&words);
-    let mistake = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let matches = command.try_get_matches_from_mut(&args);
+    let error = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli),
-        Err(mistake) => mistake,
+        Err(error) => error,
     };
-    let asked_for = matches!(mistake.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-    if !asked_for && format() == Format::Json {
+    let is_help_or_version =
+        matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+    if !is_help_or_version && detect_format() == Format::Json {
         let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
-        return Err(output.finish(Err(failure(&mistake, &mut command, &words))).into());
+        return Err(output.finish(Err(usage_failure(&error, &mut command, &args))).into());
     }
     // Ignore a write error, because there is nowhere to report it.
-    drop(with_whole_usage(mistake, &mut command, &words).print());
-    Err(if asked_for { Exit::Done } else { Exit::Usage }.into())
+    drop(with_subcommand_usage(error, &mut command, &args).print());
+    Err(if is_help_or_version { Exit::Done } else { Exit::Usage }.into())
 }
 
 /// Builds the clap command, with a pointer to the exit codes in the help of every subcommand.
 pub(crate) fn command() -> Command {
-    fn explained(command: Command) -> Command {
+    fn with_exit_codes(command: Command) -> Command {
         if command.has_subcommands() {
-            return command.mut_subcommands(explained);
+            return command.mut_subcommands(with_exit_codes);
         }
         let help = command.get_after_help().map(|help| format!("{help}\n\n")).unwrap_or_default();
         command.after_help(format!("{help}{EXIT_CODES}"))
     }
-    Cli::command().mut_subcommands(explained)
+    Cli::command().mut_subcommands(with_exit_codes)
 }
 
 /// Replaces the usage line of an error with that of the subcommand. The line that clap generates lists every flag that
 /// has a value, even from the environment, as if it were required.
-fn with_whole_usage(
-    mut mistake: clap::Error,
+fn with_subcommand_usage(
+    mut error: clap::Error,
     command: &mut Command,
-    words: &[OsString],
+    args: &[OsString],
 ) -> clap::Error {
-    if mistake.get(ContextKind::Usage).is_some() {
-        let usage = verb(command, words).render_usage();
-        mistake.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
+    if error.get(ContextKind::Usage).is_some() {
+        let usage = deepest_subcommand(command, args).render_usage();
+        error.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
     }
-    mistake
+    error
 }
 
 /// Returns the deepest subcommand that the arguments name.
-fn verb<'a>(mut command: &'a mut Command, words: &[OsString]) -> &'a mut Command {
-    for word in words.iter().skip(1) {
-        let is_verb = command.find_subcommand(word).is_some();
-        if is_verb {
-            command = command.find_subcommand_mut(word).expect("the subcommand was just found");
+fn deepest_subcommand<'a>(mut command: &'a mut Command, args: &[OsString]) -> &'a mut Command {
+    for arg in args.iter().skip(1) {
+        let is_subcommand = command.find_subcommand(arg).is_some();
+        if is_subcommand {
+            command = command.find_subcommand_mut(arg).expect("the subcommand was just found");
         }
     }
     command
 }
 
-fn failure(mistake: &clap::Error, command: &mut Command, words: &[OsString]) -> Failure {
-    let told = mistake.render().to_string();
-    let message = told.split("\n\n").next().unwrap_or_default();
+fn usage_failure(error: &clap::Error, command: &mut Command, args: &[OsString]) -> Failure {
+    let rendered = error.render().to_string();
+    let message = rendered.split("\n\n").next().unwrap_or_default();
     let message = message.strip_prefix("error: ").unwrap_or(message).trim();
-    let tips = told.lines().filter_map(|line| line.trim().strip_prefix("tip: "));
-    let usage = verb(command, words).render_usage().to_string();
+    let tips = rendered.lines().filter_map(|line| line.trim().strip_prefix("tip: "));
+    let usage = deepest_subcommand(command, args).render_usage().to_string();
     let hint = tips.chain([usage.trim()]).collect::<Vec<_>>().join("\n");
-    let no_verb = matches!(
-        mistake.kind(),
+    let lacks_subcommand = matches!(
+        error.kind(),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand
     );
-    Failure::new(Exit::Usage, if no_verb { "a command is missing" } else { message }).hint(hint)
+    Failure::new(Exit::Usage, if lacks_subcommand { "a command is missing" } else { message })
+        .hint(hint)
 }
 
 /// Returns the requested output format, even if the rest of the command line is invalid.
-pub(crate) fn format() -> Format {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let is_json = wants_json(&words, std::env::var_os("OTTLA_FORMAT"));
+pub(crate) fn detect_format() -> Format {
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let is_json = selects_json(&args, std::env::var_os("OTTLA_FORMAT"));
     if is_json { Format::Json } else { Format::Text }
 }
 
 /// Returns whether the arguments or `OTTLA_FORMAT` select JSON, without parsing the whole command line.
-fn wants_json(words: &[OsString], environment: Option<OsString>) -> bool {
-    let mut format = environment;
-    let mut words = words.iter().skip(1);
-    while let Some(word) = words.next() {
-        match word.to_str() {
+fn selects_json(args: &[OsString], env_format: Option<OsString>) -> bool {
+    let mut format = env_format;
+    let mut args = args.iter().skip(1);
+    while let Some(arg) = args.next() {
+        match arg.to_str() {
             Some("--") => break,
-            Some("--format") => format = words.next().cloned(),
-            Some(word) => {
-                if let Some(named) = word.strip_prefix("--format=") {
-                    format = Some(named.into());
+            Some("--format") => format = args.next().cloned(),
+            Some(arg) => {
+                if let Some(value) = arg.strip_prefix("--format=") {
+                    format = Some(value.into());
                 }
             }
             None => {}
@@ -113,7 +115,7 @@ fn wants_json(words: &[OsString], environment: Option<OsString>) -> bool {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<OsString> {
+    fn split_args(line: &str) -> Vec<OsString> {
         line.split(' ').map(Into::into).collect()
     }
 
@@ -125,7 +127,7 @@ mod tests {
     #[test]
     fn the_output_format_is_detected_on_an_invalid_command_line() {
         let json = Some(OsString::from("json"));
-        for (line, environment, expected) in [
+        for (line, env_format, expected) in [
             ("ottla topic", None, false),
             ("ottla topic", json.clone(), true),
             ("ottla --format json nonsense", None, true),
@@ -133,21 +135,21 @@ mod tests {
             ("ottla nonsense --format text", json, false),
             ("ottla produce t -- --format json", None, false),
         ] {
-            assert_eq!(wants_json(&words(line), environment), expected, "{line}");
+            assert_eq!(selects_json(&split_args(line), env_format), expected, "{line}");
         }
     }
 
     #[test]
     fn a_usage_error_names_the_problem_and_shows_the_subcommand_usage() {
-        let line = words("ottla topic create --server a:1 t --partition 3");
+        let line = split_args("ottla topic create --server a:1 t --partition 3");
         let mut command = command();
-        let mistake = command.try_get_matches_from_mut(&line).unwrap_err();
-        let failure = failure(&mistake, &mut command, &line);
+        let error = command.try_get_matches_from_mut(&line).unwrap_err();
+        let failure = usage_failure(&error, &mut command, &line);
         assert_eq!(failure.message, "unexpected argument '--partition' found");
         let hint = failure.hint.unwrap();
         assert!(hint.contains("'--partitions'"), "{hint}");
         assert!(hint.ends_with("Usage: ottla topic create [OPTIONS] <NAME>"), "{hint}");
-        let shown = with_whole_usage(mistake, &mut command, &line).render().to_string();
-        assert!(shown.contains("Usage: ottla topic create [OPTIONS] <NAME>\n"), "{shown}");
+        let rendered = with_subcommand_usage(error, &mut command, &line).render().to_string();
+        assert!(rendered.contains("Usage: ottla topic create [OPTIONS] <NAME>\n"), "{rendered}");
     }
 }

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_have_units() {
+    fn durations_are_parsed_with_their_units() {
         for (text, ms) in [
             ("500ms", 500),
             ("30s", 30_000),

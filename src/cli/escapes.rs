@@ -1,17 +1,17 @@
 //! Backslash escapes in command-line arguments, such as `\t` for a tab, which shells do not expand.
 
 /// Replaces the escapes in `text` with the characters that they represent.
-pub(crate) fn unescaped(text: &str) -> Result<String, String> {
-    let mut letters = text.chars();
+pub(crate) fn unescape(text: &str) -> Result<String, String> {
+    let mut chars = text.chars();
     let mut unescaped = String::with_capacity(text.len());
-    while let Some(next) = letters.next() {
-        unescaped.push(if next == '\\' { letter(letters.next())? } else { next });
+    while let Some(next) = chars.next() {
+        unescaped.push(if next == '\\' { decode_escape(chars.next())? } else { next });
     }
     Ok(unescaped)
 }
 
 /// Returns the character that `letter` represents after a `\`.
-pub(crate) fn letter(letter: Option<char>) -> Result<char, String> {
+pub(crate) fn decode_escape(letter: Option<char>) -> Result<char, String> {
     Ok(match letter {
         Some('n') => '\n',
         Some('t') => '\t',
@@ -31,9 +31,9 @@ mod tests {
 
     #[test]
     fn escape_sequences_are_decoded() {
-        assert_eq!(unescaped(r"\t").as_deref(), Ok("\t"));
-        assert_eq!(unescaped(r"a\\b \0\r\n|").as_deref(), Ok("a\\b \0\r\n|"));
-        assert!(unescaped(r"\q").unwrap_err().contains(r"\q"));
-        assert!(unescaped("\\").unwrap_err().contains("end"));
+        assert_eq!(unescape(r"\t").as_deref(), Ok("\t"));
+        assert_eq!(unescape(r"a\\b \0\r\n|").as_deref(), Ok("a\\b \0\r\n|"));
+        assert!(unescape(r"\q").unwrap_err().contains(r"\q"));
+        assert!(unescape("\\").unwrap_err().contains("end"));
     }
 }

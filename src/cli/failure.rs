@@ -2,7 +2,7 @@
 
 use super::exit::Exit;
 use client::producer::SendError;
-use client::{Error, Obstacle};
+use client::{Error, NoResponseCause};
 use serde::Serialize;
 use server::error::WriteOutcome;
 use server::security::terminal::escape_line;
@@ -81,10 +81,10 @@ impl From<Error> for Failure {
         let message = escape_line(&error.to_string()).into_owned();
         let mut failure = match &error {
             Error::NotSent(_) | Error::Lost(_) => Self::new(Exit::Unavailable, message),
-            Error::Unreachable { why, .. } => {
-                let is_refused_here = why.obstacle == Some(Obstacle::ReadablePassword);
-                let exit = if is_refused_here { Exit::Usage } else { Exit::Unavailable };
-                Self::new(exit, message).hint(way_around(why.obstacle))
+            Error::Unreachable { why: cause, .. } => {
+                let is_usage_error = cause.obstacle == Some(NoResponseCause::ReadablePassword);
+                let exit = if is_usage_error { Exit::Usage } else { Exit::Unavailable };
+                Self::new(exit, message).hint(unreachable_hint(cause.obstacle))
             }
             Error::Refused { status, .. } => Self::new(Exit::of_status(*status), message),
             Error::Unreadable(_) => Self::new(Exit::Failed, message)
@@ -100,23 +100,23 @@ impl From<Error> for Failure {
 }
 
 /// Returns the hint for a failure to reach any broker.
-fn way_around(obstacle: Option<Obstacle>) -> &'static str {
+fn unreachable_hint(obstacle: Option<NoResponseCause>) -> &'static str {
     match obstacle {
         None => "start a cluster with `ottla demo`, or specify a broker with --server",
-        Some(Obstacle::Certificate) => {
+        Some(NoResponseCause::Certificate) => {
             "pass the cluster's CA certificate with --ca (`ottla security init` writes it to ca.crt), and \
              address the broker by a name that its certificate lists"
         }
-        Some(Obstacle::NotEncrypted) => {
+        Some(NoResponseCause::NotEncrypted) => {
             "this broker does not use TLS: use http:// instead of https://, and omit --ca and OTTLA_CA"
         }
-        Some(Obstacle::NotHttp) => {
+        Some(NoResponseCause::NotHttp) => {
             "check that this is the broker's HTTP port (8080 by default); 9092 is for Kafka clients, and 7001 for peers"
         }
-        Some(Obstacle::Silence) => {
+        Some(NoResponseCause::Silence) => {
             "run `ottla cluster health` to diagnose the cluster, or increase --timeout"
         }
-        Some(Obstacle::ReadablePassword) => {
+        Some(NoResponseCause::ReadablePassword) => {
             "prefix the broker address with https://, or with http:// to send the password unencrypted"
         }
     }
@@ -135,7 +135,7 @@ impl From<SendError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use client::NoAnswer;
+    use client::NoResponse;
 
     #[test]
     fn an_unreachable_cluster_is_reported_with_a_hint() {
@@ -148,21 +148,21 @@ mod tests {
 
     #[test]
     fn each_kind_of_wrong_broker_address_has_its_own_hint() {
-        let told = |obstacle| {
-            let why = NoAnswer { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
+        let exit_and_hint = |obstacle| {
+            let why = NoResponse { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
             let failure = Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why });
             (failure.exit, failure.hint.unwrap())
         };
-        for (obstacle, exit, word) in [
-            (Obstacle::Certificate, Exit::Unavailable, "--ca"),
-            (Obstacle::NotEncrypted, Exit::Unavailable, "http://"),
-            (Obstacle::NotHttp, Exit::Unavailable, "9092"),
-            (Obstacle::Silence, Exit::Unavailable, "--timeout"),
-            (Obstacle::ReadablePassword, Exit::Usage, "https://"),
+        for (obstacle, exit, expected_hint) in [
+            (NoResponseCause::Certificate, Exit::Unavailable, "--ca"),
+            (NoResponseCause::NotEncrypted, Exit::Unavailable, "http://"),
+            (NoResponseCause::NotHttp, Exit::Unavailable, "9092"),
+            (NoResponseCause::Silence, Exit::Unavailable, "--timeout"),
+            (NoResponseCause::ReadablePassword, Exit::Usage, "https://"),
         ] {
-            let (left_with, hint) = told(obstacle);
-            assert_eq!(left_with, exit, "{obstacle:?}");
-            assert!(hint.contains(word) && !hint.contains("ottla demo"), "{hint}");
+            let (actual_exit, hint) = exit_and_hint(obstacle);
+            assert_eq!(actual_exit, exit, "{obstacle:?}");
+            assert!(hint.contains(expected_hint) && !hint.contains("ottla demo"), "{hint}");
         }
     }
 

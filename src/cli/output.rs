@@ -21,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The interval between spinner frames.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The output format of results and errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -83,33 +83,33 @@ impl Output {
         self.notes == Notes::Shown && io::stderr().is_terminal()
     }
 
-    /// Starts a spinner with the message `what`. The spinner is hidden unless progress is shown.
-    pub fn spinner(&self, what: &str) -> ProgressBar {
+    /// Starts a spinner with the message `message`. The spinner is hidden unless progress is shown.
+    pub fn spinner(&self, message: &str) -> ProgressBar {
         if !self.shows_progress() {
             return ProgressBar::hidden();
         }
         let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
         let bar = ProgressBar::new_spinner()
             .with_style(style.expect("the template is valid"))
-            .with_message(escape_line(what).into_owned());
-        bar.enable_steady_tick(TICK);
+            .with_message(escape_line(message).into_owned());
+        bar.enable_steady_tick(TICK_INTERVAL);
         bar
     }
 
-    /// Awaits `doing` while showing a spinner with the message `what`.
-    pub async fn waiting<T>(&self, what: &str, doing: impl Future<Output = T>) -> T {
-        let bar = self.spinner(what);
-        let done = doing.await;
+    /// Awaits `future` while showing a spinner with the message `message`.
+    pub async fn with_spinner<T>(&self, message: &str, future: impl Future<Output = T>) -> T {
+        let bar = self.spinner(message);
+        let result = future.await;
         bar.finish_and_clear();
-        done
+        result
     }
 
     /// Starts a spinner only if standard output is a regular file. In a pipeline, another command may be using the
     /// terminal.
-    pub fn spinner_beside_a_file(&self, what: &str) -> ProgressBar {
+    pub fn spinner_if_redirected(&self, message: &str) -> ProgressBar {
         let stat = fstat(io::stdout());
         let is_file = stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
-        if is_file { self.spinner(what) } else { ProgressBar::hidden() }
+        if is_file { self.spinner(message) } else { ProgressBar::hidden() }
     }
 
     /// Writes bytes unchanged. The caller escapes untrusted data if [`Output::is_terminal`].
@@ -187,20 +187,20 @@ impl Output {
     }
 
     /// Returns whether prompts are possible, which requires terminals on standard input and standard error.
-    pub fn can_ask(&self) -> bool {
+    pub fn can_prompt(&self) -> bool {
         io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
     /// Prompts for confirmation of a destructive action, and fails if the user declines. Skips the prompt with `--yes`
     /// or without a terminal.
     pub async fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
-        if yes || !self.can_ask() {
+        if yes || !self.can_prompt() {
             return Ok(());
         }
         drop(write!(io::stderr(), "{} [y/N] ", escape_text(question)));
-        let mut answer = String::new();
-        BufReader::new(tokio::io::stdin()).read_line(&mut answer).await?;
-        match answer.trim().to_ascii_lowercase().as_str() {
+        let mut input = String::new();
+        BufReader::new(tokio::io::stdin()).read_line(&mut input).await?;
+        match input.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::new(Exit::Failed, "cancelled; nothing was changed")),
         }
@@ -230,29 +230,48 @@ impl Output {
             Err(failure) => failure,
         };
         if !failure.message.is_empty() {
-            Self::stderr(&self.told(&failure));
+            Self::stderr(&self.format_failure(&failure));
         }
         failure.exit
     }
 
-    fn told(&self, failure: &Failure) -> String {
+    fn format_failure(&self, failure: &Failure) -> String {
         if self.format == Format::Json {
             let error = serde_json::json!({ "error": failure, "exit_code": failure.exit.code() });
             return escape_json(&error.to_string()).into_owned();
         }
         let message = escape_text(failure.message.trim_end());
-        let mut told = format!("{} {message}", self.paint(&io::stderr(), RED, "error:"));
+        let mut text = format!("{} {message}", self.paint(&io::stderr(), RED, "error:"));
         if let Some(hint) = failure.hint.as_deref().map(escape_text) {
-            told.push_str("\n  hint: ");
+            text.push_str("\n  hint: ");
             // Use the name under which this program can be invoked, so that commands in a hint can be pasted.
-            told.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));
+            text.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));
         }
-        told
+        text
     }
 
     /// Writes a line to standard error. Write errors are ignored, because there is nowhere to report them.
     fn stderr(line: &str) {
         drop(writeln!(io::stderr(), "{line}"));
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Output {
+    #[deprecated(note = "renamed to `with_spinner`")]
+    pub async fn waiting<T>(&self, message: &str, future: impl Future<Output = T>) -> T {
+        self.with_spinner(message, future).await
+    }
+
+    #[deprecated(note = "renamed to `spinner_if_redirected`")]
+    pub fn spinner_beside_a_file(&self, message: &str) -> ProgressBar {
+        self.spinner_if_redirected(message)
+    }
+
+    #[deprecated(note = "renamed to `can_prompt`")]
+    pub fn can_ask(&self) -> bool {
+        self.can_prompt()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Positions in a partition's log, in the syntax that `--offset`, `--to` and `--before` share.
 
 use super::{clock, duration};
-use client::{Client, Ends, Error};
+use client::{Client, Error, OffsetRange};
 use protocol::{PartitionId, TopicName, timestamp};
 use std::str::FromStr;
 
@@ -13,9 +13,9 @@ pub(crate) enum Position {
     /// The high watermark, after the last record.
     Latest,
     /// An absolute offset.
-    At(u64),
+    Offset(u64),
     /// This many offsets before the high watermark.
-    Last(u64),
+    BeforeEnd(u64),
     /// The first record with a timestamp at or after this one, in milliseconds since the Unix epoch.
     Since(i64),
     /// The first record with a timestamp at most this many milliseconds in the past.
@@ -26,49 +26,51 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let invalid = || {
             format!(
                 "{text:?} is not a position: expected earliest, latest, N, -N, @DATE, @TIME (RFC 3339), \
                  @MS or @-DURATION (such as @-1h)"
             )
         };
-        let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| wrong());
+        let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| invalid());
         match text {
             "earliest" | "beginning" | "start" => return Ok(Self::Earliest),
             "latest" | "end" => return Ok(Self::Latest),
             _ => {}
         }
-        if let Some(back) = text.strip_prefix("@-") {
-            let back = duration::parse(back).map_err(|_not_a_span| wrong())?;
-            return i64::try_from(back.as_millis()).map(Self::Ago).map_err(|_too_long| wrong());
+        if let Some(distance) = text.strip_prefix("@-") {
+            let distance = duration::parse(distance).map_err(|_not_a_duration| invalid())?;
+            return i64::try_from(distance.as_millis())
+                .map(Self::Ago)
+                .map_err(|_too_long| invalid());
         }
         if let Some(time) = text.strip_prefix('@') {
             return timestamp::parse(time)
                 .map(Self::Since)
-                .map_err(|why| format!("{text:?}: {why}"));
+                .map_err(|reason| format!("{text:?}: {reason}"));
         }
         match text.strip_prefix('-') {
-            Some(back) => number(back).map(Self::Last),
-            None => number(text).map(Self::At),
+            Some(distance) => number(distance).map(Self::BeforeEnd),
+            None => number(text).map(Self::Offset),
         }
     }
 }
 
 impl Position {
-    /// Resolves the position to an offset in a partition. [`Position::At`] is not checked against the log's range.
-    pub(crate) async fn offset(
+    /// Resolves the position to an offset in a partition. [`Position::Offset`] is not checked against the log's range.
+    pub(crate) async fn resolve(
         self,
         client: &Client,
         topic: &TopicName,
         partition: PartitionId,
-        ends: Ends,
+        ends: OffsetRange,
     ) -> Result<u64, Error> {
         let since = match self {
             Self::Earliest => return Ok(ends.log_start),
             Self::Latest => return Ok(ends.high_watermark),
-            Self::At(offset) => return Ok(offset),
-            Self::Last(back) => {
-                return Ok(ends.high_watermark.saturating_sub(back).max(ends.log_start));
+            Self::Offset(offset) => return Ok(offset),
+            Self::BeforeEnd(count) => {
+                return Ok(ends.high_watermark.saturating_sub(count).max(ends.log_start));
             }
             Self::Since(time) => time,
             Self::Ago(ms) => clock::now_ms().saturating_sub(ms),
@@ -78,17 +80,17 @@ impl Position {
 }
 
 /// Parses a partition number.
-pub(crate) fn partition(text: &str) -> Result<u32, String> {
+pub(crate) fn parse_partition(text: &str) -> Result<u32, String> {
     text.parse().map_err(|_not_a_number| {
         format!("{text:?} is not a partition number: partitions are numbered from 0")
     })
 }
 
 /// Parses a partition number, or -1 for any partition, as Kafka's tools do.
-pub(crate) fn partition_or_any(text: &str) -> Result<PartitionChoice, String> {
+pub(crate) fn parse_partition_or_any(text: &str) -> Result<PartitionChoice, String> {
     match text {
         "-1" => Ok(PartitionChoice::Any),
-        _ => partition(text).map(PartitionChoice::One),
+        _ => parse_partition(text).map(PartitionChoice::One),
     }
 }
 
@@ -103,7 +105,7 @@ pub(crate) enum PartitionChoice {
 
 impl PartitionChoice {
     /// Returns the partition number, or `None` for any partition.
-    pub(crate) const fn one(self) -> Option<u32> {
+    pub(crate) const fn number(self) -> Option<u32> {
         match self {
             Self::Any => None,
             Self::One(partition) => Some(partition),
@@ -122,8 +124,8 @@ mod tests {
             ("start", Position::Earliest),
             ("latest", Position::Latest),
             ("end", Position::Latest),
-            ("42", Position::At(42)),
-            ("-42", Position::Last(42)),
+            ("42", Position::Offset(42)),
+            ("-42", Position::BeforeEnd(42)),
             ("@1700000000123", Position::Since(1_700_000_000_123)),
             ("@2023-11-14T22:13:20Z", Position::Since(1_700_000_000_000)),
             ("@2020-01-01", Position::Since(1_577_836_800_000)),
@@ -138,11 +140,11 @@ mod tests {
 
     #[test]
     fn partitions_count_from_0() {
-        assert_eq!(partition("7"), Ok(7));
-        assert_eq!(partition_or_any("-1"), Ok(PartitionChoice::Any));
-        for wrong in ["-1", "-2", "x", "4294967296"] {
-            assert!(partition(wrong).unwrap_err().contains("numbered from 0"), "{wrong}");
+        assert_eq!(parse_partition("7"), Ok(7));
+        assert_eq!(parse_partition_or_any("-1"), Ok(PartitionChoice::Any));
+        for invalid in ["-1", "-2", "x", "4294967296"] {
+            assert!(parse_partition(invalid).unwrap_err().contains("numbered from 0"), "{invalid}");
         }
-        assert!(partition_or_any("-2").is_err());
+        assert!(parse_partition_or_any("-2").is_err());
     }
 }

@@ -10,28 +10,28 @@ pub(crate) fn name() -> String {
         return "ottla".to_owned();
     };
     let path = env::var_os("PATH").unwrap_or_default();
-    let here = env::current_dir().and_then(|here| here.canonicalize()).ok();
-    called(&program, env::split_paths(&path), here.as_deref())
+    let cwd = env::current_dir().and_then(|cwd| cwd.canonicalize()).ok();
+    invocation(&program, env::split_paths(&path), cwd.as_deref())
 }
 
-fn called(program: &Path, path: impl Iterator<Item = PathBuf>, here: Option<&Path>) -> String {
-    let found = path.map(|folder| folder.join("ottla")).find(|file| file.is_file());
+fn invocation(program: &Path, path: impl Iterator<Item = PathBuf>, cwd: Option<&Path>) -> String {
+    let found = path.map(|directory| directory.join("ottla")).find(|file| file.is_file());
     if found.and_then(|found| found.canonicalize().ok()).as_deref() == Some(program) {
         return "ottla".to_owned();
     }
-    let inside = here.and_then(|here| program.strip_prefix(here).ok());
-    let shown = match inside {
-        Some(inside) if inside.components().count() == 1 => format!("./{}", inside.display()),
-        Some(inside) => inside.display().to_string(),
+    let relative = cwd.and_then(|cwd| program.strip_prefix(cwd).ok());
+    let display = match relative {
+        Some(relative) if relative.components().count() == 1 => format!("./{}", relative.display()),
+        Some(relative) => relative.display().to_string(),
         None => program.display().to_string(),
     };
-    quoted(shown)
+    shell_quote(display)
 }
 
-/// Quotes `word` for the shell if necessary.
-fn quoted(word: String) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+@%".contains(letter);
-    if word.chars().all(is_plain) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+/// Quotes `arg` for the shell if necessary.
+fn shell_quote(arg: String) -> String {
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-+@%".contains(character);
+    if arg.chars().all(is_plain) { arg } else { format!("'{}'", arg.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -43,20 +43,24 @@ mod tests {
     fn the_displayed_program_path_is_runnable_from_a_shell() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path().canonicalize().unwrap();
-        for folder in ["bin", "other", "a b"] {
-            fs::create_dir(root.join(folder)).unwrap();
-            fs::write(root.join(folder).join("ottla"), "").unwrap();
+        for directory in ["bin", "other", "a b"] {
+            fs::create_dir(root.join(directory)).unwrap();
+            fs::write(root.join(directory).join("ottla"), "").unwrap();
         }
         let program = root.join("bin/ottla");
-        let shown = |path: &[&str], here: &str| {
-            let path: Vec<PathBuf> = path.iter().map(|folder| root.join(folder)).collect();
-            called(&program, path.into_iter(), Some(&root.join(here)))
+        let invoke_as = |path: &[&str], cwd: &str| {
+            let path: Vec<PathBuf> = path.iter().map(|directory| root.join(directory)).collect();
+            invocation(&program, path.into_iter(), Some(&root.join(cwd)))
         };
-        assert_eq!(shown(&["bin", "other"], "other"), "ottla");
-        assert_eq!(shown(&["other", "bin"], ""), "bin/ottla", "the shell would find another one");
-        assert_eq!(shown(&["nowhere"], "bin"), "./ottla");
-        assert_eq!(shown(&[], "other"), program.display().to_string());
-        let spaced = called(&root.join("a b/ottla"), [].into_iter(), Some(&root));
+        assert_eq!(invoke_as(&["bin", "other"], "other"), "ottla");
+        assert_eq!(
+            invoke_as(&["other", "bin"], ""),
+            "bin/ottla",
+            "the shell would find another one"
+        );
+        assert_eq!(invoke_as(&["nowhere"], "bin"), "./ottla");
+        assert_eq!(invoke_as(&[], "other"), program.display().to_string());
+        let spaced = invocation(&root.join("a b/ottla"), [].into_iter(), Some(&root));
         assert_eq!(spaced, "'a b/ottla'");
     }
 }

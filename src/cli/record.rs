@@ -121,8 +121,8 @@ impl<R: PrintableRecord> Serialize for RecordAsJson<'_, R> {
         object.serialize_entry("partition", &record.partition())?;
         object.serialize_entry("offset", &record.offset())?;
         object.serialize_entry("timestamp", &record.timestamp())?;
-        field(&mut object, ["key", "key_encoding"], record.key())?;
-        field(&mut object, ["value", "value_encoding"], record.value())?;
+        serialize_field(&mut object, ["key", "key_encoding"], record.key())?;
+        serialize_field(&mut object, ["value", "value_encoding"], record.value())?;
         let headers = record.headers();
         let headers: Vec<_> = headers.map(|(name, value)| Header { name, value }).collect();
         object.serialize_entry("headers", &headers)?;
@@ -139,23 +139,23 @@ impl Serialize for Header<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut header = serializer.serialize_map(None)?;
         header.serialize_entry("name", &self.name)?;
-        field(&mut header, ["value", "encoding"], self.value)?;
+        serialize_field(&mut header, ["value", "encoding"], self.value)?;
         header.end()
     }
 }
 
 /// Serializes `bytes` as text or, if they are not UTF-8, as base64 with an additional encoding field.
-fn field<M: SerializeMap>(
-    to: &mut M,
+fn serialize_field<M: SerializeMap>(
+    map: &mut M,
     [name, encoding]: [&'static str; 2],
     bytes: Option<&[u8]>,
 ) -> Result<(), M::Error> {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
-        None => to.serialize_entry(name, &()),
-        Some((_, Ok(value))) => to.serialize_entry(name, value),
+        None => map.serialize_entry(name, &()),
+        Some((_, Ok(value))) => map.serialize_entry(name, value),
         Some((bytes, Err(_not_text))) => {
-            to.serialize_entry(name, &STANDARD.encode(bytes))?;
-            to.serialize_entry(encoding, "base64")
+            map.serialize_entry(name, &STANDARD.encode(bytes))?;
+            map.serialize_entry(encoding, "base64")
         }
     }
 }
@@ -230,7 +230,7 @@ struct NamedValue<'a> {
 }
 
 /// Returns whether a line looks like the output of [`RecordAsJson`].
-pub(crate) fn is_printed(line: &[u8]) -> bool {
+pub(crate) fn is_json_record(line: &[u8]) -> bool {
     line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
 }
 
@@ -239,43 +239,45 @@ pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
     let line: JsonInputLine<'_> =
         objects::from_slice(line).map_err(|error| format!("is not a JSON record: {error}"))?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
-        let value = bytes(&format!("header {:?}", header.name), header.value, header.encoding)?;
+        let value =
+            decode_field(&format!("header {:?}", header.name), header.value, header.encoding)?;
         Ok((header.name, value))
     });
     Ok(ParsedRecord {
         partition: line.partition,
-        timestamp: line.timestamp.map(|json| time(json.get())).transpose()?,
-        key: bytes("key", line.key, line.key_encoding)?,
-        value: bytes("value", line.value, line.value_encoding)?,
+        timestamp: line.timestamp.map(|json| parse_timestamp(json.get())).transpose()?,
+        key: decode_field("key", line.key, line.key_encoding)?,
+        value: decode_field("value", line.value, line.value_encoding)?,
         headers: headers.collect::<Result<_, String>>()?,
     })
 }
 
-fn time(json: &str) -> Result<i64, String> {
+fn parse_timestamp(json: &str) -> Result<i64, String> {
     timestamp::parse(json.trim_matches('"'))
-        .map_err(|why| format!("has an invalid timestamp {json}: {why}"))
+        .map_err(|reason| format!("has an invalid timestamp {json}: {reason}"))
 }
 
 /// Returns the bytes of a field. A string yields its text, and any other JSON value yields its canonical JSON text. The
 /// text is then decoded according to `encoding`.
-fn bytes<'a>(
-    what: &str,
+fn decode_field<'a>(
+    field: &str,
     json: Option<&'a RawValue>,
     encoding: Encoding,
 ) -> Result<Option<Cow<'a, [u8]>>, String> {
     let Some(json) = json.map(RawValue::get).filter(|json| *json != "null") else {
         return Ok(None);
     };
-    let wrong = |why: String| format!("has a {what} that is not valid {}: {why}", encoding.name());
+    let invalid =
+        |reason: String| format!("has a {field} that is not valid {}: {reason}", encoding.name());
     let text: Cow<'a, str> = match json.strip_prefix('"').and_then(|json| json.strip_suffix('"')) {
         Some(plain) if !plain.contains('\\') => Cow::Borrowed(plain),
-        Some(_) => serde_json::from_str(json).map_err(|error| wrong(error.to_string()))?,
-        None => canonical::spelled(json).map_err(|error| wrong(error.to_string()))?,
+        Some(_) => serde_json::from_str(json).map_err(|error| invalid(error.to_string()))?,
+        None => canonical::canonicalize(json).map_err(|error| invalid(error.to_string()))?,
     };
     match encoding {
         Encoding::Base64 => {
             let decoded = STANDARD.decode(text.as_bytes());
-            decoded.map(|bytes| Some(Cow::Owned(bytes))).map_err(|error| wrong(error.to_string()))
+            decoded.map(|bytes| Some(Cow::Owned(bytes))).map_err(|error| invalid(error.to_string()))
         }
         Encoding::Utf8 => Ok(Some(match text {
             Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
@@ -343,7 +345,7 @@ mod tests {
 
     #[test]
     fn record_parse_errors_name_the_problem() {
-        for (line, part) in [
+        for (line, expected) in [
             ("", "EOF"),
             ("hello", "is not a JSON record"),
             (r#"[null,"v"]"#, "sequence"),
@@ -354,8 +356,8 @@ mod tests {
             (r#"{"headers":[["a","b"]]}"#, "sequence"),
             (r#"{"headers":[{"name":"h","value":"?","encoding":"base64"}]}"#, "header \"h\""),
         ] {
-            let why = parse(line.as_bytes()).unwrap_err();
-            assert!(why.contains(part), "{line}: {why}");
+            let error = parse(line.as_bytes()).unwrap_err();
+            assert!(error.contains(expected), "{line}: {error}");
         }
     }
 
@@ -373,7 +375,7 @@ mod tests {
             prop_assert_eq!(parsed.key.as_deref(), record.key.as_deref());
             prop_assert_eq!(parsed.value.as_deref(), record.value.as_deref());
             let headers = parsed.headers.iter().map(|(name, value)| (name.as_ref(), value.as_deref()));
-            let expected = record.headers.iter().map(|each| (each.name.as_ref(), each.value.as_deref()));
+            let expected = record.headers.iter().map(|header| (header.name.as_ref(), header.value.as_deref()));
             prop_assert!(headers.eq(expected));
         }
 

@@ -30,7 +30,7 @@ impl fmt::Display for Size {
         if self.0 < 1024 {
             return f.pad(&format!("{} B", self.0));
         }
-        let mut value = rounded(self.0) / 1024.0;
+        let mut value = to_f64(self.0) / 1024.0;
         let mut unit = "KiB";
         for larger in UNITS.into_iter().skip(1) {
             if value < 1024.0 {
@@ -56,8 +56,8 @@ impl fmt::Display for Count {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = self.0.to_string();
         let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);
-        for (at, digit) in digits.chars().enumerate() {
-            if at > 0 && (digits.len() - at).is_multiple_of(3) {
+        for (index, digit) in digits.chars().enumerate() {
+            if index > 0 && (digits.len() - index).is_multiple_of(3) {
                 grouped.push(',');
             }
             grouped.push(digit);
@@ -67,33 +67,33 @@ impl fmt::Display for Count {
 }
 
 /// Formats a count with its noun, pluralized as needed: `1 topic`, `1,200 records`.
-pub(crate) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
+pub(crate) fn pluralize(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
     format!("{} {noun}{}", Count(count), if count == 1 { "" } else { "s" })
 }
 
 /// Returns the rate per second. The elapsed time counts as at least a microsecond, so the result is finite.
 pub(crate) fn rate(count: u64, elapsed: Duration) -> f64 {
-    rounded(count) / elapsed.as_secs_f64().max(1e-6)
+    to_f64(count) / elapsed.as_secs_f64().max(1e-6)
 }
 
 /// Returns the rate per second, rounded down to a whole number.
 pub(crate) fn whole_rate(count: u64, elapsed: Duration) -> Count {
     let nanos = elapsed.as_nanos().max(1);
-    let each_second = u128::from(count) * 1_000_000_000 / nanos;
-    Count(u64::try_from(each_second).unwrap_or(u64::MAX))
+    let per_second = u128::from(count) * 1_000_000_000 / nanos;
+    Count(u64::try_from(per_second).unwrap_or(u64::MAX))
 }
 
 /// Formats a rate as a whole number with thousands separators.
-pub(crate) fn whole(rate: f64) -> String {
+pub(crate) fn format_whole(rate: f64) -> String {
     let nanos = Duration::try_from_secs_f64(rate / 1e9).unwrap_or_default().as_nanos();
     Count(u64::try_from(nanos).unwrap_or(u64::MAX)).to_string()
 }
 
 /// Formats a number with two decimals below 10, one below 100, and none from 100 up.
-pub(crate) fn digits(value: f64) -> String {
+pub(crate) fn format_significant(value: f64) -> String {
     match value.abs() {
-        size if size >= 100.0 => whole(value),
+        size if size >= 100.0 => format_whole(value),
         size if size >= 10.0 => format!("{value:.1}"),
         _ => format!("{value:.2}"),
     }
@@ -104,7 +104,7 @@ pub(crate) fn digits(value: f64) -> String {
     clippy::cast_precision_loss,
     reason = "shown with three digits; an f64 keeps fifteen"
 )]
-pub(crate) fn rounded(value: u64) -> f64 {
+pub(crate) fn to_f64(value: u64) -> f64 {
     value as f64
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn sizes_have_three_digits_and_a_unit() {
-        for (bytes, shown) in [
+        for (bytes, expected) in [
             (0, "0 B"),
             (1023, "1023 B"),
             (1024, "1.00 KiB"),
@@ -144,27 +144,31 @@ mod tests {
             (300 << 30, "300 GiB"),
             (u64::MAX, "16.0 EiB"),
         ] {
-            assert_eq!(Size(bytes).to_string(), shown);
+            assert_eq!(Size(bytes).to_string(), expected);
         }
         assert_eq!(format!("{:>10}", Size(1024)), "  1.00 KiB");
     }
 
     #[test]
     fn counts_have_thousands_separators() {
-        for (count, shown) in [(0, "0"), (999, "999"), (1000, "1,000"), (1_234_567, "1,234,567")] {
-            assert_eq!(Count(count).to_string(), shown);
+        for (count, expected) in [(0, "0"), (999, "999"), (1000, "1,000"), (1_234_567, "1,234,567")]
+        {
+            assert_eq!(Count(count).to_string(), expected);
         }
     }
 
     #[test]
     fn a_count_of_one_uses_the_singular() {
-        assert_eq!([counted(1, "topic"), counted(1200, "record")], ["1 topic", "1,200 records"]);
+        assert_eq!(
+            [pluralize(1, "topic"), pluralize(1200, "record")],
+            ["1 topic", "1,200 records"]
+        );
     }
 
     #[test]
     fn number_precision_depends_on_magnitude() {
-        let shown = [0.704, 21.06, 178.2, 460_792.4].map(digits);
-        assert_eq!(shown, ["0.70", "21.1", "178", "460,792"]);
+        let formatted = [0.704, 21.06, 178.2, 460_792.4].map(format_significant);
+        assert_eq!(formatted, ["0.70", "21.1", "178", "460,792"]);
     }
 
     #[test]

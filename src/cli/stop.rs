@@ -32,30 +32,30 @@ impl ShutdownSignals {
     }
 
     /// Runs `work` until it completes or a signal arrives. A signal cancels `work` immediately.
-    pub(crate) async fn unless<T>(
+    pub(crate) async fn run_cancellable<T>(
         &mut self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         tokio::select! {
-            done = work => done,
-            () = self.told() => Err(Failure::interrupted()),
+            result = work => result,
+            () = self.recv() => Err(Failure::interrupted()),
         }
     }
 
     /// Runs `work` to completion, then fails if a signal arrived meanwhile. Use this for work that could not be cleaned
     /// up if its outcome were unknown.
-    pub(crate) async fn after<T>(
+    pub(crate) async fn run_to_completion<T>(
         &mut self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let mut work = pin!(work);
         tokio::select! {
-            done = &mut work => done,
-            () = self.told() => work.await.and(Err(Failure::interrupted())),
+            result = &mut work => result,
+            () = self.recv() => work.await.and(Err(Failure::interrupted())),
         }
     }
 
-    async fn told(&mut self) {
+    async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -70,12 +70,12 @@ pub(crate) async fn or_interrupt(
 ) -> Result<Exit, Failure> {
     tokio::select! {
         result = command => result,
-        () = interrupt() => Err(Failure::interrupted()),
+        () = ctrl_c() => Err(Failure::interrupted()),
     }
 }
 
 /// Resolves on Ctrl-C, or never if the signal handler cannot be installed.
-pub(crate) async fn interrupt() {
+pub(crate) async fn ctrl_c() {
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
     }
@@ -88,14 +88,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_signal_between_two_steps_is_seen_by_the_next() {
-        let mut stop = ShutdownSignals::listen().unwrap();
-        stop.unless(async { Ok(()) }).await.unwrap();
+        let mut signals = ShutdownSignals::listen().unwrap();
+        signals.run_cancellable(async { Ok(()) }).await.unwrap();
         kill_process(getpid(), Number::HUP).unwrap();
-        let next = stop.unless(std::future::pending::<Result<(), Failure>>()).await;
+        let next = signals.run_cancellable(std::future::pending::<Result<(), Failure>>()).await;
         assert_eq!(next, Err(Failure::interrupted()));
         kill_process(getpid(), Number::HUP).unwrap();
         let mut done = false;
-        let made = stop.after(async {
+        let uncancellable = signals.run_to_completion(async {
             // This work must run to completion despite the pending signal.
             for _ in 0..100 {
                 tokio::task::yield_now().await;
@@ -103,7 +103,7 @@ mod tests {
             done = true;
             Ok(())
         });
-        drop(made.await);
+        drop(uncancellable.await);
         assert!(done);
     }
 }

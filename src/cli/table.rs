@@ -8,17 +8,17 @@ pub(crate) struct Table(comfy_table::Table);
 
 impl Table {
     /// Creates a table with the given column titles.
-    pub(crate) fn new<const N: usize>(titles: [&str; N]) -> Self {
+    pub(crate) fn new<const N: usize>(headers: [&str; N]) -> Self {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING);
         table.force_no_tty();
-        table.set_header(titles);
+        table.set_header(headers);
         Self(table)
     }
 
     /// Right-aligns the given columns, which hold numbers.
     #[must_use]
-    pub(crate) fn numbers<const N: usize>(mut self, columns: [usize; N]) -> Self {
+    pub(crate) fn right_align<const N: usize>(mut self, columns: [usize; N]) -> Self {
         for column in columns {
             if let Some(column) = self.0.column_mut(column) {
                 column.set_cell_alignment(CellAlignment::Right);
@@ -33,7 +33,7 @@ impl Table {
     }
 
     /// Renders the table without trailing whitespace.
-    pub(crate) fn lines(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         // Each cell is padded with one space, which the first column does not need.
         let lines = self.0.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned());
         lines.map(|line| line.trim_end().to_owned()).collect::<Vec<_>>().join("\n")
@@ -46,8 +46,8 @@ mod tests {
 
     #[test]
     fn numbers_are_right_aligned() {
-        let mut table = Table::new(["TOPIC", "PARTITIONS"]).numbers([1]);
+        let mut table = Table::new(["TOPIC", "PARTITIONS"]).right_align([1]);
         table.row(["commits".to_owned(), "6".to_owned()]);
-        assert_eq!(table.lines(), "TOPIC    PARTITIONS\ncommits           6");
+        assert_eq!(table.render(), "TOPIC    PARTITIONS\ncommits           6");
     }
 }

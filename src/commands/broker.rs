@@ -1,7 +1,8 @@
 //! `ottla broker`: lists, drains, decommissions and removes brokers.
 
 use super::moves::{
-    DryRun, WaitFlag, await_leader_changes, await_moves, leader_changes, planned, show_plan,
+    DryRun, WaitFlag, await_leader_changes, await_moves, format_planned_moves, leader_changes,
+    show_plan,
 };
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use tokio::time::interval;
 
 /// The polling interval while waiting for a decommissioned broker to be removed.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The subcommands of `ottla broker`.
 #[derive(Debug, Subcommand)]
@@ -87,11 +88,13 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         BrokerCommand::List => {
-            output.result(&client.cluster().await?.brokers, |brokers| table(brokers))?;
+            output.result(&client.cluster().await?.brokers, |brokers| format_table(brokers))?;
         }
-        BrokerCommand::Drain(args) => set(args, "draining", successor, client, output).await?,
+        BrokerCommand::Drain(args) => {
+            set_state(args, "draining", successor, client, output).await?;
+        }
         BrokerCommand::Undrain(args) | BrokerCommand::Recommission(args) => {
-            set(args, "active", if_preferred, client, output).await?;
+            set_state(args, "active", preferred_leader, client, output).await?;
         }
         BrokerCommand::Remove(BrokerArgs { broker }) => {
             client.remove_broker(broker).await?;
@@ -113,37 +116,41 @@ fn successor(broker: u64, partition: &PartitionView) -> Option<u64> {
 }
 
 /// Returns `broker` if it is the preferred leader of the partition.
-fn if_preferred(broker: u64, partition: &PartitionView) -> Option<u64> {
+fn preferred_leader(broker: u64, partition: &PartitionView) -> Option<u64> {
     partition.replicas.first().copied().filter(|preferred| *preferred == broker)
 }
 
 /// Sets the state of a broker. `leader` returns the leader that a partition should have as a result, or `None` if the
 /// partition is unaffected.
-async fn set(
+async fn set_state(
     StateArgs { broker, wait, plan }: StateArgs,
     state: &str,
     leader: fn(u64, &PartitionView) -> Option<u64>,
     client: &Client,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let due = |partition: &PartitionView| leader(broker, partition);
+    let expected_leader = |partition: &PartitionView| leader(broker, partition);
     if plan.dry_run {
         if !client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
             return Err(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
         }
-        output.result(&leader_changes(client, None, &due).await?, |changes| {
-            if changes.is_empty() { "no leader would change".to_owned() } else { planned(changes) }
+        output.result(&leader_changes(client, None, &expected_leader).await?, |changes| {
+            if changes.is_empty() {
+                "no leader would change".to_owned()
+            } else {
+                format_planned_moves(changes)
+            }
         })?;
         return Ok(());
     }
-    output.done(&client.set_broker_state(broker, state).await?, told)?;
+    output.done(&client.set_broker_state(broker, state).await?, format_state)?;
     if wait.wait {
-        await_leader_changes(client, output, None, &due).await?;
+        await_leader_changes(client, output, None, &expected_leader).await?;
     }
     Ok(())
 }
 
-fn told(view: &BrokerView) -> String {
+fn format_state(view: &BrokerView) -> String {
     format!("broker {} is {}", view.id, view.state)
 }
 
@@ -161,23 +168,23 @@ async fn decommission(
     let question = format!("Move all replicas off broker {broker} and remove it permanently?");
     output.confirm(yes, &question).await?;
     let view = client.decommission(broker, successor).await?;
-    output.done(&view, told)?;
+    output.done(&view, format_state)?;
     if !wait.wait {
         return Ok(());
     }
     output.flush()?;
-    let mut looks = interval(LOOK_EVERY);
+    let mut ticker = interval(POLL_INTERVAL);
     while client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
         await_moves(client, output, |moving| moving.from.contains(&broker)).await?;
-        looks.tick().await;
+        ticker.tick().await;
     }
     output.note(format!("broker {broker} was removed"));
     Ok(())
 }
 
-fn table(brokers: &[BrokerView]) -> String {
-    let titles = ["BROKER", "HTTP", "RACK", "VERSION", "REACHABLE", "STATE", "REPLICAS"];
-    let mut table = Table::new(titles).numbers([0, 6]);
+fn format_table(brokers: &[BrokerView]) -> String {
+    let headers = ["BROKER", "HTTP", "RACK", "VERSION", "REACHABLE", "STATE", "REPLICAS"];
+    let mut table = Table::new(headers).right_align([0, 6]);
     for broker in brokers {
         table.row([
             broker.id.to_string(),
@@ -189,5 +196,5 @@ fn table(brokers: &[BrokerView]) -> String {
             broker.replicas.to_string(),
         ]);
     }
-    table.lines()
+    table.render()
 }

@@ -15,9 +15,9 @@ use std::time::Duration;
 /// The version of the bundle format.
 const VERSION: u32 = 1;
 /// The timeout of each request. A cluster that is being diagnosed may have brokers that hang.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The paths that are requested once, from any broker.
-const OF_CLUSTER: &[&str] = &[
+const CLUSTER_PATHS: &[&str] = &[
     "/v1/cluster/config",
     "/v1/topics",
     "/v1/groups",
@@ -26,17 +26,18 @@ const OF_CLUSTER: &[&str] = &[
     "/v1/events?since_ms=0&limit=10000",
 ];
 /// The paths that are requested from every broker, because their responses may differ.
-const OF_EACH: &[&str] = &["/v1/cluster", "/v1/cluster/health", "/readyz", "/metrics"];
+const BROKER_PATHS: &[&str] = &["/v1/cluster", "/v1/cluster/health", "/readyz", "/metrics"];
 
 /// Writes the bundle to a new file that only its owner can read.
 pub(crate) async fn write(path: &Path, findings: Value, client: &Client) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let brokers = client.cluster().await.map(|view| view.brokers).unwrap_or_default();
-    let each = brokers.into_iter().map(async |broker| {
-        let answers = ask(&client.to(&[broker.http], PATIENCE), OF_EACH).await;
-        json!({ "id": broker.id, "answers": answers })
+    let per_broker = brokers.into_iter().map(async |broker| {
+        let responses =
+            fetch_paths(&client.with_brokers(&[broker.http], REQUEST_TIMEOUT), BROKER_PATHS).await;
+        json!({ "id": broker.id, "answers": responses })
     });
-    let (cluster, brokers) = tokio::join!(ask(client, OF_CLUSTER), join_all(each));
+    let (cluster, brokers) = tokio::join!(fetch_paths(client, CLUSTER_PATHS), join_all(per_broker));
     let bundle = json!({
         "bundle": VERSION,
         "made": jiff::Timestamp::now().to_string(),
@@ -49,15 +50,16 @@ pub(crate) async fn write(path: &Path, findings: Value, client: &Client) -> io::
 }
 
 /// Requests each path, and returns the response as JSON, as a list of lines if it is not JSON, or as an error object.
-async fn ask(client: &Client, paths: &[&str]) -> Map<String, Value> {
-    let asked = paths.iter().map(async |path| {
-        let answer = match client.call_within(&Call::get(*path).accept("*/*"), PATIENCE).await {
-            Ok(answer) => answer
-                .json()
-                .unwrap_or_else(|_| String::from_utf8_lossy(answer.body()).lines().collect()),
-            Err(error) => json!({ "error": error.to_string() }),
-        };
-        ((*path).to_owned(), answer)
+async fn fetch_paths(client: &Client, paths: &[&str]) -> Map<String, Value> {
+    let requests = paths.iter().map(async |path| {
+        let response =
+            match client.call_within(&Call::get(*path).accept("*/*"), REQUEST_TIMEOUT).await {
+                Ok(response) => response
+                    .json()
+                    .unwrap_or_else(|_| String::from_utf8_lossy(response.body()).lines().collect()),
+                Err(error) => json!({ "error": error.to_string() }),
+            };
+        ((*path).to_owned(), response)
     });
-    join_all(asked).await.into_iter().collect()
+    join_all(requests).await.into_iter().collect()
 }

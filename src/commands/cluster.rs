@@ -1,7 +1,7 @@
 //! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade finalization.
 
 use super::declaration::{self, ApplyArgs, ExportArgs};
-use super::moves::{WaitFlag, await_moves, planned};
+use super::moves::{WaitFlag, await_moves, format_planned_moves};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, GREEN, Output, RED};
@@ -13,7 +13,7 @@ use std::io;
 use std::time::Duration;
 
 /// The polling interval of `--watch`.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The subcommands of `ottla cluster`.
 #[derive(Debug, Subcommand)]
@@ -73,13 +73,13 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         ClusterCommand::Info => {
-            output.result(&client.cluster().await?, brokers)?;
+            output.result(&client.cluster().await?, format_brokers)?;
             Ok(Exit::Done)
         }
         ClusterCommand::SafeToStop(args) => safe_to_stop(args, client, output).await,
         ClusterCommand::Balance(BalanceArgs { dry_run, wait }) => {
             let moves = client.balance(dry_run).await?;
-            output.done(&moves, |moves| planned(moves))?;
+            output.done(&moves, |moves| format_planned_moves(moves))?;
             if wait.wait {
                 output.flush()?;
                 await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name))
@@ -90,21 +90,21 @@ pub(crate) async fn run(
         ClusterCommand::Export(args) => declaration::export(&args, client, output).await,
         ClusterCommand::Apply(args) => declaration::apply(&args, client, output).await,
         ClusterCommand::Finalize => {
-            output.result(&client.finalize().await?, finalized)?;
+            output.result(&client.finalize().await?, format_finalized)?;
             Ok(Exit::Done)
         }
         ClusterCommand::Health(args) if args.exit_when_healthy => {
             let bar = output.spinner("waiting until the cluster is healthy");
-            let health = until_healthy(client).await;
+            let health = wait_until_healthy(client).await;
             bar.finish_and_clear();
             let health = health?;
-            tell(&health, output)?;
+            print_health(&health, output)?;
             Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
         }
         ClusterCommand::Health(args) if args.watch => watch(client, output).await,
         ClusterCommand::Health(_) => {
             let health = client.health().await?;
-            tell(&health, output)?;
+            print_health(&health, output)?;
             Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
         }
     }
@@ -117,34 +117,37 @@ async fn safe_to_stop(
 ) -> Result<Exit, Failure> {
     let bar = output.spinner("waiting until the broker can be stopped");
     let deadline = tokio::time::Instant::now() + client.timeout();
-    let mut every = tokio::time::interval(WATCH_EVERY);
+    let mut ticker = tokio::time::interval(WATCH_INTERVAL);
     let view = loop {
-        every.tick().await;
+        ticker.tick().await;
         let view = client.safe_to_stop(args.broker).await?;
         if view.safe || !args.wait || tokio::time::Instant::now() >= deadline {
             break view;
         }
     };
     bar.finish_and_clear();
-    output.result(&view, stopping)?;
+    output.result(&view, format_stop_check)?;
     Ok(if view.safe { Exit::Done } else { Exit::Unhealthy })
 }
 
-fn stopping(view: &StopView) -> String {
+fn format_stop_check(view: &StopView) -> String {
     let broker = view.broker;
     let mut lines = if view.safe {
         vec![format!("broker {broker} can be stopped")]
     } else {
-        vec![format!("broker {broker} cannot be stopped safely: {}", listed(&view.in_the_way))]
+        vec![format!(
+            "broker {broker} cannot be stopped safely: {}",
+            count_and_names(&view.in_the_way)
+        )]
     };
     if !view.unavailable.is_empty() {
-        let (count, has) = match view.unavailable.len() {
+        let (count, replica_phrase) = match view.unavailable.len() {
             1 => ("1 partition".to_owned(), "its only replica"),
             count => (format!("{count} partitions"), "their only replica"),
         };
-        let names = some_of(&view.unavailable);
+        let names = first_names(&view.unavailable);
         lines.push(format!(
-            "while it is stopped, {count} with {has} on this broker will be unavailable: {names}"
+            "while it is stopped, {count} with {replica_phrase} on this broker will be unavailable: {names}"
         ));
     }
     lines.join("\n")
@@ -152,97 +155,97 @@ fn stopping(view: &StopView) -> String {
 
 /// Prints the health of the cluster each time it changes, until Ctrl-C.
 async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
-    let mut told = None;
-    let mut every = tokio::time::interval(WATCH_EVERY);
+    let mut previous = None;
+    let mut ticker = tokio::time::interval(WATCH_INTERVAL);
     loop {
-        every.tick().await;
+        ticker.tick().await;
         let health = client.health().await.map_err(|error| error.to_string());
-        if told.as_ref() == Some(&health) {
+        if previous.as_ref() == Some(&health) {
             continue;
         }
         match &health {
-            Ok(health) => tell(health, output)?,
+            Ok(health) => print_health(health, output)?,
             Err(message) => output.note(message),
         }
         output.flush()?;
-        told = Some(health);
+        previous = Some(health);
     }
 }
 
 /// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the cluster may still be
 /// starting.
-async fn until_healthy(client: &Client) -> Result<HealthView, Failure> {
+async fn wait_until_healthy(client: &Client) -> Result<HealthView, Failure> {
     let deadline = tokio::time::Instant::now() + client.timeout();
-    let mut every = tokio::time::interval(WATCH_EVERY / 4);
+    let mut ticker = tokio::time::interval(WATCH_INTERVAL / 4);
     loop {
-        every.tick().await;
+        ticker.tick().await;
         let health = client.health().await;
-        let late = tokio::time::Instant::now() >= deadline;
+        let timed_out = tokio::time::Instant::now() >= deadline;
         match health {
-            Ok(health) if health.healthy || late => return Ok(health),
-            Err(error) if late => return Err(error.into()),
+            Ok(health) if health.healthy || timed_out => return Ok(health),
+            Err(error) if timed_out => return Err(error.into()),
             Ok(_) | Err(_) => {}
         }
     }
 }
 
-fn tell(health: &HealthView, output: &mut Output) -> io::Result<()> {
+fn print_health(health: &HealthView, output: &mut Output) -> io::Result<()> {
     if output.format() == Format::Json {
         return output.json(health);
     }
-    let (colour, word) = if health.healthy { (GREEN, "healthy") } else { (RED, "not healthy") };
-    output.painted_line(colour, word)?;
+    let (colour, status) = if health.healthy { (GREEN, "healthy") } else { (RED, "not healthy") };
+    output.painted_line(colour, status)?;
     for reason in &health.reasons {
         output.line(format!("  {reason}"))?;
     }
     for warning in &health.warnings {
         output.line(format!("  warning: {warning}"))?;
     }
-    output.line(report(health))
+    output.line(format_health(health))
 }
 
-fn report(health: &HealthView) -> String {
+fn format_health(health: &HealthView) -> String {
     let controller = health.controller.map_or("none".to_owned(), |id| id.to_string());
     let down: Vec<String> = health.nodes_down.iter().map(u64::to_string).collect();
     [
         ("controller", controller),
-        ("brokers down", listed(&down)),
-        ("leaderless partitions", listed(&health.leaderless)),
-        ("partitions without a quorum", listed(&health.without_quorum)),
-        ("under-replicated partitions", listed(&health.under_replicated)),
-        ("stopped or damaged replicas", listed(&health.broken)),
-        ("replicas with lost entries", listed(&health.lost)),
+        ("brokers down", count_and_names(&down)),
+        ("leaderless partitions", count_and_names(&health.leaderless)),
+        ("partitions without a quorum", count_and_names(&health.without_quorum)),
+        ("under-replicated partitions", count_and_names(&health.under_replicated)),
+        ("stopped or damaged replicas", count_and_names(&health.broken)),
+        ("replicas with lost entries", count_and_names(&health.lost)),
     ]
     .map(|(title, value)| format!("{title:<28} {value}"))
     .join("\n")
 }
 
 /// Formats the number of names, followed by the first few of them.
-fn listed(names: &[String]) -> String {
+fn count_and_names(names: &[String]) -> String {
     match names.len() {
         0 => "0".to_owned(),
-        count => format!("{count} ({})", some_of(names)),
+        count => format!("{count} ({})", first_names(names)),
     }
 }
 
 /// Joins as many names as fit on a line.
-fn some_of(names: &[String]) -> String {
+fn first_names(names: &[String]) -> String {
     const SHOWN_MAX: usize = 8;
     let shown: Vec<&str> = names.iter().take(SHOWN_MAX).map(String::as_str).collect();
     let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
     format!("{}{more}", shown.join(", "))
 }
 
-fn finalized(cluster: &ClusterView) -> String {
+fn format_finalized(cluster: &ClusterView) -> String {
     format!(
         "the cluster is at feature level {}, which all of its brokers support",
         cluster.feature_level
     )
 }
 
-fn brokers(cluster: &ClusterView) -> String {
-    let titles = ["BROKER", "HTTP", "PEERS", "RACK", "VERSION", "STATE", "ROLE"];
-    let mut table = Table::new(titles).numbers([0]);
+fn format_brokers(cluster: &ClusterView) -> String {
+    let headers = ["BROKER", "HTTP", "PEERS", "RACK", "VERSION", "STATE", "ROLE"];
+    let mut table = Table::new(headers).right_align([0]);
     for broker in &cluster.brokers {
         let role = if cluster.controller == Some(broker.id) { "controller" } else { "" };
         table.row([
@@ -256,7 +259,7 @@ fn brokers(cluster: &ClusterView) -> String {
         ]);
     }
     let (id, level) = (cluster.cluster_id, cluster.feature_level);
-    format!("cluster {id}, feature level {level}\n\n{}", table.lines())
+    format!("cluster {id}, feature level {level}\n\n{}", table.render())
 }
 
 #[cfg(test)]
@@ -265,9 +268,9 @@ mod tests {
 
     #[test]
     fn long_lists_are_truncated_with_a_count() {
-        assert_eq!(listed(&[]), "0");
+        assert_eq!(count_and_names(&[]), "0");
         let names: Vec<String> = (0..10).map(|p| format!("t-{p}")).collect();
-        assert_eq!(listed(&names), "10 (t-0, t-1, t-2, t-3, t-4, t-5, t-6, t-7, …)");
+        assert_eq!(count_and_names(&names), "10 (t-0, t-1, t-2, t-3, t-4, t-5, t-6, t-7, …)");
     }
     #[test]
     fn the_stop_check_lists_partitions_whose_only_replica_is_on_the_broker() {
@@ -278,7 +281,7 @@ mod tests {
             unavailable: vec!["t-0".to_owned(), "t-4".to_owned()],
         };
         assert_eq!(
-            stopping(&view),
+            format_stop_check(&view),
             "broker 2 can be stopped\nwhile it is stopped, 2 partitions with their only replica \
              on this broker will be unavailable: t-0, t-4"
         );

@@ -51,24 +51,24 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let (name, value) = match command {
         ConfigCommand::List => {
-            output.result(&client.cluster_config().await?, |settings| table(settings))?;
+            output.result(&client.cluster_config().await?, |settings| format_table(settings))?;
             return Ok(Exit::Done);
         }
         ConfigCommand::Get { name } => {
-            let setting = one(client.cluster_config().await?, &name)?;
+            let setting = find_setting(client.cluster_config().await?, &name)?;
             output.result(&setting, |setting| setting.value.clone())?;
             return Ok(Exit::Done);
         }
         ConfigCommand::Explain { name } => {
-            output.result(&explained(&name, client).await?, Explanation::text)?;
+            output.result(&explain_setting(&name, client).await?, Explanation::text)?;
             return Ok(Exit::Done);
         }
         ConfigCommand::Set { name, value } => (name, Some(value)),
         ConfigCommand::Reset { name } => (name, None),
     };
     let changes = BTreeMap::from([(name.clone(), value)]);
-    let setting = one(client.set_cluster_config(&changes).await?, &name)?;
-    output.done(&setting, |setting| table(std::slice::from_ref(setting)))?;
+    let setting = find_setting(client.set_cluster_config(&changes).await?, &name)?;
+    output.done(&setting, |setting| format_table(std::slice::from_ref(setting)))?;
     Ok(Exit::Done)
 }
 
@@ -102,14 +102,14 @@ impl Explanation {
         let value = self.value.as_ref().map(|value| format!("{value}{source}"));
         let default = self.default.clone().or(Some("none".to_owned()));
         let rows = [("value", value), ("default", default)].into_iter();
-        let bounds = self.bounds.iter().map(|why| ("bounds", Some(why.clone())));
+        let bounds = self.bounds.iter().map(|bound| ("bounds", Some(bound.clone())));
         let rows = rows.chain(bounds).chain([("change", Some(self.change.clone()))]);
         lines.extend(rows.filter_map(|(title, text)| Some(format!("{title:<9} {}", text?))));
         lines.join("\n")
     }
 }
 
-async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> {
+async fn explain_setting(name: &str, client: &Client) -> Result<Explanation, Failure> {
     if let Some(setting) = TABLE.iter().find(|setting| setting.name == name) {
         return Ok(Explanation {
             name: name.to_owned(),
@@ -123,17 +123,18 @@ async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> 
     }
     let Some(ExplainedSetting { name, documentation, default, bounds, is_live }) = explain(name)
     else {
-        let all = setting_names();
-        let all = all.iter().map(String::as_str).chain(TABLE.iter().map(|setting| setting.name));
+        let names = setting_names();
+        let names =
+            names.iter().map(String::as_str).chain(TABLE.iter().map(|setting| setting.name));
         let failure = Failure::new(Exit::NotFound, format!("there is no setting {name}"));
-        return Err(match nearest(name, all) {
-            Some(near) => failure.hint(format!("did you mean {near}?")),
+        return Err(match nearest(name, names) {
+            Some(suggestion) => failure.hint(format!("did you mean {suggestion}?")),
             None => failure.hint("`ottla server --help` lists the node settings"),
         });
     };
     let (mut value, mut is_default) = (None, None);
     let change = if is_live {
-        let setting = one(client.cluster_config().await?, &name)?;
+        let setting = find_setting(client.cluster_config().await?, &name)?;
         (value, is_default) = (Some(setting.value), Some(setting.is_default));
         format!("on all brokers, without a restart: ottla config set {name} …")
     } else {
@@ -142,7 +143,7 @@ async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> 
     Ok(Explanation { name, documentation, value, is_default, default, bounds, change })
 }
 
-fn one(settings: Vec<SettingView>, name: &str) -> Result<SettingView, Failure> {
+fn find_setting(settings: Vec<SettingView>, name: &str) -> Result<SettingView, Failure> {
     let found = settings.into_iter().find(|setting| setting.name == name);
     found.ok_or_else(|| {
         let message = format!("{name} is not a setting that can be changed at runtime");
@@ -150,7 +151,7 @@ fn one(settings: Vec<SettingView>, name: &str) -> Result<SettingView, Failure> {
     })
 }
 
-fn table(settings: &[SettingView]) -> String {
+fn format_table(settings: &[SettingView]) -> String {
     let mut table = Table::new(["SETTING", "VALUE", "SOURCE", "DESCRIPTION"]);
     for setting in settings {
         let source = if setting.is_default { "broker" } else { "cluster" };
@@ -161,5 +162,5 @@ fn table(settings: &[SettingView]) -> String {
             setting.documentation.clone(),
         ]);
     }
-    table.lines()
+    table.render()
 }

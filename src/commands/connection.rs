@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The default broker address.
-const SERVER: &str = "127.0.0.1:8080";
+const DEFAULT_SERVER: &str = "127.0.0.1:8080";
 
 /// The flags that specify how to connect to a cluster.
 #[derive(Debug, Clone, Args)]
@@ -46,42 +46,42 @@ pub(crate) struct ConnectionArgs {
 /// Parses `host:port`, `https://host:port` or `http://host:port`. An explicit `http://` allows a password to be sent
 /// unencrypted.
 fn server_address(text: &str) -> Result<String, String> {
-    let bare = address(text)?;
+    let host_port = address(text)?;
     let scheme = text.trim_start().split_once("://").map(|(scheme, _)| scheme.to_lowercase());
-    Ok(scheme.map_or(bare.clone(), |scheme| format!("{scheme}://{bare}")))
+    Ok(scheme.map_or(host_port.clone(), |scheme| format!("{scheme}://{host_port}")))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| Failure::file(path, &error))
 }
 
-fn user(path: &Path) -> Result<(String, String), Failure> {
+fn read_user(path: &Path) -> Result<(String, String), Failure> {
     let text = String::from_utf8(read(path)?).unwrap_or_default();
-    Security::user_of(&text).ok_or_else(|| {
+    Security::parse_credentials(&text).ok_or_else(|| {
         let message = format!("{} must contain one line NAME:PASSWORD", path.display());
         Failure::new(Exit::Usage, message)
     })
 }
 
 /// Reads a certificate and the `.key` file of the same name, and concatenates them.
-fn certificate(path: &Path) -> Result<Vec<u8>, Failure> {
+fn read_certificate(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok([read(path)?, read(&path.with_extension("key"))?].join(&b'\n'))
 }
 
 /// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of broker addresses.
-pub(crate) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
-    let noted = match Contexts::read()?.named(name) {
-        Ok(noted) => noted.clone(),
+pub(crate) fn client_for(name: &str, timeout: Duration) -> Result<Client, Failure> {
+    let saved = match Contexts::read()?.lookup(name) {
+        Ok(saved) => saved.clone(),
         Err(unknown) => {
             let server = name.split(',').map(server_address).collect::<Result<_, _>>();
-            let server = server.map_err(|why| Failure {
+            let server = server.map_err(|reason| Failure {
                 exit: Exit::Usage,
-                ..unknown.and(Failure::new(Exit::Usage, why))
+                ..unknown.and(Failure::new(Exit::Usage, reason))
             })?;
             Context { server, ..Context::default() }
         }
     };
-    let Context { server, ca, credentials } = noted;
+    let Context { server, ca, credentials } = saved;
     ConnectionArgs { server, ca, credentials, context: None }.client(timeout)
 }
 
@@ -89,8 +89,8 @@ impl ConnectionArgs {
     /// Returns these flags with missing values filled in from the context. An explicit `--server` disables the current
     /// context, but not one selected with `--context`.
     pub(crate) fn resolved(&self) -> Result<Self, Failure> {
-        let noted = match &self.context {
-            Some(name) => Contexts::read()?.named(name)?.clone(),
+        let saved = match &self.context {
+            Some(name) => Contexts::read()?.lookup(name)?.clone(),
             None if self.server.is_empty() => {
                 Contexts::read()?.current().cloned().unwrap_or_default()
             }
@@ -98,21 +98,21 @@ impl ConnectionArgs {
         };
         let mut server = self.server.clone();
         if server.is_empty() {
-            server = noted.server;
+            server = saved.server;
         }
         if server.is_empty() {
-            server = vec![SERVER.to_owned()];
+            server = vec![DEFAULT_SERVER.to_owned()];
         }
         Ok(Self {
             server,
-            ca: self.ca.clone().or(noted.ca),
-            credentials: self.credentials.clone().or(noted.credentials),
+            ca: self.ca.clone().or(saved.ca),
+            credentials: self.credentials.clone().or(saved.credentials),
             context: self.context.clone(),
         })
     }
 
     /// Returns the values of the flags and their environment variables, ignoring any context.
-    pub(crate) fn given(&self) -> Context {
+    pub(crate) fn explicit_context(&self) -> Context {
         let Self { server, ca, credentials, .. } = self.clone();
         Context { server, ca, credentials }
     }
@@ -120,11 +120,11 @@ impl ConnectionArgs {
     /// Creates a client with these addresses and credentials.
     pub(crate) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
         let credentials = self.credentials.as_deref();
-        let certified = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));
+        let cert_path = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));
         let security = Security {
             authority: self.ca.as_deref().map(read).transpose()?,
-            user: credentials.filter(|_| certified.is_none()).map(user).transpose()?,
-            certificate: certified.map(certificate).transpose()?,
+            user: credentials.filter(|_| cert_path.is_none()).map(read_user).transpose()?,
+            certificate: cert_path.map(read_certificate).transpose()?,
         };
         Ok(Client::secured(&self.server, timeout, &security)?)
     }

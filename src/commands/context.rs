@@ -56,7 +56,8 @@ pub(crate) struct Context {
 }
 
 /// The environment variables that take precedence over the current context.
-const VARIABLES: [&str; 4] = ["OTTLA_CONTEXT", "OTTLA_SERVER", "OTTLA_CA", "OTTLA_CREDENTIALS"];
+const OVERRIDING_VARIABLES: [&str; 4] =
+    ["OTTLA_CONTEXT", "OTTLA_SERVER", "OTTLA_CA", "OTTLA_CREDENTIALS"];
 
 /// The contents of the contexts file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,9 +71,9 @@ pub(crate) struct Contexts {
 
 /// Returns the path of the contexts file (XDG Base Directory Specification), or `None` if there is no home directory.
 fn path() -> Option<PathBuf> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let config = set("XDG_CONFIG_HOME").map(PathBuf::from);
-    let config = config.or_else(|| Some(PathBuf::from(set("HOME")?).join(".config")));
+    let non_empty_var = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let config = non_empty_var("XDG_CONFIG_HOME").map(PathBuf::from);
+    let config = config.or_else(|| Some(PathBuf::from(non_empty_var("HOME")?).join(".config")));
     Some(config?.join("ottla").join("contexts.toml"))
 }
 
@@ -94,23 +95,24 @@ impl Contexts {
 
     /// Replaces the file atomically.
     fn write(&self, path: &Path) -> Result<(), Failure> {
-        let unfinished = path.with_extension("unfinished");
-        let written = || {
+        let temp_path = path.with_extension("unfinished");
+        let try_write = || {
             DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
             let mut file = OpenOptions::new();
             let mut file =
-                file.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+                file.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
             file.write_all(toml::to_string(self).map_err(io::Error::other)?.as_bytes())?;
-            fs::rename(&unfinished, path)
+            fs::rename(&temp_path, path)
         };
-        written().map_err(|error: io::Error| Failure::file(path, &error))
+        try_write().map_err(|error: io::Error| Failure::file(path, &error))
     }
 
     /// Saves a context. Fails if a different context has that name, unless `replace` is set.
-    fn note(&mut self, name: &str, context: Context, replace: bool) -> Result<(), Failure> {
-        if let Some(there) = self.contexts.get(name).filter(|there| **there != context && !replace)
+    fn insert(&mut self, name: &str, context: Context, replace: bool) -> Result<(), Failure> {
+        if let Some(existing) =
+            self.contexts.get(name).filter(|existing| **existing != context && !replace)
         {
-            let message = format!("context {name} already exists: {}", told(there));
+            let message = format!("context {name} already exists: {}", describe(existing));
             return Err(
                 Failure::new(Exit::Conflict, message).hint("pass --replace to overwrite it")
             );
@@ -125,7 +127,7 @@ impl Contexts {
     }
 
     /// Returns the context called `name`.
-    pub(crate) fn named(&self, name: &str) -> Result<&Context, Failure> {
+    pub(crate) fn lookup(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let failure = Failure::new(Exit::NotFound, format!("there is no context {name:?}"));
             failure
@@ -134,77 +136,77 @@ impl Contexts {
     }
 }
 
-/// Runs an `ottla context` subcommand. `given` holds the values of the connection flags.
+/// Runs an `ottla context` subcommand. `flags` holds the values of the connection flags.
 pub(crate) fn run(
     command: ContextCommand,
-    given: &Context,
+    flags: &Context,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let missing = || Failure::new(Exit::Failed, "neither XDG_CONFIG_HOME nor HOME is set");
     let path = path().ok_or_else(missing)?;
-    let mut all = Contexts::read_from(&path)?;
-    let noted = match command {
+    let mut contexts = Contexts::read_from(&path)?;
+    let selected = match command {
         ContextCommand::List => {
-            output.result(&all, table)?;
+            output.result(&contexts, format_table)?;
             return Ok(Exit::Done);
         }
         ContextCommand::Add { name, replace } => {
-            let context = whole(given, &name)?;
-            all.note(&name, context.clone(), replace)?;
-            output.note(format!("{name} is {}", told(&context)));
+            let context = absolute_context(flags, &name)?;
+            contexts.insert(&name, context.clone(), replace)?;
+            output.note(format!("{name} is {}", describe(&context)));
             name
         }
         ContextCommand::Use { name } => {
-            all.named(&name)?;
+            contexts.lookup(&name)?;
             name
         }
         ContextCommand::Remove { name } => {
-            all.named(&name)?;
-            all.contexts.remove(&name);
-            all.current.take_if(|current| *current == name);
-            all.write(&path)?;
+            contexts.lookup(&name)?;
+            contexts.contexts.remove(&name);
+            contexts.current.take_if(|current| *current == name);
+            contexts.write(&path)?;
             output.deleted(&[&format!("context {name}")])?;
             return Ok(Exit::Done);
         }
     };
-    all.current = Some(noted.clone());
-    all.write(&path)?;
+    contexts.current = Some(selected.clone());
+    contexts.write(&path)?;
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let before: Vec<&str> = VARIABLES.into_iter().filter(is_set).collect();
-    let row = serde_json::json!({ "current": noted, "overridden_by": before });
-    output.done(&row, |_| in_use(&noted, &before))?;
+    let overrides: Vec<&str> = OVERRIDING_VARIABLES.into_iter().filter(is_set).collect();
+    let row = serde_json::json!({ "current": selected, "overridden_by": overrides });
+    output.done(&row, |_| format_current(&selected, &overrides))?;
     Ok(Exit::Done)
 }
 
-/// Returns the message that announces the current context, with a warning if the variables in `before` override it.
-fn in_use(noted: &str, before: &[&str]) -> String {
-    if before.is_empty() {
-        return format!("the current context is {noted}; commands use it unless --server is given");
+/// Returns the message that announces the current context, with a warning if the variables in `overrides` override it.
+fn format_current(name: &str, overrides: &[&str]) -> String {
+    if overrides.is_empty() {
+        return format!("the current context is {name}; commands use it unless --server is given");
     }
-    let (names, verb) = (before.join(" and "), if before.len() == 1 { "is" } else { "are" });
+    let (names, verb) = (overrides.join(" and "), if overrides.len() == 1 { "is" } else { "are" });
     format!(
-        "the current context is {noted}, but {names} {verb} set in this shell and {verb} used instead: unset {}",
-        before.join(" ")
+        "the current context is {name}, but {names} {verb} set in this shell and {verb} used instead: unset {}",
+        overrides.join(" ")
     )
 }
 
 /// Returns the connection flags as a context with absolute paths, so that it works from any directory.
-fn whole(given: &Context, name: &str) -> Result<Context, Failure> {
-    if given.server.is_empty() {
+fn absolute_context(flags: &Context, name: &str) -> Result<Context, Failure> {
+    if flags.server.is_empty() {
         let failure = Failure::new(Exit::Usage, "--server is required");
         return Err(failure.hint(format!("`ottla context add {name} --server HOST:8080`")));
     }
-    let whole =
+    let absolute =
         |path: &PathBuf| fs::canonicalize(path).map_err(|error| Failure::file(path, &error));
     Ok(Context {
-        server: given.server.clone(),
-        ca: given.ca.as_ref().map(whole).transpose()?,
-        credentials: given.credentials.as_ref().map(whole).transpose()?,
+        server: flags.server.clone(),
+        ca: flags.ca.as_ref().map(absolute).transpose()?,
+        credentials: flags.credentials.as_ref().map(absolute).transpose()?,
     })
 }
 
 /// Describes every field of a context, because some values may have come from environment variables unnoticed.
-fn told(context: &Context) -> String {
+fn describe(context: &Context) -> String {
     let path = |kind: &str, path: &Option<PathBuf>| {
         path.as_ref().map_or_else(|| format!("no {kind}"), |it| format!("{kind} {}", it.display()))
     };
@@ -213,10 +215,10 @@ fn told(context: &Context) -> String {
     format!("{} with {ca} and {credentials}", context.server.join(","))
 }
 
-fn table(all: &Contexts) -> String {
+fn format_table(contexts: &Contexts) -> String {
     let mut table = Table::new(["", "NAME", "SERVER", "CREDENTIALS"]);
-    for (name, context) in &all.contexts {
-        let star = if all.current.as_ref() == Some(name) { "*" } else { "" };
+    for (name, context) in &contexts.contexts {
+        let star = if contexts.current.as_ref() == Some(name) { "*" } else { "" };
         let credentials = context.credentials.as_ref().map(|path| path.display().to_string());
         table.row([
             star.to_owned(),
@@ -225,7 +227,7 @@ fn table(all: &Contexts) -> String {
             credentials.unwrap_or_else(|| "-".to_owned()),
         ]);
     }
-    table.lines()
+    table.render()
 }
 
 #[cfg(test)]
@@ -239,36 +241,41 @@ mod tests {
         let path = dir.path().join("ottla/contexts.toml");
         assert_eq!(Contexts::read_from(&path).unwrap().current(), None);
         let context = Context { server: vec!["https://a:1".to_owned()], ..Context::default() };
-        let all = Contexts {
+        let contexts = Contexts {
             current: Some("prod".to_owned()),
             contexts: BTreeMap::from([("prod".to_owned(), context.clone())]),
         };
-        all.write(&path).unwrap();
+        contexts.write(&path).unwrap();
         let read = Contexts::read_from(&path).unwrap();
-        assert_eq!((read.current(), read.named("prod").unwrap()), (Some(&context), &context));
-        assert!(read.named("test").unwrap_err().message.contains("\"test\""));
+        assert_eq!((read.current(), read.lookup("prod").unwrap()), (Some(&context), &context));
+        assert!(read.lookup("test").unwrap_err().message.contains("\"test\""));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         fs::write(&path, "contexts = 7").unwrap();
         assert!(Contexts::read_from(&path).unwrap_err().message.contains("contexts.toml"));
     }
     #[test]
     fn a_saved_cluster_is_replaced_only_on_request() {
-        let at = |server: &str| Context { server: vec![server.to_owned()], ..Context::default() };
-        let mut all = Contexts::default();
-        all.note("dev", at("a:1"), false).unwrap();
-        all.note("dev", at("a:1"), false).expect("an identical context is accepted");
-        let failure = all.note("dev", at("b:1"), false).unwrap_err();
+        let context_for =
+            |server: &str| Context { server: vec![server.to_owned()], ..Context::default() };
+        let mut contexts = Contexts::default();
+        contexts.insert("dev", context_for("a:1"), false).unwrap();
+        contexts
+            .insert("dev", context_for("a:1"), false)
+            .expect("an identical context is accepted");
+        let failure = contexts.insert("dev", context_for("b:1"), false).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
         assert!(failure.message.contains("a:1"), "{}", failure.message);
-        all.note("dev", at("b:1"), true).unwrap();
-        assert_eq!(all.named("dev").unwrap(), &at("b:1"));
+        contexts.insert("dev", context_for("b:1"), true).unwrap();
+        assert_eq!(contexts.lookup("dev").unwrap(), &context_for("b:1"));
     }
 
     #[test]
     fn environment_variables_that_override_a_context_are_reported() {
-        assert!(in_use("dev", &[]).starts_with("the current context is dev; commands use it"));
-        let told = in_use("dev", &["OTTLA_SERVER", "OTTLA_CA"]);
-        assert!(told.contains("OTTLA_SERVER and OTTLA_CA are set in this shell"), "{told}");
-        assert!(told.ends_with("unset OTTLA_SERVER OTTLA_CA"), "{told}");
+        assert!(
+            format_current("dev", &[]).starts_with("the current context is dev; commands use it")
+        );
+        let message = format_current("dev", &["OTTLA_SERVER", "OTTLA_CA"]);
+        assert!(message.contains("OTTLA_SERVER and OTTLA_CA are set in this shell"), "{message}");
+        assert!(message.ends_with("unset OTTLA_SERVER OTTLA_CA"), "{message}");
     }
 }

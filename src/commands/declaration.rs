@@ -5,19 +5,19 @@
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
 //! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
 
-use super::copy::cluster_state::quota_owner;
+use super::copy::cluster_state::format_quota_entity;
 use super::copy::offsets::{self, Offsets};
 use super::copy::plan::{setting_changes, setting_lines};
 use super::copy::remote::RemoteCluster;
-use super::copy::source::{topic_name, visible_config};
+use super::copy::source::{parse_topic_name, visible_config};
 use super::moves::YesFlag;
-use super::user::check_rule;
+use super::user::validate_acl;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use clap::Args;
-use client::{AccessRule, Client, Commit, NewTopic, OwnedQuota, UserWanted};
+use client::{AccessRule, Client, Commit, NewTopic, QuotaEntry, UserUpdate};
 use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ pub(crate) struct Declaration {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) access_rules: Vec<AccessRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) quotas: Vec<OwnedQuota>,
+    pub(crate) quotas: Vec<QuotaEntry>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     offsets: ByPartition<u64>,
     /// The metadata of the commits that have any.
@@ -104,19 +104,19 @@ struct Difference {
 #[derive(Debug, Clone)]
 enum ApplyStep {
     Create(TopicName, NewTopic),
-    Grow(TopicName, u32),
-    Replicate(TopicName, u32),
+    AddPartitions(TopicName, u32),
+    SetReplicationFactor(TopicName, u32),
     Configure(TopicName, BTreeMap<String, Option<String>>),
     Setting(String, Option<String>),
     User(String, UserDeclaration),
-    Rules {
+    Acls {
         add: Vec<AccessRule>,
         remove: Vec<AccessRule>,
     },
-    Quota(OwnedQuota),
+    Quota(QuotaEntry),
     Commit(String, Vec<Commit>),
     /// The difference must be resolved manually.
-    Nothing,
+    Manual,
 }
 
 /// Prints the configuration of the cluster.
@@ -125,15 +125,15 @@ pub(crate) async fn export(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let found = Declaration::read(client, args.offsets).await?;
+    let current = Declaration::read(client, args.offsets).await?;
     let text =
-        toml::to_string(&found).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
+        toml::to_string(&current).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
     let text = text?;
     if output.format() == Format::Text && !output.is_terminal() {
         // The file is read back by `apply`, so its names must not be escaped.
         output.bytes(format!("{}\n", text.trim_end()).as_bytes())?;
     } else {
-        output.result(&found, |_| text.trim_end().to_owned())?;
+        output.result(&current, |_| text.trim_end().to_owned())?;
     }
     Ok(Exit::Done)
 }
@@ -141,14 +141,14 @@ pub(crate) async fn export(
 impl Declaration {
     /// Reads the configuration of a cluster, including committed offsets if `with_offsets` is set.
     async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
-        let (remote, mut found) = (RemoteCluster::connect(client).await?, Self::default());
+        let (remote, mut declaration) = (RemoteCluster::connect(client).await?, Self::default());
         let committed =
             if with_offsets { offsets::read(&remote).await? } else { Offsets::default() };
         let topics = remote.inventory().await?.topics;
-        topics.iter().try_for_each(|topic| found.add_topic(topic))?;
-        found.add_offsets(&topics, committed);
-        found.read_cluster_wide(client).await?;
-        Ok(found)
+        topics.iter().try_for_each(|topic| declaration.add_topic(topic))?;
+        declaration.add_offsets(&topics, committed);
+        declaration.read_cluster_wide(client).await?;
+        Ok(declaration)
     }
 
     /// Adds a topic. Fails if the user may not read its settings.
@@ -176,11 +176,14 @@ impl Declaration {
         for ((group, topic_id, partition), (offset, metadata)) in committed.rows {
             let Some(&topic) = names.get(&topic_id) else { continue };
             if !metadata.is_empty() {
-                let of_group = self.offset_metadata.entry(group.clone()).or_default();
-                of_group.entry(topic.clone()).or_default().insert(partition.to_string(), metadata);
+                let group_entries = self.offset_metadata.entry(group.clone()).or_default();
+                group_entries
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(partition.to_string(), metadata);
             }
-            let of_group = self.offsets.entry(group).or_default();
-            of_group.entry(topic.clone()).or_default().insert(partition.to_string(), offset);
+            let group_entries = self.offsets.entry(group).or_default();
+            group_entries.entry(topic.clone()).or_default().insert(partition.to_string(), offset);
         }
     }
 
@@ -198,7 +201,7 @@ impl Declaration {
 
     /// Returns the commits of each group.
     pub(crate) fn commits(&self) -> Result<BTreeMap<&str, Vec<Commit>>, Failure> {
-        let mut all: BTreeMap<&str, Vec<Commit>> = BTreeMap::new();
+        let mut commits: BTreeMap<&str, Vec<Commit>> = BTreeMap::new();
         for (group, topics) in &self.offsets {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
@@ -207,11 +210,12 @@ impl Declaration {
                             format!("group {group}: {topic} has no partition {partition:?}");
                         Failure::new(Exit::Usage, message)
                     })?;
-                    let of_group = self.offset_metadata.get(group);
-                    let metadata = of_group.and_then(|topics| topics.get(topic)?.get(partition));
-                    all.entry(group).or_default().push(Commit {
+                    let group_metadata = self.offset_metadata.get(group);
+                    let metadata =
+                        group_metadata.and_then(|topics| topics.get(topic)?.get(partition));
+                    commits.entry(group).or_default().push(Commit {
                         at: TopicPartition {
-                            topic: topic_name(topic)?,
+                            topic: parse_topic_name(topic)?,
                             partition: PartitionId(number),
                         },
                         offset: *offset,
@@ -220,7 +224,7 @@ impl Declaration {
                 }
             }
         }
-        Ok(all)
+        Ok(commits)
     }
 }
 
@@ -230,64 +234,69 @@ pub(crate) async fn apply(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let wanted = read_file(&args.file)?;
-    let found = Declaration::read(client, !wanted.offsets.is_empty()).await?;
-    let differences = compare(&found, &wanted, args.prune)?;
-    if let (Some(question), false) = (fewer_replicas(&differences, &found), args.dry_run) {
+    let desired = read_file(&args.file)?;
+    let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
+    let differences = diff(&current, &desired, args.prune)?;
+    if let (Some(question), false) =
+        (replica_reduction_prompt(&differences, &current), args.dry_run)
+    {
         output.confirm(args.sure.yes, &question).await?;
     }
-    let is_whole = carry_out(&differences, client, args.dry_run, output).await?;
+    let is_resolved = apply_differences(&differences, client, args.dry_run, output).await?;
     if differences.is_empty() {
         output.note("the cluster already matches the file");
     } else if args.dry_run {
         output.note("nothing was changed; omit --dry-run to apply these changes");
     }
-    Ok(if is_whole { Exit::Done } else { Exit::Conflict })
+    Ok(if is_resolved { Exit::Done } else { Exit::Conflict })
 }
 
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses replicas.
-fn fewer_replicas(differences: &[Difference], found: &Declaration) -> Option<String> {
-    let is_fewer = |difference: &&Difference| match &difference.step {
-        ApplyStep::Replicate(topic, factor) => {
-            let had = found.topics.get(topic.as_str()).map_or(0, |had| had.replication_factor);
-            *factor < had
+fn replica_reduction_prompt(differences: &[Difference], current: &Declaration) -> Option<String> {
+    let is_reduction = |difference: &&Difference| match &difference.step {
+        ApplyStep::SetReplicationFactor(topic, factor) => {
+            let previous = current
+                .topics
+                .get(topic.as_str())
+                .map_or(0, |previous| previous.replication_factor);
+            *factor < previous
         }
         ApplyStep::Create(..)
-        | ApplyStep::Grow(..)
+        | ApplyStep::AddPartitions(..)
         | ApplyStep::Configure(..)
         | ApplyStep::Setting(..)
         | ApplyStep::User(..)
-        | ApplyStep::Rules { .. }
+        | ApplyStep::Acls { .. }
         | ApplyStep::Quota(_)
         | ApplyStep::Commit(..)
-        | ApplyStep::Nothing => false,
+        | ApplyStep::Manual => false,
     };
-    let fewer: Vec<&str> = differences
+    let reductions: Vec<&str> = differences
         .iter()
-        .filter(is_fewer)
+        .filter(is_reduction)
         .map(|difference| difference.change.trim_start_matches("~ "))
         .collect();
-    (!fewer.is_empty()).then(|| format!("{}. Continue?", fewer.join("; ")))
+    (!reductions.is_empty()).then(|| format!("{}. Continue?", reductions.join("; ")))
 }
 
 /// Prints each difference and, unless `dry_run` is set, applies it. Returns `false` if any must be resolved manually.
-async fn carry_out(
+async fn apply_differences(
     differences: &[Difference],
     client: &Client,
     dry_run: bool,
     output: &mut Output,
 ) -> Result<bool, Failure> {
-    let mut is_whole = true;
+    let mut is_resolved = true;
     for difference in differences {
-        if matches!(difference.step, ApplyStep::Nothing) {
-            is_whole = false;
+        if matches!(difference.step, ApplyStep::Manual) {
+            is_resolved = false;
         } else if !dry_run {
-            take(&difference.step, client).await?;
+            apply_step(&difference.step, client).await?;
         }
         output.done(difference, |difference| difference.change.clone())?;
         output.flush()?;
     }
-    Ok(is_whole)
+    Ok(is_resolved)
 }
 
 fn read_file(path: &Path) -> Result<Declaration, Failure> {
@@ -297,19 +306,21 @@ fn read_file(path: &Path) -> Result<Declaration, Failure> {
     } else {
         text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
     }
-    let read = if text.trim_start().starts_with('{') {
+    let parsed = if text.trim_start().starts_with('{') {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     } else {
         toml::from_str(&text).map_err(|error| error.to_string())
     };
-    read.map_err(|why| Failure::new(Exit::Usage, format!("{}: {}", path.display(), why.trim_end())))
+    parsed.map_err(|reason| {
+        Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
+    })
 }
 
-async fn take(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
+async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
     match step {
-        ApplyStep::Create(topic, new) => drop(client.create(topic, new).await?),
-        ApplyStep::Grow(topic, partitions) => drop(client.grow(topic, *partitions).await?),
-        ApplyStep::Replicate(topic, factor) => {
+        ApplyStep::Create(topic, new_topic) => drop(client.create(topic, new_topic).await?),
+        ApplyStep::AddPartitions(topic, partitions) => drop(client.grow(topic, *partitions).await?),
+        ApplyStep::SetReplicationFactor(topic, factor) => {
             drop(client.set_replication_factor(topic, *factor).await?);
         }
         ApplyStep::Configure(topic, changes) => drop(client.alter(topic, changes).await?),
@@ -318,138 +329,142 @@ async fn take(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
             client.set_cluster_config(&change).await?;
         }
         ApplyStep::User(name, UserDeclaration { admin, roles }) => {
-            let wanted =
-                UserWanted { password: None, admin: Some(*admin), roles: Some(roles.clone()) };
-            client.set_user(name, &wanted).await?;
+            let update =
+                UserUpdate { password: None, admin: Some(*admin), roles: Some(roles.clone()) };
+            client.set_user(name, &update).await?;
         }
-        ApplyStep::Rules { add, remove } => client.change_access_rules(add, remove).await?,
+        ApplyStep::Acls { add, remove } => client.change_access_rules(add, remove).await?,
         ApplyStep::Quota(quota) => client.set_quota(quota).await?,
         ApplyStep::Commit(group, offsets) => client.commit(group, None, offsets).await?,
-        ApplyStep::Nothing => {}
+        ApplyStep::Manual => {}
     }
     Ok(())
 }
 
-fn compare(
-    found: &Declaration,
-    wanted: &Declaration,
+fn diff(
+    current: &Declaration,
+    desired: &Declaration,
     prune: bool,
 ) -> Result<Vec<Difference>, Failure> {
-    let mut all = Vec::new();
-    let mut add = |change: String, step: ApplyStep| all.push(Difference { change, step });
-    for (name, topic) in &wanted.topics {
-        compare_topic(&topic_name(name)?, found.topics.get(name), topic, &mut add);
+    let mut differences = Vec::new();
+    let mut add = |change: String, step: ApplyStep| differences.push(Difference { change, step });
+    for (name, topic) in &desired.topics {
+        diff_topic(&parse_topic_name(name)?, current.topics.get(name), topic, &mut add);
     }
-    compare_settings(&found.settings, &wanted.settings, prune, &mut add);
-    for (name, user) in &wanted.users {
-        match found.users.get(name) {
-            Some(known) if known == user => {}
+    diff_settings(&current.settings, &desired.settings, prune, &mut add);
+    for (name, user) in &desired.users {
+        match current.users.get(name) {
+            Some(existing) if existing == user => {}
             Some(_) => add(format!("~ user {name}"), ApplyStep::User(name.clone(), user.clone())),
             None => add(
                 format!(
                     "! user {name} does not exist, and the file has no credentials: ottla user create {name}"
                 ),
-                ApplyStep::Nothing,
+                ApplyStep::Manual,
             ),
         }
     }
-    let [has, wants] = [found, wanted].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
-    let rules: Vec<AccessRule> = wants.difference(&has).copied().cloned().collect();
-    rules.iter().try_for_each(check_rule)?;
+    let [current_acls, desired_acls] =
+        [current, desired].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
+    let added: Vec<AccessRule> = desired_acls.difference(&current_acls).copied().cloned().collect();
+    added.iter().try_for_each(validate_acl)?;
     let remove: Vec<AccessRule> =
-        has.difference(&wants).filter(|_| prune).copied().cloned().collect();
-    if !rules.is_empty() || !remove.is_empty() {
-        let (come, go) = (rules.len(), remove.len());
+        current_acls.difference(&desired_acls).filter(|_| prune).copied().cloned().collect();
+    if !added.is_empty() || !remove.is_empty() {
+        let (add_count, remove_count) = (added.len(), remove.len());
         add(
-            format!("~ ACLs: {come} to add, {go} to remove"),
-            ApplyStep::Rules { add: rules, remove },
+            format!("~ ACLs: {add_count} to add, {remove_count} to remove"),
+            ApplyStep::Acls { add: added, remove },
         );
     }
-    for quota in wanted.quotas.iter().filter(|quota| !found.quotas.contains(quota)) {
-        add(format!("~ quota of {}", quota_owner(quota)), ApplyStep::Quota(quota.clone()));
+    for quota in desired.quotas.iter().filter(|quota| !current.quotas.contains(quota)) {
+        add(format!("~ quota of {}", format_quota_entity(quota)), ApplyStep::Quota(quota.clone()));
     }
-    let is_owned =
-        |quota: &OwnedQuota| wanted.quotas.iter().any(|it| quota_owner(it) == quota_owner(quota));
-    for quota in found.quotas.iter().filter(|quota| prune && !is_owned(quota)) {
+    let is_declared = |quota: &QuotaEntry| {
+        desired.quotas.iter().any(|it| format_quota_entity(it) == format_quota_entity(quota))
+    };
+    for quota in current.quotas.iter().filter(|quota| prune && !is_declared(quota)) {
         let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
-        let none = OwnedQuota { user, client_id, ip: quota.ip.clone(), ..OwnedQuota::default() };
-        add(format!("- quota of {}", quota_owner(quota)), ApplyStep::Quota(none));
+        let unlimited =
+            QuotaEntry { user, client_id, ip: quota.ip.clone(), ..QuotaEntry::default() };
+        add(format!("- quota of {}", format_quota_entity(quota)), ApplyStep::Quota(unlimited));
     }
-    let committed = found.commits()?;
-    for (group, mut commits) in wanted.commits()? {
-        let known: BTreeMap<_, _> =
+    let committed = current.commits()?;
+    for (group, mut commits) in desired.commits()? {
+        let existing: BTreeMap<_, _> =
             committed.get(group).into_iter().flatten().map(|it| (&it.at, it)).collect();
         // If the offsets are equal and the file has no metadata, keep the existing metadata.
         commits.retain(|commit| {
-            known.get(&commit.at).is_none_or(|known| {
-                known.offset != commit.offset
-                    || (!commit.metadata.is_empty() && known.metadata != commit.metadata)
+            existing.get(&commit.at).is_none_or(|existing| {
+                existing.offset != commit.offset
+                    || (!commit.metadata.is_empty() && existing.metadata != commit.metadata)
             })
         });
         if !commits.is_empty() {
-            let offsets = counted(commits.len(), "offset");
+            let offsets = pluralize(commits.len(), "offset");
             add(
                 format!("~ group {group}: {offsets}"),
                 ApplyStep::Commit(group.to_owned(), commits),
             );
         }
     }
-    Ok(all)
+    Ok(differences)
 }
 
-fn compare_settings(
-    found: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
+fn diff_settings(
+    current: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
     prune: bool,
     add: &mut impl FnMut(String, ApplyStep),
 ) {
-    let set = wanted.iter().filter(|(key, value)| found.get(*key) != Some(value));
-    for (name, value) in set {
-        let before = found.get(name).map_or("default", String::as_str);
-        let change = format!("~ setting {name}: from {before} to {value}");
+    let changed = desired.iter().filter(|(key, value)| current.get(*key) != Some(value));
+    for (name, value) in changed {
+        let previous = current.get(name).map_or("default", String::as_str);
+        let change = format!("~ setting {name}: from {previous} to {value}");
         add(change, ApplyStep::Setting(name.clone(), Some(value.clone())));
     }
-    for name in found.keys().filter(|name| prune && !wanted.contains_key(*name)) {
+    for name in current.keys().filter(|name| prune && !desired.contains_key(*name)) {
         add(format!("- setting {name}"), ApplyStep::Setting(name.clone(), None));
     }
 }
 
-fn compare_topic(
+fn diff_topic(
     name: &TopicName,
-    found: Option<&TopicDeclaration>,
-    wanted: &TopicDeclaration,
+    current: Option<&TopicDeclaration>,
+    desired: &TopicDeclaration,
     add: &mut impl FnMut(String, ApplyStep),
 ) {
-    let TopicDeclaration { partitions, replication_factor, config } = wanted;
-    let Some(found) = found else {
-        let new = NewTopic {
+    let TopicDeclaration { partitions, replication_factor, config } = desired;
+    let Some(current) = current else {
+        let new_topic = NewTopic {
             partitions: Some(*partitions),
             replication_factor: Some(*replication_factor),
             config: config.clone(),
         };
         let change = format!(
             "+ topic {name}: {}, {}",
-            counted(*partitions, "partition"),
-            counted(*replication_factor, "replica")
+            pluralize(*partitions, "partition"),
+            pluralize(*replication_factor, "replica")
         );
-        return add(change, ApplyStep::Create(name.clone(), new));
+        return add(change, ApplyStep::Create(name.clone(), new_topic));
     };
-    let had = found.partitions;
-    if *partitions > had {
-        let change = format!("~ topic {name}: from {had} to {partitions} partitions");
-        add(change, ApplyStep::Grow(name.clone(), *partitions));
-    } else if *partitions < had {
-        let change = format!("! topic {name} has {had} partitions: the count cannot be reduced");
-        add(change, ApplyStep::Nothing);
-    }
-    if *replication_factor != found.replication_factor {
-        let had = found.replication_factor;
+    let previous = current.partitions;
+    if *partitions > previous {
+        let change = format!("~ topic {name}: from {previous} to {partitions} partitions");
+        add(change, ApplyStep::AddPartitions(name.clone(), *partitions));
+    } else if *partitions < previous {
         let change =
-            format!("~ topic {name}: replication factor from {had} to {replication_factor}");
-        add(change, ApplyStep::Replicate(name.clone(), *replication_factor));
+            format!("! topic {name} has {previous} partitions: the count cannot be reduced");
+        add(change, ApplyStep::Manual);
     }
-    let changes = setting_changes(&found.config, config);
-    for change in setting_lines(name, &found.config, &changes) {
+    if *replication_factor != current.replication_factor {
+        let previous = current.replication_factor;
+        let change =
+            format!("~ topic {name}: replication factor from {previous} to {replication_factor}");
+        add(change, ApplyStep::SetReplicationFactor(name.clone(), *replication_factor));
+    }
+    let changes = setting_changes(&current.config, config);
+    for change in setting_lines(name, &current.config, &changes) {
         // Every step carries all changes, because changing the minimum or maximum compaction lag alone may be invalid.
         add(change, ApplyStep::Configure(name.clone(), changes.clone()));
     }
@@ -459,63 +474,69 @@ fn compare_topic(
 mod tests {
     use super::*;
 
-    fn declared(text: &str) -> Declaration {
+    fn parse(text: &str) -> Declaration {
         toml::from_str(text).unwrap()
     }
 
-    fn changes(found: &str, wanted: &str, prune: bool) -> Vec<String> {
-        let all = compare(&declared(found), &declared(wanted), prune).unwrap();
-        all.into_iter().map(|difference| difference.change).collect()
+    fn changes(current: &str, desired: &str, prune: bool) -> Vec<String> {
+        let differences = diff(&parse(current), &parse(desired), prune).unwrap();
+        differences.into_iter().map(|difference| difference.change).collect()
     }
 
     const ORDERS: &str = "[topics.orders]\npartitions = 3\nreplication_factor = 3\n";
 
     #[test]
     fn a_state_that_matches_the_declaration_needs_no_changes() {
-        let whole = format!(
+        let full = format!(
             "{ORDERS}[settings]\nlog-level = \"warn\"\n[users.a]\nadmin = true\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n\
              [offsets.g.orders]\n0 = 7\n"
         );
-        assert_eq!(changes(&whole, &whole, true), [""; 0]);
-        let text = toml::to_string(&declared(&whole)).unwrap();
-        assert_eq!(declared(&text), declared(&whole), "{text}");
+        assert_eq!(changes(&full, &full, true), [""; 0]);
+        let text = toml::to_string(&parse(&full)).unwrap();
+        assert_eq!(parse(&text), parse(&full), "{text}");
     }
 
     #[test]
     fn settings_are_compared_by_value_and_changed_together() {
-        let with = |settings: &str| format!("{ORDERS}[topics.orders.config]\n{settings}");
-        let found = with("'cleanup.policy' = 'compact,delete'");
-        let wanted = with("'cleanup.policy' = 'compact, delete'\npreallocate = 'true'");
-        assert_eq!(changes(&found, &wanted, false), [""; 0]);
+        let with_config = |settings: &str| format!("{ORDERS}[topics.orders.config]\n{settings}");
+        let current = with_config("'cleanup.policy' = 'compact,delete'");
+        let desired = with_config("'cleanup.policy' = 'compact, delete'\npreallocate = 'true'");
+        assert_eq!(changes(&current, &desired, false), [""; 0]);
 
         let lags = |min, max| {
-            with(&format!("'min.compaction.lag.ms' = '{min}'\n'max.compaction.lag.ms' = '{max}'"))
+            with_config(&format!(
+                "'min.compaction.lag.ms' = '{min}'\n'max.compaction.lag.ms' = '{max}'"
+            ))
         };
-        let planned = compare(&declared(&lags(30, 40)), &declared(&lags(1, 2)), false).unwrap();
+        let planned = diff(&parse(&lags(30, 40)), &parse(&lags(1, 2)), false).unwrap();
         assert!(matches!(&planned[0].step, ApplyStep::Configure(_, both) if both.len() == 2));
     }
 
     #[test]
     fn each_difference_is_reported_with_old_and_new_values() {
-        let wanted = format!(
+        let desired = format!(
             "{ORDERS}[topics.orders.config]\n\"retention.ms\" = \"5\"\n[topics.new]\npartitions = 1\n\
              replication_factor = 1\n[offsets.g.orders]\n0 = 7\n"
         );
         assert_eq!(
-            changes(ORDERS, &wanted, false),
+            changes(ORDERS, &desired, false),
             [
                 "+ topic new: 1 partition, 1 replica",
                 "~ topic orders: retention.ms from default to 5",
                 "~ group g: 1 offset",
             ]
         );
-        let fewer = ORDERS.replace("replication_factor = 3", "replication_factor = 1");
-        let (found, fewer) = (declared(ORDERS), declared(&fewer));
-        let question = fewer_replicas(&compare(&found, &fewer, false).unwrap(), &found);
+        let reduced = ORDERS.replace("replication_factor = 3", "replication_factor = 1");
+        let (current, reduced) = (parse(ORDERS), parse(&reduced));
+        let question =
+            replica_reduction_prompt(&diff(&current, &reduced, false).unwrap(), &current);
         assert_eq!(question.unwrap(), "topic orders: replication factor from 3 to 1. Continue?");
-        assert_eq!(fewer_replicas(&compare(&fewer, &found, false).unwrap(), &fewer), None);
-        let fewer = ORDERS.replace("partitions = 3", "partitions = 2");
-        assert!(changes(ORDERS, &fewer, false)[0].starts_with("! topic orders has 3 partitions"));
+        assert_eq!(
+            replica_reduction_prompt(&diff(&reduced, &current, false).unwrap(), &reduced),
+            None
+        );
+        let reduced = ORDERS.replace("partitions = 3", "partitions = 2");
+        assert!(changes(ORDERS, &reduced, false)[0].starts_with("! topic orders has 3 partitions"));
         let setting = "[settings]\nlog-level = \"warn\"\n";
         assert_eq!(changes("", setting, false), ["~ setting log-level: from default to warn"]);
         assert_eq!(changes(setting, "", false), [""; 0], "unlisted settings are kept");

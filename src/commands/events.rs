@@ -14,9 +14,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The polling interval of `--follow`.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without missing events.
-const SKEW_MS: i64 = 10_000;
+const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 /// The maximum number of events per request.
 const EVENTS_MAX: usize = 10_000;
 
@@ -37,18 +37,18 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let back = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
-    let mut since_ms = Timestamp::now().as_millisecond().saturating_sub(back);
-    let mut told: BTreeSet<(u64, i64, u64)> = BTreeSet::new();
+    let lookback_ms = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
+    let mut since_ms = Timestamp::now().as_millisecond().saturating_sub(lookback_ms);
+    let mut printed: BTreeSet<(u64, i64, u64)> = BTreeSet::new();
     loop {
         let events = client.events(since_ms, EVENTS_MAX).await?;
         for event in &events {
-            if !told.insert((event.node, event.at_ms, event.number)) {
+            if !printed.insert((event.node, event.at_ms, event.number)) {
                 continue;
             }
             match output.format() {
                 Format::Json => output.json(event)?,
-                Format::Text => output.line(line(event))?,
+                Format::Text => output.line(format_event(event))?,
             }
         }
         if !args.follow {
@@ -59,16 +59,17 @@ pub(crate) async fn run(
         }
         output.flush()?;
         if let Some(last) = events.last() {
-            since_ms = since_ms.max(last.at_ms - SKEW_MS);
-            told.retain(|(_, at_ms, _)| *at_ms >= since_ms);
+            since_ms = since_ms.max(last.at_ms - CLOCK_SKEW_MS_MAX);
+            printed.retain(|(_, at_ms, _)| *at_ms >= since_ms);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn line(event: &EventView) -> String {
-    let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
-    format!("{at:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
+fn format_event(event: &EventView) -> String {
+    let time =
+        Timestamp::from_millisecond(event.at_ms).map(|time| time.to_string()).unwrap_or_default();
+    format!("{time:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
 }
 
 #[cfg(test)]
@@ -79,6 +80,9 @@ mod tests {
     fn an_event_line_has_the_timestamp_kind_and_message() {
         let (kind, text) = ("leader".to_owned(), "node 1 leads t-0".to_owned());
         let event = EventView { at_ms: 1_700_000_000_123, node: 1, number: 7, kind, text };
-        assert_eq!(line(&event), "2023-11-14T22:13:20.123Z  leader           node 1 leads t-0");
+        assert_eq!(
+            format_event(&event),
+            "2023-11-14T22:13:20.123Z  leader           node 1 leads t-0"
+        );
     }
 }

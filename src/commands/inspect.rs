@@ -1,8 +1,8 @@
 //! `ottla inspect`: shows which node a data directory belongs to and, for each log, its end offset, members and vote.
 //! Also verifies that every entry is readable.
 
-use super::moves::ids;
-use super::offline::{DataArgs, each_entry, image};
+use super::moves::format_ids;
+use super::offline::{DataArgs, for_each_entry, load_image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -10,7 +10,7 @@ use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::Args;
 use protocol::batch::RecordBatch;
-use raft::{Member, members_in, vote_in};
+use raft::{Member, read_membership, read_vote};
 use serde::Serialize;
 use server::metadata::{Identity, Image};
 use std::collections::BTreeSet;
@@ -64,21 +64,21 @@ struct LogView {
 pub(crate) fn run(args: &InspectArgs, output: &mut Output) -> Result<Exit, Failure> {
     let (copy, store) = args.data.open_copy(output)?;
     let bar = output.spinner("reading every log");
-    let looked = look(&store);
+    let result = inspect_store(&store);
     bar.finish_and_clear();
     drop((store.close(), copy.close()));
-    let view = looked.map_err(|error| Failure::file(&args.data.dir, &error))?;
-    output.result(&view, text)?;
-    let is_whole = view.logs.iter().all(|log| log.damage.is_none());
-    Ok(if is_whole { Exit::Done } else { Exit::DiskFailed })
+    let view = result.map_err(|error| Failure::file(&args.data.dir, &error))?;
+    output.result(&view, format_directory)?;
+    let is_intact = view.logs.iter().all(|log| log.damage.is_none());
+    Ok(if is_intact { Exit::Done } else { Exit::DiskFailed })
 }
 
-fn look(store: &Store) -> io::Result<DirectoryView> {
+fn inspect_store(store: &Store) -> io::Result<DirectoryView> {
     let identity = Identity::read(store.state())?.ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "no node has initialized this directory")
     })?;
-    let image = image(store).unwrap_or_default();
-    let logs = store.groups()?.into_iter().map(|group| look_at(store, &image, group)).collect();
+    let image = load_image(store).unwrap_or_default();
+    let logs = store.groups()?.into_iter().map(|group| inspect_log(store, &image, group)).collect();
     Ok(DirectoryView {
         node: identity.node.0,
         disk: identity.disk,
@@ -89,7 +89,7 @@ fn look(store: &Store) -> io::Result<DirectoryView> {
     })
 }
 
-fn look_at(store: &Store, image: &Image, group: GroupId) -> LogView {
+fn inspect_log(store: &Store, image: &Image, group: GroupId) -> LogView {
     let mut view = LogView {
         log: image.name_of(group),
         group: group.get(),
@@ -103,25 +103,25 @@ fn look_at(store: &Store, image: &Image, group: GroupId) -> LogView {
         size_bytes: 0,
         damage: None,
     };
-    let read = store.log(group).and_then(|log| fill(&mut view, &log));
-    view.damage = read.err().map(|error| error.to_string());
+    let result = store.log(group).and_then(|log| fill_view(&mut view, &log));
+    view.damage = result.err().map(|error| error.to_string());
     view
 }
 
-fn fill(view: &mut LogView, log: &Log) -> io::Result<()> {
+fn fill_view(view: &mut LogView, log: &Log) -> io::Result<()> {
     let state = log.state();
     let last = state.last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
     (view.last_term, view.last_index) = last;
     view.end = state.next_offset.get();
     view.size_bytes = log.disk_bytes()?;
-    if let Some(vote) = vote_in(log)? {
+    if let Some(vote) = read_vote(log)? {
         (view.voted_in, view.voted_for) = (Some(vote.term.get()), Some(vote.member.node.0));
     }
-    let members = members_in(log)?;
+    let members = read_membership(log)?;
     let nodes = |members: &BTreeSet<Member>| members.iter().map(|member| member.node.0).collect();
     (view.voters, view.learners) = (nodes(&members.voters), nodes(&members.learners));
     // Reading verifies the checksum of each entry. The record batches inside have their own checksums.
-    each_entry(log, None, |kind, payload| {
+    for_each_entry(log, None, |kind, payload| {
         if kind == EntryKind::Data && !protocol::batch::is_empty(&payload) {
             RecordBatch::split_stored(payload).map_err(io::Error::other)?;
         }
@@ -129,12 +129,12 @@ fn fill(view: &mut LogView, log: &Log) -> io::Result<()> {
     })
 }
 
-fn text(view: &DirectoryView) -> String {
-    let titles = ["LOG", "VOTERS", "LEARNERS", "TERM", "LAST INDEX", "END", "SIZE", "STATE"];
-    let mut table = Table::new(titles).numbers([3, 4, 5, 6]);
+fn format_directory(view: &DirectoryView) -> String {
+    let headers = ["LOG", "VOTERS", "LEARNERS", "TERM", "LAST INDEX", "END", "SIZE", "STATE"];
+    let mut table = Table::new(headers).right_align([3, 4, 5, 6]);
     for log in &view.logs {
         let or_dash = |brokers: &[u64]| {
-            if brokers.is_empty() { "-".to_owned() } else { ids(brokers) }
+            if brokers.is_empty() { "-".to_owned() } else { format_ids(brokers) }
         };
         table.row([
             log.log.clone(),
@@ -150,7 +150,7 @@ fn text(view: &DirectoryView) -> String {
     let DirectoryView { node, disk, cluster, feature_level, brokers, .. } = view;
     format!(
         "node {node} of cluster {cluster}, disk {disk}\nfeature level {feature_level}, brokers {}\n\n{}",
-        ids(brokers),
-        table.lines()
+        format_ids(brokers),
+        table.render()
     )
 }

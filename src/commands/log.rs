@@ -3,7 +3,7 @@
 //! The command opens a copy of the directory, so the original is never modified, whether or not its node is running.
 //! The output shows what the node would find if it had to recover from these files now.
 
-use super::offline::{DataArgs, each_entry, image};
+use super::offline::{DataArgs, for_each_entry, load_image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName};
 use serde::Serialize;
-use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server::metadata::Image;
 use std::io;
 use storage::{EntryKind, Index, Log, Store};
@@ -67,40 +67,41 @@ struct TermView {
 pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Failure> {
     let LogCommand::Dump(args) = command;
     let (copy, store) = args.data.open_copy(output)?;
-    let image = image(&store).unwrap_or_else(|error| {
+    let image = load_image(&store).unwrap_or_else(|error| {
         output.note(format!(
             "cannot read the metadata, so logs are identified by number only: {error}"
         ));
         Image::default()
     });
-    let shown = show(&store, &image, &args, output);
+    let result = dump(&store, &image, &args, output);
     // The copy is temporary, so errors from closing and deleting it are ignored.
     drop((store.close(), copy.close()));
-    shown
+    result
 }
 
 /// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned failure.
-fn show(
+fn dump(
     store: &Store,
     image: &Image,
     args: &DumpArgs,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let mut table = Table::new(["LOG", "START", "COMMITTED", "END", "SIZE"]).numbers([1, 2, 3, 4]);
-    let (mut found, mut broken) = (false, None::<Failure>);
+    let mut table =
+        Table::new(["LOG", "START", "COMMITTED", "END", "SIZE"]).right_align([1, 2, 3, 4]);
+    let (mut found, mut failures) = (false, None::<Failure>);
     for group in store.groups()? {
         let name = image.name_of(group);
-        if args.log.as_ref().is_some_and(|wanted| *wanted != name) {
+        if args.log.as_ref().is_some_and(|requested| *requested != name) {
             continue;
         }
         found = true;
-        let read = store.log(group).and_then(|log| Ok((view(&name, &log)?, log)));
-        let (view, log) = match read {
-            Ok(read) => read,
+        let opened = store.log(group).and_then(|log| Ok((log_view(&name, &log)?, log)));
+        let (view, log) = match opened {
+            Ok(opened) => opened,
             Err(error) => {
                 let failure = Failure::new(Exit::Failed, format!("{name}: {error}"));
-                broken = Some(match broken {
-                    Some(broken) => broken.and(failure),
+                failures = Some(match failures {
+                    Some(failures) => failures.and(failure),
                     None => failure,
                 });
                 continue;
@@ -109,13 +110,15 @@ fn show(
         if output.format() == Format::Json {
             output.json(&view)?;
         } else if !args.records {
-            let offsets = [view.log_start, view.high_watermark, view.end].map(|at| at.to_string());
+            let offsets =
+                [view.log_start, view.high_watermark, view.end].map(|offset| offset.to_string());
             let [start, committed, end] = offsets;
             table.row([view.log, start, committed, end, Size(view.size_bytes).to_string()]);
         }
         if args.records {
-            let place = image.group(group).map(|(topic, partition, ..)| (topic.clone(), partition));
-            records(&log, place.as_ref(), output)?;
+            let topic_partition =
+                image.group(group).map(|(topic, partition, ..)| (topic.clone(), partition));
+            print_records(&log, topic_partition.as_ref(), output)?;
         }
     }
     if let (false, Some(log)) = (found, &args.log) {
@@ -123,19 +126,19 @@ fn show(
         return Err(Failure::new(Exit::NotFound, message));
     }
     if output.format() == Format::Text && !args.records {
-        output.line(table.lines())?;
+        output.line(table.render())?;
     }
-    broken.map_or(Ok(Exit::Done), Err)
+    failures.map_or(Ok(Exit::Done), Err)
 }
 
-fn view(name: &str, log: &Log) -> io::Result<LogView> {
+fn log_view(name: &str, log: &Log) -> io::Result<LogView> {
     let state = log.state();
     let mut first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
     let mut terms = Vec::new();
     for (term, last) in log.terms() {
         let offset = match first.get().checked_sub(1) {
             None => 0,
-            Some(before) => log.next_offset_after(Index::new(before))?.get(),
+            Some(previous) => log.next_offset_after(Index::new(previous))?.get(),
         };
         terms.push(TermView { term: term.get(), offset });
         first = last.next();
@@ -155,19 +158,19 @@ fn view(name: &str, log: &Log) -> io::Result<LogView> {
 }
 
 /// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is printed as `deleted`.
-fn records(
+fn print_records(
     log: &Log,
-    place: Option<&(TopicName, PartitionId)>,
+    topic_partition: Option<&(TopicName, PartitionId)>,
     output: &mut Output,
 ) -> io::Result<()> {
     let unknown = (TopicName::new("deleted").map_err(io::Error::other)?, PartitionId(0));
-    let (topic, partition) = place.unwrap_or(&unknown);
-    each_entry(log, None, |kind, payload| {
+    let (topic, partition) = topic_partition.unwrap_or(&unknown);
+    for_each_entry(log, None, |kind, payload| {
         if kind != EntryKind::Data || protocol::batch::is_empty(&payload) {
             return Ok(());
         }
         let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
-        let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for record in &records {
             let record = record.map_err(io::Error::other)?;
             output.json(&RecordAsJson(&BorrowedRecord {

@@ -2,7 +2,7 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, counted, whole_rate};
+use crate::cli::size::{Size, pluralize, whole_rate};
 use crate::cli::table::Table;
 use clap::Args;
 use client::{Client, MovePlan};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
 /// The polling interval while waiting for moves or leader changes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The `--wait` flag.
 #[derive(Debug, Clone, Copy, Args)]
@@ -39,32 +39,34 @@ pub(crate) struct YesFlag {
 }
 
 /// Prompts for confirmation if the plan would leave any partition with fewer replicas, unless `yes` is set.
-pub(crate) async fn confirm_fewer(
+pub(crate) async fn confirm_replica_reduction(
     plan: &MovePlan,
     yes: bool,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
-    if yes || plan.dry_run || !output.can_ask() {
+    if yes || plan.dry_run || !output.can_prompt() {
         return Ok(());
     }
     let moves = client.move_partitions(&MovePlan { dry_run: true, ..plan.clone() }).await?;
-    match fewer(&moves) {
+    match replica_reduction_prompt(&moves) {
         Some(question) => output.confirm(false, &question).await,
         None => Ok(()),
     }
 }
 
 /// Returns the confirmation prompt for moves that reduce replicas, or `None` if no move does.
-fn fewer(moves: &[PlannedMove]) -> Option<String> {
-    let mut fewer = moves.iter().filter(|moving| moving.to.len() < moving.from.len());
-    let PlannedMove { name, from, to, .. } = fewer.next()?;
-    let (left, had) = (counted(to.len(), "replica"), from.len());
-    let others = match fewer.count() {
+fn replica_reduction_prompt(moves: &[PlannedMove]) -> Option<String> {
+    let mut reductions = moves.iter().filter(|moving| moving.to.len() < moving.from.len());
+    let PlannedMove { name, from, to, .. } = reductions.next()?;
+    let (new_count, old_count) = (pluralize(to.len(), "replica"), from.len());
+    let others = match reductions.count() {
         0 => String::new(),
-        others => format!(", and {} would also lose replicas", counted(others, "other partition")),
+        others => {
+            format!(", and {} would also lose replicas", pluralize(others, "other partition"))
+        }
     };
-    Some(format!("{name} would have {left} instead of {had}{others}. Continue?"))
+    Some(format!("{name} would have {new_count} instead of {old_count}{others}. Continue?"))
 }
 
 /// Prints the moves that a plan would start, without starting them.
@@ -74,38 +76,41 @@ pub(crate) async fn show_plan(
     output: &mut Output,
 ) -> Result<(), Failure> {
     let moves = client.move_partitions(&MovePlan { dry_run: true, ..plan }).await?;
-    output.result(&moves, |moves| planned(moves))?;
+    output.result(&moves, |moves| format_planned_moves(moves))?;
     Ok(())
 }
 
-/// Waits for all moves that match `counts` to finish, and shows their progress. There is no timeout, because copying a
+/// Waits for all moves that match `filter` to finish, and shows their progress. There is no timeout, because copying a
 /// large log can take arbitrarily long.
 pub(crate) async fn await_moves(
     client: &Client,
     output: &Output,
-    counts: impl Fn(&MoveView) -> bool,
+    filter: impl Fn(&MoveView) -> bool,
 ) -> Result<(), Failure> {
     let bar = output.spinner("moving");
-    let mut looks = interval(LOOK_EVERY);
-    let mut before: Option<(Instant, u64)> = None;
+    let mut ticker = interval(POLL_INTERVAL);
+    let mut previous: Option<(Instant, u64)> = None;
     loop {
-        let now = looks.tick().await;
+        let now = ticker.tick().await;
         let mut moves = client.moves().await?;
-        moves.retain(|moving| counts(moving));
+        moves.retain(|moving| filter(moving));
         if moves.is_empty() {
             bar.finish_and_clear();
             return Ok(());
         }
         let copied: u64 = moves.iter().map(|moving| moving.copied_bytes).sum();
         let total: u64 = moves.iter().map(|moving| moving.total_bytes).sum();
-        let rate = |(at, had)| whole_rate(copied.saturating_sub(had), now - at).0;
-        let per_second = Size(before.map_or(0, rate));
-        before = Some((now, copied));
-        let waits = moves.iter().find_map(|moving| Some((&moving.name, moving.waits_for.first()?)));
-        let waits =
-            waits.map_or_else(String::new, |(name, why)| format!("; {name} is waiting: {why}"));
+        let rate = |(sampled_at, previous_bytes)| {
+            whole_rate(copied.saturating_sub(previous_bytes), now - sampled_at).0
+        };
+        let per_second = Size(previous.map_or(0, rate));
+        previous = Some((now, copied));
+        let blocker =
+            moves.iter().find_map(|moving| Some((&moving.name, moving.waits_for.first()?)));
+        let blocker = blocker
+            .map_or_else(String::new, |(name, reason)| format!("; {name} is waiting: {reason}"));
         bar.set_message(format!(
-            "{} to move, {} of {} copied, {per_second}/s{waits}",
+            "{} to move, {} of {} copied, {per_second}/s{blocker}",
             moves.len(),
             Size(copied),
             Size(total)
@@ -113,17 +118,19 @@ pub(crate) async fn await_moves(
     }
 }
 
-/// Returns the partitions, of one topic or of all, whose leader differs from the broker that `due` returns for them.
+/// Returns the partitions, of one topic or of all, whose leader differs from the broker that `expected_leader` returns for them.
 pub(crate) async fn leader_changes(
     client: &Client,
     topic: Option<&TopicName>,
-    due: &impl Fn(&PartitionView) -> Option<u64>,
+    expected_leader: &impl Fn(&PartitionView) -> Option<u64>,
 ) -> Result<Vec<PlannedMove>, Failure> {
     let mut changes = Vec::new();
     let names = client.topics().await?.into_iter().filter_map(|it| TopicName::new(&it.name).ok());
     for name in names.filter(|name| topic.is_none_or(|topic| topic == name)) {
         for view in client.describe(&name).await?.partitions {
-            let Some(to) = due(&view).filter(|to| view.leader != Some(*to)) else { continue };
+            let Some(to) = expected_leader(&view).filter(|to| view.leader != Some(*to)) else {
+                continue;
+            };
             changes.push(PlannedMove {
                 name: format!("{name}-{}", view.partition),
                 topic: Some(name.to_string()),
@@ -136,42 +143,42 @@ pub(crate) async fn leader_changes(
     Ok(changes)
 }
 
-/// Waits until every partition is led by the broker that `due` returns for it, and shows how many changes remain.
+/// Waits until every partition is led by the broker that `expected_leader` returns for it, and shows how many changes remain.
 pub(crate) async fn await_leader_changes(
     client: &Client,
     output: &mut Output,
     topic: Option<&TopicName>,
-    due: &impl Fn(&PartitionView) -> Option<u64>,
+    expected_leader: &impl Fn(&PartitionView) -> Option<u64>,
 ) -> Result<(), Failure> {
     output.flush()?;
     let bar = output.spinner("changing leaders");
     loop {
-        let left = leader_changes(client, topic, due).await?;
-        let Some(PlannedMove { name, to, .. }) = left.first() else { break };
-        let (count, to) = (counted(left.len(), "leader"), ids(to));
+        let remaining = leader_changes(client, topic, expected_leader).await?;
+        let Some(PlannedMove { name, to, .. }) = remaining.first() else { break };
+        let (count, to) = (pluralize(remaining.len(), "leader"), format_ids(to));
         bar.set_message(format!(
             "{count} to change; {name} is waiting for broker {to} to be active and in sync"
         ));
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     bar.finish_and_clear();
     Ok(())
 }
 
 /// Formats planned moves as a table.
-pub(crate) fn planned(moves: &[PlannedMove]) -> String {
+pub(crate) fn format_planned_moves(moves: &[PlannedMove]) -> String {
     if moves.is_empty() {
         return "no replicas need to move".to_owned();
     }
     let mut table = Table::new(["PARTITION", "FROM", "TO"]);
     for moving in moves {
-        table.row([moving.name.clone(), ids(&moving.from), ids(&moving.to)]);
+        table.row([moving.name.clone(), format_ids(&moving.from), format_ids(&moving.to)]);
     }
-    table.lines()
+    table.render()
 }
 
 /// Formats broker ids as a comma-separated list.
-pub(crate) fn ids(brokers: &[u64]) -> String {
+pub(crate) fn format_ids(brokers: &[u64]) -> String {
     brokers.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }
 
@@ -181,22 +188,28 @@ mod tests {
 
     #[test]
     fn reducing_replicas_prompts_for_confirmation_with_the_counts() {
-        let moving = |partition: u32, from: &[u64], to: &[u64]| PlannedMove {
+        let planned_move = |partition: u32, from: &[u64], to: &[u64]| PlannedMove {
             name: format!("orders-{partition}"),
             topic: Some("orders".to_owned()),
             partition: Some(partition),
             from: from.to_vec(),
             to: to.to_vec(),
         };
-        assert_eq!(fewer(&[moving(0, &[1, 2, 3], &[3, 1, 4]), moving(1, &[1], &[1, 2, 3])]), None);
-        let one = moving(2, &[1, 2, 3], &[1]);
         assert_eq!(
-            fewer(std::slice::from_ref(&one)).unwrap(),
+            replica_reduction_prompt(&[
+                planned_move(0, &[1, 2, 3], &[3, 1, 4]),
+                planned_move(1, &[1], &[1, 2, 3])
+            ]),
+            None
+        );
+        let one = planned_move(2, &[1, 2, 3], &[1]);
+        assert_eq!(
+            replica_reduction_prompt(std::slice::from_ref(&one)).unwrap(),
             "orders-2 would have 1 replica instead of 3. Continue?"
         );
-        let all = [one, moving(3, &[1, 2, 3], &[2]), moving(4, &[1, 2, 3], &[3])];
+        let all = [one, planned_move(3, &[1, 2, 3], &[2]), planned_move(4, &[1, 2, 3], &[3])];
         assert_eq!(
-            fewer(&all).unwrap(),
+            replica_reduction_prompt(&all).unwrap(),
             "orders-2 would have 1 replica instead of 3, and 2 other partitions would also lose replicas. Continue?"
         );
     }

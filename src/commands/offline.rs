@@ -17,9 +17,9 @@ use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
 use tempfile::TempDir;
 
 /// The subdirectory that holds the catalogue of logs.
-const STATE: &str = "state";
+const STATE_DIR: &str = "state";
 /// The maximum number of attempts to copy a directory that a running node is modifying.
-const COPIES_MAX: u32 = 5;
+const COPY_ATTEMPTS_MAX: u32 = 5;
 /// The maximum number of payload bytes per read.
 const READ_BYTES: usize = 4 << 20;
 
@@ -39,20 +39,21 @@ impl DataArgs {
     /// retried if it cannot be opened.
     pub(crate) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
         self.check()?;
-        let failed = |error: io::Error| Failure::file(&self.dir, &error);
+        let to_failure = |error: io::Error| Failure::file(&self.dir, &error);
         let bar = output.spinner("copying the data");
-        let mut copies = 1;
+        let mut attempts = 1;
         loop {
             let copy = tempfile::tempdir()?;
             // Copy the catalogue first, so that every log it lists either exists or has since been deleted.
-            copy_dir(&self.dir.join(STATE), &copy.path().join(STATE)).map_err(failed)?;
-            copy_dir(&self.dir, copy.path()).map_err(failed)?;
-            let opened = self.store(copy.path());
+            copy_dir(&self.dir.join(STATE_DIR), &copy.path().join(STATE_DIR))
+                .map_err(to_failure)?;
+            copy_dir(&self.dir, copy.path()).map_err(to_failure)?;
+            let opened = self.open_store(copy.path());
             match opened {
-                Err(_) if copies < COPIES_MAX => copies += 1,
+                Err(_) if attempts < COPY_ATTEMPTS_MAX => attempts += 1,
                 opened => {
                     bar.finish_and_clear();
-                    return Ok((copy, opened.map_err(failed)?));
+                    return Ok((copy, opened.map_err(to_failure)?));
                 }
             }
         }
@@ -61,7 +62,7 @@ impl DataArgs {
     /// Opens the directory in place. Fails if its node is running.
     pub(crate) fn open(&self) -> Result<Store, Failure> {
         self.check()?;
-        self.store(&self.dir).map_err(|error| {
+        self.open_store(&self.dir).map_err(|error| {
             let failure = Failure::file(&self.dir, &error);
             if error.kind() == io::ErrorKind::ResourceBusy {
                 return failure.hint("stop the node first");
@@ -71,14 +72,14 @@ impl DataArgs {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.dir.join(STATE).is_dir() {
+        if self.dir.join(STATE_DIR).is_dir() {
             return Ok(());
         }
         let message = format!("{}: not the data directory of a node", self.dir.display());
         Err(Failure::new(Exit::NotFound, message))
     }
 
-    fn store(&self, dir: &Path) -> io::Result<Store> {
+    fn open_store(&self, dir: &Path) -> io::Result<Store> {
         Store::open(StoreOptions {
             dir: dir.to_owned(),
             engine: match self.engine {
@@ -92,23 +93,23 @@ impl DataArgs {
     }
 }
 
-/// Calls `take` with the kind and payload of each log entry after the index `after`. Payloads carry their assigned
+/// Calls `visit` with the kind and payload of each log entry after the index `after`. Payloads carry their assigned
 /// offsets.
-pub(crate) fn each_entry(
+pub(crate) fn for_each_entry(
     log: &Log,
     after: Option<Index>,
-    mut take: impl FnMut(EntryKind, bytes::Bytes) -> io::Result<()>,
+    mut visit: impl FnMut(EntryKind, bytes::Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
     let state = log.state();
     let Some(last) = state.last else { return Ok(()) };
-    let kept = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
-    let mut next = after.map_or(kept, |after| kept.max(after.next()));
+    let first_kept = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
+    let mut next = after.map_or(first_kept, |after| first_kept.max(after.next()));
     while next <= last.index {
         let entries = log.entries(next..last.index.next(), READ_BYTES)?;
         let Some(end) = entries.last() else { break };
         next = end.header.position.index.next();
         for entry in entries {
-            take(entry.header.kind, entry.payload)?;
+            visit(entry.header.kind, entry.payload)?;
         }
     }
     Ok(())
@@ -116,14 +117,14 @@ pub(crate) fn each_entry(
 
 /// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The metadata provides the
 /// names of the logs.
-pub(crate) fn image(store: &Store) -> io::Result<Image> {
+pub(crate) fn load_image(store: &Store) -> io::Result<Image> {
     let log = store.log(METADATA_GROUP)?;
     let (mut image, mut applied) = (Image::default(), None);
-    if let Some((at, checkpoint)) = log.checkpoints()?.last() {
+    if let Some((position, checkpoint)) = log.checkpoints()?.last() {
         image = Image::decode(&raft::machine_state(checkpoint)?)?;
-        applied = Some(at.index);
+        applied = Some(position.index);
     }
-    each_entry(&log, applied, |kind, payload| {
+    for_each_entry(&log, applied, |kind, payload| {
         if kind == EntryKind::Command {
             // A command that the cluster rejected fails here too, and has no effect.
             image.apply(storage::codec::decode::<Command>(&payload)?).ok();
@@ -156,9 +157,9 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let (mut from, mut to) = (File::open(from)?, File::create(to)?);
     let len = from.metadata()?.len();
     to.set_len(len)?;
-    let mut at = 0;
-    while at < len {
-        let data = match seek(&from, SeekFrom::Data(at)) {
+    let mut position = 0;
+    while position < len {
+        let data = match seek(&from, SeekFrom::Data(position)) {
             Ok(data) => data,
             // The rest of the file is a hole.
             Err(Errno::NXIO) => break,
@@ -168,7 +169,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
         from.seek(io::SeekFrom::Start(data))?;
         to.seek(io::SeekFrom::Start(data))?;
         io::copy(&mut (&mut from).take(hole - data), &mut to)?;
-        at = hole;
+        position = hole;
     }
     to.flush()
 }

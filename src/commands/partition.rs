@@ -1,8 +1,8 @@
 //! `ottla partition`: moves replicas and leadership between brokers.
 
 use super::moves::{
-    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, confirm_fewer, ids, planned,
-    show_plan,
+    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, confirm_replica_reduction,
+    format_ids, format_planned_moves, show_plan,
 };
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -109,7 +109,7 @@ pub(crate) async fn run(
         PartitionCommand::Move(args) => move_partitions(args, client, output).await,
         PartitionCommand::MoveLeader(args) => move_leader(args, client, output).await,
         PartitionCommand::Moves => {
-            output.result(&client.moves().await?, |moves| under_way(moves))?;
+            output.result(&client.moves().await?, |moves| format_moves(moves))?;
             Ok(Exit::Done)
         }
         PartitionCommand::Cancel(args) => cancel(args, client, output).await,
@@ -117,21 +117,22 @@ pub(crate) async fn run(
 }
 
 async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
-    let partition = args.partition.as_ref().map(|Partition(topic, at)| (topic, *at));
+    let partition = args.partition.as_ref().map(|Partition(topic, id)| (topic, *id));
     if args.plan.dry_run {
         let mut moves = client.moves().await?;
-        moves.retain(|it| partition.is_none_or(|(topic, at)| it.name == format!("{topic}-{at}")));
-        output.result(&moves, |moves| under_way(moves))?;
+        moves.retain(|it| partition.is_none_or(|(topic, id)| it.name == format!("{topic}-{id}")));
+        output.result(&moves, |moves| format_moves(moves))?;
         return Ok(Exit::Done);
     }
-    let stay = client.call_off_moves(partition).await?;
-    output.done(&stay, |stay| match stay.len() {
+    let cancelled = client.cancel_moves(partition).await?;
+    output.done(&cancelled, |cancelled| match cancelled.len() {
         0 => "no moves in progress".to_owned(),
         count => format!("moves cancelled: {count}"),
     })?;
     if args.wait.wait {
         output.flush()?;
-        await_moves(client, output, |moving| stay.iter().any(|it| it.name == moving.name)).await?;
+        await_moves(client, output, |moving| cancelled.iter().any(|it| it.name == moving.name))
+            .await?;
     }
     Ok(Exit::Done)
 }
@@ -146,13 +147,13 @@ async fn move_partitions(
             let to = MoveTo { topic: topic.to_string(), partition, replicas: args.to };
             MovePlan { partitions: vec![to], ..MovePlan::default() }
         }
-        (None, Some(file)) => read(&file)?,
+        (None, Some(file)) => read_plan(&file)?,
         (None, None) => unreachable!("clap requires a partition or --plan"),
     };
     plan.dry_run = args.dry_run;
-    confirm_fewer(&plan, args.sure.yes, client, output).await?;
+    confirm_replica_reduction(&plan, args.sure.yes, client, output).await?;
     let moves = client.move_partitions(&plan).await?;
-    output.done(&moves, |moves| planned(moves))?;
+    output.done(&moves, |moves| format_planned_moves(moves))?;
     if args.wait.wait {
         output.flush()?;
         await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name)).await?;
@@ -160,7 +161,7 @@ async fn move_partitions(
     Ok(Exit::Done)
 }
 
-fn read(file: &PathBuf) -> Result<MovePlan, Failure> {
+fn read_plan(file: &PathBuf) -> Result<MovePlan, Failure> {
     let text = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
     serde_json::from_slice(&text)
         .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", file.display())))
@@ -171,78 +172,79 @@ async fn move_leader(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let Partition(topic, at) = args.partition;
-    let view = super::topic::found(client, &topic).await?;
-    let Some(partition) = view.partitions.iter().find(|view| view.partition == at.0) else {
+    let Partition(topic, id) = args.partition;
+    let view = super::topic::describe_existing(client, &topic).await?;
+    let Some(partition) = view.partitions.iter().find(|view| view.partition == id.0) else {
         let message =
-            format!("topic {topic} has no partition {at}: it has {}", view.partitions.len());
+            format!("topic {topic} has no partition {id}: it has {}", view.partitions.len());
         return Err(Failure::new(Exit::NotFound, message));
     };
     let mut replicas = partition.replicas.clone();
     let to = match args.to {
         Some(to) if replicas.contains(&to) => to,
-        Some(to) => return Err(has_no_replica(client, to, &replicas, &topic, at).await?),
+        Some(to) => return Err(no_replica_failure(client, to, &replicas, &topic, id).await?),
         None => replicas.get(1).or(replicas.first()).copied().unwrap_or_default(),
     };
     replicas.retain(|replica| *replica != to);
     replicas.insert(0, to);
-    let wanted = MoveTo { topic: topic.to_string(), partition: at.0, replicas };
-    let plan = MovePlan { partitions: vec![wanted], ..MovePlan::default() };
+    let assignment = MoveTo { topic: topic.to_string(), partition: id.0, replicas };
+    let plan = MovePlan { partitions: vec![assignment], ..MovePlan::default() };
     if args.plan.dry_run {
         return show_plan(plan, client, output).await.map(|()| Exit::Done);
     }
     let moves = client.move_partitions(&plan).await?;
     output.done(&moves, |moves| match moves.first().and_then(|moving| moving.from.first()) {
-        Some(before) => {
-            format!("broker {to} is now the preferred leader of {topic}-{at}, instead of broker {before}")
+        Some(previous) => {
+            format!("broker {to} is now the preferred leader of {topic}-{id}, instead of broker {previous}")
         }
-        None => format!("broker {to} is already the preferred leader of {topic}-{at}"),
+        None => format!("broker {to} is already the preferred leader of {topic}-{id}"),
     })?;
     if args.wait.wait {
-        let due = |view: &PartitionView| (view.partition == at.0).then_some(to);
-        await_leader_changes(client, output, Some(&topic), &due).await?;
+        let expected_leader = |view: &PartitionView| (view.partition == id.0).then_some(to);
+        await_leader_changes(client, output, Some(&topic), &expected_leader).await?;
     }
     Ok(Exit::Done)
 }
 
 /// Returns the failure for a broker that cannot lead a partition, because the broker does not exist or has no replica
 /// of it.
-async fn has_no_replica(
+async fn no_replica_failure(
     client: &Client,
     broker: u64,
     replicas: &[u64],
     topic: &TopicName,
-    at: PartitionId,
+    partition: PartitionId,
 ) -> Result<Failure, Failure> {
     if client.cluster().await?.brokers.iter().all(|view| view.id != broker) {
         return Ok(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
     }
     let message = format!(
-        "broker {broker} has no replica of {topic}-{at}: the replicas are on {}",
-        ids(replicas)
+        "broker {broker} has no replica of {topic}-{partition}: the replicas are on {}",
+        format_ids(replicas)
     );
-    let hint = format!("move a replica there with `ottla partition move {topic}-{at} --to …`");
+    let hint =
+        format!("move a replica there with `ottla partition move {topic}-{partition} --to …`");
     Ok(Failure::new(Exit::Conflict, message).hint(hint))
 }
 
-fn under_way(moves: &[MoveView]) -> String {
+fn format_moves(moves: &[MoveView]) -> String {
     if moves.is_empty() {
         return "no moves in progress".to_owned();
     }
-    let titles = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "TOTAL", "WAITING FOR"];
-    let mut table = Table::new(titles).numbers([4, 5]);
+    let headers = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "TOTAL", "WAITING FOR"];
+    let mut table = Table::new(headers).right_align([4, 5]);
     for moving in moves {
         table.row([
             moving.name.clone(),
-            ids(&moving.from),
-            ids(&moving.to),
+            format_ids(&moving.from),
+            format_ids(&moving.to),
             moving.cause.clone(),
             Size(moving.copied_bytes).to_string(),
             Size(moving.total_bytes).to_string(),
             moving.waits_for.join("; "),
         ]);
     }
-    table.lines()
+    table.render()
 }
 
 #[cfg(test)]
@@ -251,8 +253,8 @@ mod tests {
 
     #[test]
     fn a_partition_is_a_topic_and_a_number() {
-        let Partition(topic, at) = "a-b-12".parse().unwrap();
-        assert_eq!((topic.as_str(), at), ("a-b", PartitionId(12)));
+        let Partition(topic, id) = "a-b-12".parse().unwrap();
+        assert_eq!((topic.as_str(), id), ("a-b", PartitionId(12)));
         for text in ["orders", "orders-", "orders-x", "orders--1x", "-1"] {
             text.parse::<Partition>().unwrap_err();
         }

@@ -7,7 +7,7 @@ use crate::cli::output::Output;
 use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
-use client::{Client, OwnedQuota};
+use client::{Client, QuotaEntry};
 
 /// The subcommands of `ottla quota`.
 #[derive(Debug, Subcommand)]
@@ -70,9 +70,11 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
-        QuotaCommand::List => output.result(&client.quotas().await?, |quotas| table(quotas))?,
+        QuotaCommand::List => {
+            output.result(&client.quotas().await?, |quotas| format_table(quotas))?;
+        }
         QuotaCommand::Set { owner: QuotaEntityArgs { user, client_id, ip }, limits } => {
-            let quota = OwnedQuota {
+            let quota = QuotaEntry {
                 user: user.map(|user| user_name(&user).to_owned()),
                 client_id,
                 ip,
@@ -83,16 +85,16 @@ pub(crate) async fn run(
                 connection_creation_rate: limits.connection_creation_rate,
             };
             client.set_quota(&quota).await?;
-            output.done(&quota, |quota| table(std::slice::from_ref(quota)))?;
+            output.done(&quota, |quota| format_table(std::slice::from_ref(quota)))?;
         }
         QuotaCommand::Remove(QuotaEntityArgs { user, client_id, ip }) => {
             let quotas = client.quotas().await?;
-            let mut quota = OwnedQuota { user, client_id, ip, ..OwnedQuota::default() };
+            let mut quota = QuotaEntry { user, client_id, ip, ..QuotaEntry::default() };
             // A stored quota may have `User:` as part of its name.
-            if !quotas.iter().any(|there| is_of_the_same(there, &quota)) {
+            if !quotas.iter().any(|existing| has_same_entity(existing, &quota)) {
                 quota.user = quota.user.map(|user| user_name(&user).to_owned());
             }
-            if !quotas.iter().any(|there| is_of_the_same(there, &quota)) {
+            if !quotas.iter().any(|existing| has_same_entity(existing, &quota)) {
                 let failure = Failure::new(Exit::NotFound, "there is no such quota");
                 return Err(failure.hint("`ottla quota list` shows the existing quotas"));
             }
@@ -103,11 +105,11 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-fn is_of_the_same(one: &OwnedQuota, other: &OwnedQuota) -> bool {
-    (&one.user, &one.client_id, &one.ip) == (&other.user, &other.client_id, &other.ip)
+fn has_same_entity(left: &QuotaEntry, right: &QuotaEntry) -> bool {
+    (&left.user, &left.client_id, &left.ip) == (&right.user, &right.client_id, &right.ip)
 }
 
-fn table(quotas: &[OwnedQuota]) -> String {
+fn format_table(quotas: &[QuotaEntry]) -> String {
     let mut table = Table::new([
         "USER",
         "CLIENT ID",
@@ -119,20 +121,20 @@ fn table(quotas: &[OwnedQuota]) -> String {
         "CONNECTIONS",
     ]);
     for quota in quotas {
-        let said = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        let name = |name: &Option<String>| said(name.clone());
-        let rate = |rate: Option<u64>| said(rate.map(|bytes| format!("{}/s", Size(bytes))));
-        let count = |rate: Option<u64>| said(rate.map(|count| format!("{count}/s")));
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let name = |name: &Option<String>| or_dash(name.clone());
+        let rate = |rate: Option<u64>| or_dash(rate.map(|bytes| format!("{}/s", Size(bytes))));
+        let count = |rate: Option<u64>| or_dash(rate.map(|count| format!("{count}/s")));
         table.row([
             name(&quota.user),
             name(&quota.client_id),
             name(&quota.ip),
             rate(quota.produce_bytes_per_second),
             rate(quota.fetch_bytes_per_second),
-            said(quota.request_percentage.map(|percent| format!("{percent} %"))),
+            or_dash(quota.request_percentage.map(|percent| format!("{percent} %"))),
             count(quota.controller_mutation_rate),
             count(quota.connection_creation_rate),
         ]);
     }
-    table.lines()
+    table.render()
 }

@@ -3,10 +3,10 @@
 //! | what lost its quorum | procedure |
 //! |---|---|
 //! | partitions, while the cluster has a controller | `recover plan`, then `recover apply` |
-//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `plan` and `apply` |
+//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `format_plan` and `apply` |
 
-use super::moves::ids;
-use super::offline::{DataArgs, image};
+use super::moves::format_ids;
+use super::offline::{DataArgs, load_image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -14,10 +14,10 @@ use crate::cli::table::Table;
 use clap::{Args, Subcommand};
 use client::Client;
 use protocol::api::RecoveryView;
-use raft::{Member, NodeId, members_in, take_over};
+use raft::{Member, NodeId, read_membership, take_over};
 use serde::Serialize;
 use serde_json::json;
-use server::broker::note_recovery;
+use server::broker::record_recovery;
 use server::metadata::{Command, Identity, METADATA_GROUP};
 use std::collections::BTreeSet;
 use std::io;
@@ -88,41 +88,41 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         RecoverCommand::Plan(LostArgs { lost }) => {
-            output.result(&client.recover(&lost, None).await?, |view| plan(view, false))?;
+            output.result(&client.recover(&lost, None).await?, |view| format_plan(view, false))?;
         }
         RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster }) => {
             let view = client.recover(&lost, Some(&cluster.to_string())).await?;
-            output.result(&view, |view| plan(view, true))?;
+            output.result(&view, |view| format_plan(view, true))?;
         }
         RecoverCommand::Metadata(args) => {
             let view = recover_metadata(&args)?;
-            output.result(&view, |view| metadata(view, &args))?;
+            output.result(&view, |view| format_metadata(view, &args))?;
         }
     }
     Ok(Exit::Done)
 }
 
-fn plan(view: &RecoveryView, is_done: bool) -> String {
+fn format_plan(view: &RecoveryView, is_applied: bool) -> String {
     let mut lines = Vec::new();
     if view.survivors.is_empty() && view.nothing_left.is_empty() {
         lines.push("every partition has a quorum".to_owned());
     }
     if !view.survivors.is_empty() {
-        let titles =
+        let headers =
             ["PARTITION", "OLD REPLICAS", "SURVIVOR", "NEW REPLICAS", "START", "COMMITTED", "END"];
-        let mut table = Table::new(titles).numbers([4, 5, 6]);
+        let mut table = Table::new(headers).right_align([4, 5, 6]);
         for survivor in &view.survivors {
             table.row([
                 survivor.name.clone(),
-                ids(&survivor.had),
+                format_ids(&survivor.had),
                 survivor.survivor.to_string(),
-                ids(&survivor.replicas),
+                format_ids(&survivor.replicas),
                 survivor.log_start_offset.to_string(),
                 survivor.high_watermark.to_string(),
                 survivor.end_offset.to_string(),
             ]);
         }
-        lines.push(table.lines());
+        lines.push(table.render());
         lines.push("Records after END are lost, if the lost brokers had any.".to_owned());
     }
     if !view.nothing_left.is_empty() {
@@ -131,7 +131,7 @@ fn plan(view: &RecoveryView, is_done: bool) -> String {
             "No replica of {names} survives: delete the topic, or restore one of the disks."
         ));
     }
-    if !is_done && !view.survivors.is_empty() {
+    if !is_applied && !view.survivors.is_empty() {
         lines.push(
             "To apply this plan, run ottla recover apply with --cluster and the same --lost."
                 .to_owned(),
@@ -142,28 +142,34 @@ fn plan(view: &RecoveryView, is_done: bool) -> String {
 
 /// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only voter.
 fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
-    let failed = |error: io::Error| Failure::file(&args.data.dir, &error);
-    let refuse = |message: String| Failure::new(Exit::Conflict, message);
+    let to_failure = |error: io::Error| Failure::file(&args.data.dir, &error);
+    let conflict = |message: String| Failure::new(Exit::Conflict, message);
     let store = args.data.open()?;
-    let identity = Identity::read(store.state()).map_err(failed)?;
+    let identity = Identity::read(store.state()).map_err(to_failure)?;
     let identity =
-        identity.ok_or_else(|| refuse("no node has initialized this directory".to_owned()))?;
-    let image = image(&store).map_err(failed)?;
-    let log = store.log(METADATA_GROUP).map_err(failed)?;
-    let voters: BTreeSet<NodeId> =
-        members_in(&log).map_err(failed)?.voters.iter().map(|member| member.node).collect();
+        identity.ok_or_else(|| conflict("no node has initialized this directory".to_owned()))?;
+    let image = load_image(&store).map_err(to_failure)?;
+    let log = store.log(METADATA_GROUP).map_err(to_failure)?;
+    let voters: BTreeSet<NodeId> = read_membership(&log)
+        .map_err(to_failure)?
+        .voters
+        .iter()
+        .map(|member| member.node)
+        .collect();
     let lost: BTreeSet<NodeId> = args.lost.iter().copied().map(NodeId).collect();
     if lost.contains(&identity.node) {
-        return Err(refuse(format!(
+        return Err(conflict(format!(
             "this is the data directory of broker {}, so that broker cannot be listed in --lost",
             identity.node
         )));
     }
-    let left: Vec<u64> = voters.difference(&lost).map(|node| node.0).collect();
-    if left.len() > voters.len() / 2 {
-        let message =
-            format!("brokers {} still form a quorum: start them, and nothing is lost", ids(&left));
-        return Err(refuse(message));
+    let survivors: Vec<u64> = voters.difference(&lost).map(|node| node.0).collect();
+    if survivors.len() > voters.len() / 2 {
+        let message = format!(
+            "brokers {} still form a quorum: start them, and nothing is lost",
+            format_ids(&survivors)
+        );
+        return Err(conflict(message));
     }
     let newest = log.state().last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
     let mut view = MetadataView {
@@ -177,33 +183,33 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     };
     if let Some(confirmed) = args.cluster {
         if confirmed != identity.cluster {
-            return Err(refuse(format!("this is cluster {}, not {confirmed}", identity.cluster)));
+            return Err(conflict(format!("this is cluster {}, not {confirmed}", identity.cluster)));
         }
         let lost = lost.into_iter().collect();
-        let struck_out = Command::Recover { lost, survivors: Vec::new() };
-        let command = storage::codec::encode(&struck_out);
-        note_recovery(&args.data.dir, &args.lost, &json!(view)).map_err(failed)?;
-        take_over(&log, Member::founder(identity.node), vec![command]).map_err(failed)?;
+        let recover = Command::Recover { lost, survivors: Vec::new() };
+        let command = storage::codec::encode(&recover);
+        record_recovery(&args.data.dir, &args.lost, &json!(view)).map_err(to_failure)?;
+        take_over(&log, Member::initial(identity.node), vec![command]).map_err(to_failure)?;
         view.recovered = true;
     }
     drop(log);
-    store.close().map_err(failed)?;
+    store.close().map_err(to_failure)?;
     Ok(view)
 }
 
-fn metadata(view: &MetadataView, args: &MetadataArgs) -> String {
+fn format_metadata(view: &MetadataView, args: &MetadataArgs) -> String {
     let MetadataView { node, cluster, last_term, last_index, topics, .. } = view;
-    let has = format!(
+    let summary = format!(
         "node {node} of cluster {cluster} has the metadata up to entry {last_index} of term {last_term}: {topics} topics"
     );
     if view.recovered {
         return format!(
-            "{has}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
+            "{summary}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
         );
     }
-    let lost = ids(&args.lost);
+    let lost = format_ids(&args.lost);
     format!(
-        "{has}\nAny later changes to topics and settings that only the lost brokers had will be lost. If other nodes \
+        "{summary}\nAny later changes to topics and settings that only the lost brokers had will be lost. If other nodes \
          survive, use the one with the highest term, then the highest entry.\n\
          To recover from this node: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
         args.data.dir.display()

@@ -92,59 +92,65 @@ pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
     match command {
         SecurityCommand::Init(args) => {
             let cluster = args.cluster.unwrap_or_else(Uuid::new_v4);
-            let folder = ClusterFolder::make(&args.folder, cluster).map_err(failed)?;
+            let folder = ClusterFolder::create(&args.folder, cluster).map_err(io_failure)?;
             let issue = |node: &NodeNames| folder.issue_node(node.id, &node.hosts);
             let nodes: Result<Vec<PathBuf>, _> = args.nodes.iter().map(issue).collect();
-            let made =
-                SecurityInitSummary { cluster, nodes: nodes.map_err(failed)?, folder: args.folder };
-            output.result(&made, next)?;
-        }
-        SecurityCommand::Revoke(IssueArgs { folder, whom }) => {
-            let folder = ClusterFolder::open(&folder).map_err(failed)?;
-            let list = match (whom.node, whom.user) {
-                (Some(node), _) => folder.revoke_node(node.id),
-                (None, user) => folder.revoke_user(&named(&user.unwrap_or_default())?),
+            let summary = SecurityInitSummary {
+                cluster,
+                nodes: nodes.map_err(io_failure)?,
+                folder: args.folder,
             };
-            let list = list.map_err(failed)?;
-            output.result(&list, |list| {
-                let list = list.display();
-                format!("{list}: copy it into the security directory of every node; the nodes load it automatically")
+            output.result(&summary, next_steps)?;
+        }
+        SecurityCommand::Revoke(IssueArgs { folder, whom: subject }) => {
+            let folder = ClusterFolder::open(&folder).map_err(io_failure)?;
+            let crl_path = match (subject.node, subject.user) {
+                (Some(node), _) => folder.revoke_node(node.id),
+                (None, user) => folder.revoke_user(&parse_user_name(&user.unwrap_or_default())?),
+            };
+            let crl_path = crl_path.map_err(io_failure)?;
+            output.result(&crl_path, |crl_path| {
+                let crl_path = crl_path.display();
+                format!("{crl_path}: copy it into the security directory of every node; the nodes load it automatically")
             })?;
         }
-        SecurityCommand::Issue(IssueArgs { folder, whom }) => {
-            let folder = ClusterFolder::open(&folder).map_err(failed)?;
-            let made = match (whom.node, whom.user) {
-                (Some(node), _) => vec![folder.issue_node(node.id, &node.hosts).map_err(failed)?],
+        SecurityCommand::Issue(IssueArgs { folder, whom: subject }) => {
+            let folder = ClusterFolder::open(&folder).map_err(io_failure)?;
+            let paths = match (subject.node, subject.user) {
+                (Some(node), _) => {
+                    vec![folder.issue_node(node.id, &node.hosts).map_err(io_failure)?]
+                }
                 (None, Some(user)) => {
-                    let (certificate, key) = folder.issue_user(&named(&user)?).map_err(failed)?;
+                    let (certificate, key) =
+                        folder.issue_user(&parse_user_name(&user)?).map_err(io_failure)?;
                     vec![certificate, key]
                 }
                 (None, None) => Vec::new(),
             };
-            let lines = |made: &Vec<PathBuf>| {
-                made.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("\n")
+            let lines = |summary: &Vec<PathBuf>| {
+                summary.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("\n")
             };
-            output.result(&made, lines)?;
+            output.result(&paths, lines)?;
         }
     }
     Ok(Exit::Done)
 }
 
-fn named(user: &str) -> Result<UserName, Failure> {
+fn parse_user_name(user: &str) -> Result<UserName, Failure> {
     UserName::external(user).map_err(|error| Failure::new(Exit::Usage, error.message))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn failed(error: std::io::Error) -> Failure {
+fn io_failure(error: std::io::Error) -> Failure {
     let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
     Failure::new(if exists { Exit::Conflict } else { Exit::Failed }, error.to_string())
 }
 
-fn next(made: &SecurityInitSummary) -> String {
+fn next_steps(summary: &SecurityInitSummary) -> String {
     let ottla = program::name();
     let nodes: Vec<String> =
-        made.nodes.iter().map(|node| format!("  {}", node.display())).collect();
-    let first = made.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
+        summary.nodes.iter().map(|node| format!("  {}", node.display())).collect();
+    let first = summary.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
     format!(
         "\
 created the files for {} nodes; give each node only its own directory:
@@ -155,15 +161,15 @@ created the files for {} nodes; give each node only its own directory:
   {ottla} cluster info
 
 Do not copy {} to the nodes: it is the CA key, which signs certificates.",
-        made.nodes.len(),
+        summary.nodes.len(),
         nodes.join("\n"),
-        exports(&made.folder, "https://HOST:8080"),
-        made.folder.join("ca.key").display(),
+        export_line(&summary.folder, "https://HOST:8080"),
+        summary.folder.join("ca.key").display(),
     )
 }
 
 /// Returns the shell `export` line that makes commands connect to a secured cluster as its administrator.
-pub(crate) fn exports(folder: &Path, server: &str) -> String {
+pub(crate) fn export_line(folder: &Path, server: &str) -> String {
     let (ca, password) = (folder.join(AUTHORITY), folder.join(ADMIN_PASSWORD));
     format!(
         "  export OTTLA_SERVER={server} OTTLA_CA={} OTTLA_CREDENTIALS={}",

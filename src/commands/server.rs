@@ -5,7 +5,7 @@ use crate::cli::args;
 use crate::cli::exit::Exit;
 use crate::cli::output::log::{JsonStderr, escaped_fields};
 use crate::cli::output::{Colour, Format, Notes, Output};
-use crate::coloured_stderr;
+use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -29,7 +29,7 @@ use tracing_subscriber::{Registry, fmt, reload};
 /// openraft warns about every request that a starting peer cannot serve yet, and logs an error for every request that
 /// arrives during shutdown. Ottla itself logs what operators need: leader changes, stopped groups and unreachable
 /// peers.
-const QUIET: &str = "openraft=off,sled=warn,hyper=warn";
+const LIBRARY_LOG_FILTER: &str = "openraft=off,sled=warn,hyper=warn";
 
 /// Flags of `ottla server`.
 #[derive(Debug, clap::Args)]
@@ -51,68 +51,68 @@ pub(crate) struct ServerArgs {
 pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     let config = match configure(args.config, args.file.as_deref()) {
         Ok(config) => config,
-        Err(why) => return refuse(&why, Exit::Usage),
+        Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
     if args.check {
         return report_valid();
     }
-    let filter = match log(&config) {
+    let filter = match init_logging(&config) {
         Ok(filter) => filter,
-        Err(why) => return refuse(&why, Exit::Usage),
+        Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
     if let Some(problem) = kernel::release().as_deref().and_then(kernel::problem) {
         tracing::warn!("{problem}");
     }
-    raise_open_files();
+    raise_open_file_limit();
     limit_core_dumps(&config);
     // Install the handlers first, so that a signal during startup is not lost.
-    let stop = match stop_signal() {
-        Ok(stop) => stop,
-        Err(error) => return refuse(&format!("signals: {error}"), Exit::Failed),
+    let shutdown = match shutdown_signal() {
+        Ok(shutdown) => shutdown,
+        Err(error) => return report_fatal(&format!("signals: {error}"), Exit::Failed),
     };
     let server = match Box::pin(start(config, args.file.as_deref())).await {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            return refuse(&error.to_string(), Exit::Configuration);
+            return report_fatal(&error.to_string(), Exit::Configuration);
         }
         Err(error) => {
             // `ResourceBusy` means that another process has locked the data directory.
             let exit = if error.kind() == io::ErrorKind::ResourceBusy {
                 Exit::Conflict
             } else {
-                fault::of_storage(&error).map_or(Exit::Failed, of_fault)
+                fault::of_storage(&error).map_or(Exit::Failed, fault_exit)
             };
-            return refuse(&error.to_string(), exit);
+            return report_fatal(&error.to_string(), exit);
         }
     };
-    systemd::ready();
-    let orphaned = async {
+    systemd::notify_ready();
+    let parent_exited = async {
         if args.exit_with_parent {
-            closed_stdin().await;
+            stdin_closed().await;
         } else {
             std::future::pending::<()>().await;
         }
     };
     let failure = tokio::select! {
-        signal = stop => {
+        signal = shutdown => {
             tracing::info!(signal, "stopping");
             None
         }
-        () = orphaned => {
+        () = parent_exited => {
             tracing::info!("stopping: standard input was closed");
             None
         }
         failure = server.failure() => Some(failure),
-        never = systemd::keep_alive() => match never {},
+        never = systemd::ping_watchdog() => match never {},
         never = follow_settings(&server, filter, args.file.as_deref()) => match never {},
     };
-    systemd::stopping();
-    if let Some(Failure { why, cause: Cause::Disk(fault) }) = &failure {
+    systemd::notify_stopping();
+    if let Some(Failure { why: reason, cause: Cause::Disk(fault) }) = &failure {
         // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit immediately.
-        refuse(why, of_fault(*fault));
-        end_at_once(of_fault(*fault));
+        report_fatal(reason, fault_exit(*fault));
+        exit_immediately(fault_exit(*fault));
     }
-    report_end(failure, server.shutdown().await)
+    report_exit(failure, server.shutdown().await)
 }
 
 /// Starts the node. If no Kafka address is configured and the default port is in use, the node listens on a free port
@@ -147,13 +147,15 @@ fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
 }
 
 /// Reports why the server stopped, and returns the corresponding exit code.
-fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
-    match (failure, closed) {
-        (Some(Failure { why, cause: Cause::Refused }), _) => refuse(&why, Exit::Configuration),
-        (Some(Failure { why, .. }), _) => refuse(&why, Exit::Failed),
+fn report_exit(failure: Option<Failure>, shutdown: io::Result<()>) -> ExitCode {
+    match (failure, shutdown) {
+        (Some(Failure { why: reason, cause: Cause::Refused }), _) => {
+            report_fatal(&reason, Exit::Configuration)
+        }
+        (Some(Failure { why: reason, .. }), _) => report_fatal(&reason, Exit::Failed),
         (None, Err(error)) => {
-            let exit = fault::of_storage(&error).map_or(Exit::Failed, of_fault);
-            refuse(&format!("shutdown failed: {error}"), exit)
+            let exit = fault::of_storage(&error).map_or(Exit::Failed, fault_exit);
+            report_fatal(&format!("shutdown failed: {error}"), exit)
         }
         (None, Ok(())) => {
             tracing::info!("stopped");
@@ -163,7 +165,7 @@ fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
 }
 
 /// Returns the exit status for a storage fault.
-fn of_fault(fault: Fault) -> Exit {
+fn fault_exit(fault: Fault) -> Exit {
     match fault {
         Fault::NoSpace => Exit::DiskFull,
         Fault::Damaged | Fault::Device => Exit::DiskFailed,
@@ -172,7 +174,7 @@ fn of_fault(fault: Fault) -> Exit {
 }
 
 #[expect(clippy::exit, reason = "destructors would write to the failed disk")]
-fn end_at_once(exit: Exit) -> ! {
+fn exit_immediately(exit: Exit) -> ! {
     std::process::exit(exit.code().into())
 }
 
@@ -186,7 +188,7 @@ fn limit_core_dumps(config: &Config) {
 }
 
 /// Raises the open file limit to the hard limit, because each partition needs at least one file.
-fn raise_open_files() {
+fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if limit.current != limit.maximum
@@ -204,7 +206,8 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
             let text = fs::read_to_string(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
-            let command = args::command().mut_subcommand("server", |server| file.below(server));
+            let command =
+                args::command().mut_subcommand("server", |server| file.apply_defaults(server));
             let matches = command.get_matches();
             let server = matches
                 .subcommand_matches("server")
@@ -219,7 +222,7 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
 
 /// Prints the result of a successful `--check`.
 fn report_valid() -> ExitCode {
-    let mut output = Output::new(args::format(), Colour::Never, Notes::Quiet);
+    let mut output = Output::new(args::detect_format(), Colour::Never, Notes::Quiet);
     let valid = serde_json::json!({ "valid": true });
     let printed = output.result(&valid, |_| "the settings are valid".to_owned());
     output.finish(printed.map(|()| Exit::Done).map_err(Into::into)).into()
@@ -228,9 +231,9 @@ fn report_valid() -> ExitCode {
 /// A handle for changing the log filter at runtime.
 type LogFilterHandle = reload::Handle<Targets, Registry>;
 
-/// Parses a log level or filter, and applies it on top of `QUIET`.
-fn targets(level: &str) -> Result<Targets, String> {
-    let filter = format!("{QUIET},{level}").parse::<Targets>();
+/// Parses a log level or filter, and applies it on top of `LIBRARY_LOG_FILTER`.
+fn parse_targets(level: &str) -> Result<Targets, String> {
+    let filter = format!("{LIBRARY_LOG_FILTER},{level}").parse::<Targets>();
     filter.map_err(|error| format!("log-level {level:?}: {error}"))
 }
 
@@ -255,28 +258,28 @@ async fn follow_settings(
             _ = changes.changed() => {}
             _ = hangup => {
                 server.reload_certificates();
-                read_again(live, file);
+                reload_config(live, file);
             }
         }
-        let now = changes.borrow_and_update().log_level.clone();
-        if now != level {
-            let reloaded = targets(&now).map(|targets| filter.reload(targets));
+        let current = changes.borrow_and_update().log_level.clone();
+        if current != level {
+            let reloaded = parse_targets(&current).map(|targets| filter.reload(targets));
             let done = matches!(reloaded, Ok(Ok(())));
-            tracing::info!(level = now, done, "the log level setting changed");
-            level = now;
+            tracing::info!(level = current, done, "the log level setting changed");
+            level = current;
         }
     }
 }
 
 /// Reloads the config file.
-fn read_again(live: &LiveConfig, file: Option<&Path>) {
+fn reload_config(live: &LiveConfig, file: Option<&Path>) {
     let Some(path) = file else {
         tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
     match configure(Config::default(), Some(path)) {
         Ok(config) => {
-            live.set_own(&config);
+            live.set_local(&config);
             let (file, live) = (path.display(), LIVE.join(", "));
             tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");
         }
@@ -287,21 +290,21 @@ fn read_again(live: &LiveConfig, file: Option<&Path>) {
 }
 
 /// Sets up logging to standard error.
-fn log(config: &Config) -> Result<LogFilterHandle, String> {
-    let (filter, handle) = reload::Layer::new(targets(&config.log_level)?);
-    let lines = fmt::layer().with_writer(io::stderr).with_ansi(coloured_stderr());
-    let lines = match config.log_format {
-        LogFormat::Text => lines.with_target(false).fmt_fields(escaped_fields()).boxed(),
-        LogFormat::Json => lines.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
+fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
+    let (filter, handle) = reload::Layer::new(parse_targets(&config.log_level)?);
+    let layer = fmt::layer().with_writer(io::stderr).with_ansi(is_stderr_coloured());
+    let layer = match config.log_format {
+        LogFormat::Text => layer.with_target(false).fmt_fields(escaped_fields()).boxed(),
+        LogFormat::Json => layer.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
     };
-    let set = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init();
+    let installed = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
     // This fails only if an embedding process has installed its own subscriber, which then stays in use.
-    drop(set);
+    drop(installed);
     Ok(handle)
 }
 
 /// Returns a future that resolves to the signal's name on SIGTERM or SIGINT.
-fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
+fn shutdown_signal() -> io::Result<impl Future<Output = &'static str>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
@@ -313,19 +316,19 @@ fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
 }
 
 /// Waits until standard input is closed.
-async fn closed_stdin() {
+async fn stdin_closed() {
     let mut stdin = tokio::io::stdin();
-    let mut unread = [0; 256];
-    while stdin.read(&mut unread).await.is_ok_and(|read| read > 0) {}
+    let mut buffer = [0; 256];
+    while stdin.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
 }
 
 /// Prints why the server cannot run, on one line, and returns `exit` as the exit code.
-fn refuse(why: &str, exit: Exit) -> ExitCode {
-    if args::format() == Format::Json {
+fn report_fatal(reason: &str, exit: Exit) -> ExitCode {
+    if args::detect_format() == Format::Json {
         let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
-        return output.finish(Err(crate::cli::failure::Failure::new(exit, why))).into();
+        return output.finish(Err(crate::cli::failure::Failure::new(exit, reason))).into();
     }
     // Ignore a write error, because there is nowhere to report it.
-    drop(writeln!(io::stderr(), "ottla server: {why}"));
+    drop(writeln!(io::stderr(), "ottla server: {reason}"));
     exit.into()
 }

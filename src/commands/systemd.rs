@@ -7,26 +7,26 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// Notifies systemd that the server is ready.
-pub(crate) fn ready() {
-    tell(NotifyState::Ready);
+pub(crate) fn notify_ready() {
+    send_state(NotifyState::Ready);
 }
 
 /// Notifies systemd that the server is shutting down.
-pub(crate) fn stopping() {
-    tell(NotifyState::Stopping);
+pub(crate) fn notify_stopping() {
+    send_state(NotifyState::Stopping);
 }
 
-fn tell(state: NotifyState<'_>) {
+fn send_state(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
         tracing::debug!(%error, "cannot notify systemd");
     }
 }
 
 /// Sends watchdog pings three times per watchdog timeout, so that systemd restarts a server that hangs.
-pub(crate) async fn keep_alive() -> Infallible {
-    let Some(within) = watchdog_enabled() else { return std::future::pending().await };
+pub(crate) async fn ping_watchdog() -> Infallible {
+    let Some(timeout) = watchdog_enabled() else { return std::future::pending().await };
     loop {
-        tell(NotifyState::Watchdog);
-        sleep((within / 3).max(Duration::from_millis(1))).await;
+        send_state(NotifyState::Watchdog);
+        sleep((timeout / 3).max(Duration::from_millis(1))).await;
     }
 }

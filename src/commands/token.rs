@@ -47,10 +47,10 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
-        TokenCommand::List => output.result(&client.users().await?, |users| table(users))?,
+        TokenCommand::List => output.result(&client.users().await?, |users| format_table(users))?,
         TokenCommand::Create(CreateArgs { user, name, expires }) => {
             let seconds = expires.map(|expires| expires.as_secs());
-            let token = client.make_token(&user, &name, seconds).await?;
+            let token = client.create_token(&user, &name, seconds).await?;
             // The token cannot be retrieved later, so print it even with `--quiet`.
             let row = serde_json::json!({ "user": user, "name": name, "token": token });
             output.result(&row, |_| format!("{user}:{token}"))?;
@@ -63,7 +63,7 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-fn table(users: &[UserView]) -> String {
+fn format_table(users: &[UserView]) -> String {
     let mut table = Table::new(["USER", "TOKEN", "EXPIRES"]);
     for user in users {
         for token in &user.tokens {
@@ -71,5 +71,5 @@ fn table(users: &[UserView]) -> String {
             table.row([user.name.clone(), token.name.clone(), expires]);
         }
     }
-    table.lines()
+    table.render()
 }

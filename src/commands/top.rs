@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Moves the cursor to the upper left corner and clears what is below (ECMA-48).
-const CLEAR: &str = "\x1b[H\x1b[J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Flags of `ottla top`.
 #[derive(Debug, Args)]
@@ -70,72 +70,79 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let mut before = (client.activity().await?, Instant::now());
+    let mut previous = (client.activity().await?, Instant::now());
     loop {
         sleep(args.interval).await;
-        let now = (client.activity().await?, Instant::now());
-        let elapsed = now.1.duration_since(before.1);
-        let mut rates = rates(&before.0, &now.0, elapsed, args.rows);
-        let answers = |id: u64| now.0.iter().any(|node| node.node == id);
-        let all = client.cluster().await?.brokers.into_iter().map(|broker| broker.id);
-        rates.silent = all.filter(|id| !answers(*id)).collect();
+        let current = (client.activity().await?, Instant::now());
+        let elapsed = current.1.duration_since(previous.1);
+        let mut rates = compute_rates(&previous.0, &current.0, elapsed, args.rows);
+        let has_responded = |id: u64| current.0.iter().any(|node| node.node == id);
+        let broker_ids = client.cluster().await?.brokers.into_iter().map(|broker| broker.id);
+        rates.silent = broker_ids.filter(|id| !has_responded(*id)).collect();
         if !args.once && output.format() == Format::Text {
-            output.bytes(CLEAR.as_bytes())?;
+            output.bytes(CLEAR_SCREEN.as_bytes())?;
         }
-        output.result(&rates, tables)?;
+        output.result(&rates, format_tables)?;
         output.flush()?;
         if args.once {
             return Ok(Exit::Done);
         }
-        before = now;
+        previous = current;
     }
 }
 
-fn per_second(before: u64, now: u64, elapsed: Duration) -> u64 {
+fn per_second(previous: u64, current: u64, elapsed: Duration) -> u64 {
     // A counter that decreased was reset by a restart.
-    whole_rate(now.checked_sub(before).unwrap_or(now), elapsed).0
+    whole_rate(current.checked_sub(previous).unwrap_or(current), elapsed).0
 }
 
-fn rates(before: &[NodeActivity], now: &[NodeActivity], elapsed: Duration, rows: usize) -> Rates {
-    let earlier = |node: u64| before.iter().find(|it| it.node == node);
-    let brokers = now.iter().map(|node| {
+fn compute_rates(
+    previous: &[NodeActivity],
+    current: &[NodeActivity],
+    elapsed: Duration,
+    rows: usize,
+) -> Rates {
+    let find_previous = |node: u64| previous.iter().find(|it| it.node == node);
+    let brokers = current.iter().map(|node| {
         // The last two samples are five seconds apart, whatever the interval is.
         let last = node.samples.last().copied().unwrap_or_default();
         let first = node.samples.iter().rev().nth(1).copied().unwrap_or(last);
-        broker(node.node, &first, &last)
+        broker_rates(node.node, &first, &last)
     });
     let brokers = brokers.collect();
     let mut topics: BTreeMap<&str, TopicRates> = BTreeMap::new();
-    for node in now {
+    for node in current {
         for topic in &node.topics {
-            let of_before = earlier(node.node).into_iter().flat_map(|it| &it.topics);
-            let was = of_before.into_iter().find(|it| it.topic == topic.topic).unwrap_or(topic);
+            let previous_topics = find_previous(node.node).into_iter().flat_map(|it| &it.topics);
+            let baseline =
+                previous_topics.into_iter().find(|it| it.topic == topic.topic).unwrap_or(topic);
             let rate =
-                |read: fn(&TopicActivity) -> u64| per_second(read(was), read(topic), elapsed);
-            let all = topics.entry(&topic.topic).or_insert_with(|| TopicRates {
+                |read: fn(&TopicActivity) -> u64| per_second(read(baseline), read(topic), elapsed);
+            let totals = topics.entry(&topic.topic).or_insert_with(|| TopicRates {
                 topic: topic.topic.clone(),
                 log_bytes: 0,
                 produced_records_per_second: 0,
                 produced_bytes_per_second: 0,
                 fetched_bytes_per_second: 0,
             });
-            all.log_bytes += topic.log_bytes;
-            all.produced_records_per_second += rate(|it| it.produced_records);
-            all.produced_bytes_per_second += rate(|it| it.produced_bytes);
-            all.fetched_bytes_per_second += rate(|it| it.fetched_bytes);
+            totals.log_bytes += topic.log_bytes;
+            totals.produced_records_per_second += rate(|it| it.produced_records);
+            totals.produced_bytes_per_second += rate(|it| it.produced_bytes);
+            totals.fetched_bytes_per_second += rate(|it| it.fetched_bytes);
         }
     }
     let mut topics: Vec<TopicRates> = topics.into_values().collect();
     let traffic = |it: &TopicRates| it.produced_bytes_per_second + it.fetched_bytes_per_second;
     topics.sort_by_key(|it| std::cmp::Reverse(traffic(it)));
     topics.truncate(rows);
-    let mut groups: Vec<GroupLagView> = now.iter().flat_map(|node| node.groups.clone()).collect();
+    let mut groups: Vec<GroupLagView> =
+        current.iter().flat_map(|node| node.groups.clone()).collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.lag_records));
     groups.truncate(rows);
     Rates { brokers, silent: Vec::new(), topics, groups }
 }
 
-fn broker(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerRates {
+fn broker_rates(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerRates {
     let ms = u64::try_from(last.at_ms - first.at_ms).unwrap_or(0).max(1);
     let elapsed = Duration::from_millis(ms);
     let rate = |read: fn(&ActivitySample) -> u64| per_second(read(first), read(last), elapsed);
@@ -152,7 +159,7 @@ fn broker(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerR
     }
 }
 
-fn tables(rates: &Rates) -> String {
+fn format_tables(rates: &Rates) -> String {
     let mut brokers = Table::new([
         "BROKER",
         "CPU",
@@ -163,7 +170,7 @@ fn tables(rates: &Rates) -> String {
         "IN/S",
         "OUT/S",
     ])
-    .numbers([1, 2, 3, 4, 5, 6, 7]);
+    .right_align([1, 2, 3, 4, 5, 6, 7]);
     for it in &rates.brokers {
         brokers.row([
             it.broker.to_string(),
@@ -177,7 +184,7 @@ fn tables(rates: &Rates) -> String {
         ]);
     }
     let mut topics =
-        Table::new(["TOPIC", "ON DISK", "RECORDS/S", "IN/S", "OUT/S"]).numbers([1, 2, 3, 4]);
+        Table::new(["TOPIC", "ON DISK", "RECORDS/S", "IN/S", "OUT/S"]).right_align([1, 2, 3, 4]);
     for it in &rates.topics {
         topics.row([
             it.topic.clone(),
@@ -188,7 +195,7 @@ fn tables(rates: &Rates) -> String {
         ]);
     }
     let mut groups =
-        Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "LAG TIME"]).numbers([2, 3, 4]);
+        Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "LAG TIME"]).right_align([2, 3, 4]);
     for it in &rates.groups {
         groups.row([
             it.group.clone(),
@@ -199,8 +206,8 @@ fn tables(rates: &Rates) -> String {
         ]);
     }
     let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not respond"));
-    let brokers = brokers.lines() + &silent.collect::<String>();
-    [brokers, topics.lines(), groups.lines()].join("\n\n")
+    let brokers = brokers.render() + &silent.collect::<String>();
+    [brokers, topics.render(), groups.render()].join("\n\n")
 }
 
 #[cfg(test)]
@@ -231,14 +238,14 @@ mod tests {
     #[test]
     fn rates_are_differences_over_time_and_the_busiest_come_first() {
         let mut rates =
-            rates(&[activity(5000, 10)], &[activity(9000, 210)], Duration::from_secs(2), 1);
+            compute_rates(&[activity(5000, 10)], &[activity(9000, 210)], Duration::from_secs(2), 1);
         assert_eq!(rates.brokers[0].produced_records_per_second, 100);
         assert_eq!(rates.brokers[0].cpu_percent, 50);
         assert_eq!((rates.topics.len(), rates.topics[0].topic.as_str()), (1, "busy"));
         assert_eq!(rates.topics[0].produced_records_per_second, 100);
-        assert!(tables(&rates).contains("busy"));
+        assert!(format_tables(&rates).contains("busy"));
         rates.silent = vec![3];
-        assert!(tables(&rates).contains("\nbroker 3 does not respond\n"));
+        assert!(format_tables(&rates).contains("\nbroker 3 does not respond\n"));
         assert_eq!(per_second(100, 40, Duration::from_secs(2)), 20, "the counter was reset");
     }
 }

@@ -7,7 +7,7 @@ use crate::cli::table::Table;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use clap::{Args, Subcommand, ValueEnum};
-use client::{AccessDecision, AccessRule, Client, UserWanted};
+use client::{AccessDecision, AccessRule, Client, UserUpdate};
 use protocol::api::UserView;
 use server::security::rule::CLUSTER;
 use server::security::{Operation, ResourceKind, Rule, UserName};
@@ -54,18 +54,18 @@ pub(crate) struct SetArgs {
 
 impl SetArgs {
     /// Builds the request from the flags and a password that was generated or read from a file.
-    fn wanted(&self, password: Option<String>) -> UserWanted {
+    fn to_request(&self, password: Option<String>) -> UserUpdate {
         let split = |roles: &String| {
             roles.split(',').filter(|role| !role.is_empty()).map(str::to_owned).collect()
         };
-        UserWanted { password, admin: self.admin, roles: self.roles.as_ref().map(split) }
+        UserUpdate { password, admin: self.admin, roles: self.roles.as_ref().map(split) }
     }
 
-    async fn apply(&self, wanted: &UserWanted, client: &Client) -> Result<(), client::Error> {
+    async fn apply(&self, request: &UserUpdate, client: &Client) -> Result<(), client::Error> {
         if self.no_password {
-            client.set_user_without_password(&self.name, wanted).await
+            client.set_user_without_password(&self.name, request).await
         } else {
-            client.set_user(&self.name, wanted).await
+            client.set_user(&self.name, request).await
         }
     }
 }
@@ -143,21 +143,21 @@ pub(crate) struct CheckArgs {
 
 impl AclResourceArgs {
     /// Returns the resource kind, the resource name, and whether the name is a prefix.
-    fn named(&self) -> (ResourceKind, String, bool) {
+    fn resource(&self) -> (ResourceKind, String, bool) {
         let (kind, name) = match (&self.topic, &self.group) {
             (Some(topic), _) => (ResourceKind::Topic, topic),
             (None, Some(group)) => (ResourceKind::Group, group),
             (None, None) => return (ResourceKind::Cluster, CLUSTER.to_owned(), false),
         };
-        match name.strip_suffix('*').filter(|start| !start.is_empty()) {
-            Some(start) => (kind, start.to_owned(), true),
+        match name.strip_suffix('*').filter(|prefix| !prefix.is_empty()) {
+            Some(prefix) => (kind, prefix.to_owned(), true),
             None => (kind, name.clone(), false),
         }
     }
 }
 
 /// Returns the name of an enum value, which is the same on the command line and in JSON.
-fn word(value: &impl ValueEnum) -> String {
+fn value_name(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
@@ -178,23 +178,23 @@ pub(crate) fn user_name(argument: &str) -> &str {
 }
 
 /// Rejects an ACL that the cluster would reject, without contacting it.
-pub(crate) fn check_rule(rule: &AccessRule) -> Result<(), Failure> {
+pub(crate) fn validate_acl(rule: &AccessRule) -> Result<(), Failure> {
     let parsed = serde_json::to_value(rule).and_then(serde_json::from_value::<Rule>);
     let checked = parsed
         .map_err(|error| error.to_string())
         .and_then(|parsed| parsed.check().map_err(|error| error.message));
-    checked.map_err(|why| Failure::new(Exit::Usage, format!("{}: {why}", sentence(rule))))
+    checked.map_err(|reason| Failure::new(Exit::Usage, format!("{}: {reason}", format_acl(rule))))
 }
 
 impl RuleArgs {
-    fn rule(&self, permission: Permission) -> AccessRule {
-        let (kind, name, is_prefix) = self.what.named();
+    fn to_acl(&self, permission: Permission) -> AccessRule {
+        let (kind, name, is_prefix) = self.what.resource();
         AccessRule {
             principal: principal(&self.user),
             host: self.host.clone(),
-            permission: word(&permission),
-            operation: word(&self.operation),
-            resource: word(&kind),
+            permission: value_name(&permission),
+            operation: value_name(&self.operation),
+            resource: value_name(&kind),
             name,
             is_prefix,
         }
@@ -202,7 +202,7 @@ impl RuleArgs {
 }
 
 /// Runs `ottla user`.
-pub(crate) async fn users(
+pub(crate) async fn run_user(
     command: UserCommand,
     client: &Client,
     output: &mut Output,
@@ -211,8 +211,9 @@ pub(crate) async fn users(
         UserCommand::List => output.result(&client.users().await?, |users| user_table(users))?,
         UserCommand::Create(args) => create(args, client, output).await?,
         UserCommand::Alter(args) => {
-            let wanted = args.wanted(args.password_file.as_deref().map(read_password).transpose()?);
-            if wanted == UserWanted::default() && !args.no_password {
+            let request =
+                args.to_request(args.password_file.as_deref().map(read_password).transpose()?);
+            if request == UserUpdate::default() && !args.no_password {
                 let message = "nothing to change: pass --password-file, --no-password, --admin=BOOL or --roles";
                 return Err(Failure::new(Exit::Usage, message));
             }
@@ -220,7 +221,7 @@ pub(crate) async fn users(
             if args.no_password && !client.users().await?.iter().any(|user| user.name == *name) {
                 return Err(Failure::new(Exit::NotFound, format!("there is no user {name}")));
             }
-            args.apply(&wanted, client).await?;
+            args.apply(&request, client).await?;
             output
                 .done(&serde_json::json!({ "user": name }), |_| format!("updated user {name}"))?;
         }
@@ -249,12 +250,12 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
         let failure = Failure::new(Exit::Conflict, format!("user {name} already exists"));
         return Err(failure.hint("change an existing user with `ottla user alter`"));
     }
-    let given = args.password_file.as_deref().map(read_password).transpose()?;
-    let made =
-        (given.is_none() && !args.no_password).then(|| BASE64.encode(rand::random::<[u8; 24]>()));
-    let wanted = args.wanted(given.or_else(|| made.clone()));
-    args.apply(&wanted, client).await?;
-    match made {
+    let provided = args.password_file.as_deref().map(read_password).transpose()?;
+    let generated = (provided.is_none() && !args.no_password)
+        .then(|| BASE64.encode(rand::random::<[u8; 24]>()));
+    let request = args.to_request(provided.or_else(|| generated.clone()));
+    args.apply(&request, client).await?;
+    match generated {
         // The password cannot be retrieved later, so print it even with `--quiet`.
         Some(password) => {
             let row = serde_json::json!({ "user": name, "password": password });
@@ -279,55 +280,58 @@ fn read_password(path: &Path) -> Result<String, Failure> {
 }
 
 /// Runs `ottla acl`.
-pub(crate) async fn rules(
+pub(crate) async fn run_acl(
     command: AclCommand,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
         AclCommand::List => {
-            output.result(&client.access_rules().await?, |rules| rule_table(rules))?;
+            output.result(&client.access_rules().await?, |rules| acl_table(rules))?;
         }
-        AclCommand::Allow(args) => add(&args.rule(Permission::Allow), client, output).await?,
-        AclCommand::Deny(args) => add(&args.rule(Permission::Deny), client, output).await?,
+        AclCommand::Allow(args) => add_acl(&args.to_acl(Permission::Allow), client, output).await?,
+        AclCommand::Deny(args) => add_acl(&args.to_acl(Permission::Deny), client, output).await?,
         AclCommand::Remove { permission, rule } => {
-            let rule = rule.rule(permission);
+            let rule = rule.to_acl(permission);
             if !client.access_rules().await?.contains(&rule) {
                 let failure = Failure::new(Exit::NotFound, "there is no such ACL");
                 return Err(failure.hint("`ottla acl list` shows the existing ACLs"));
             }
             client.change_access_rules(&[], std::slice::from_ref(&rule)).await?;
-            output.deleted(&[&sentence(&rule)])?;
+            output.deleted(&[&format_acl(&rule)])?;
         }
-        AclCommand::Check(CheckArgs { user, operation, what }) => {
-            let (kind, name, _) = what.named();
-            let resource = (&*word(&kind), &*name);
+        AclCommand::Check(CheckArgs { user, operation, what: resource_args }) => {
+            let (kind, name, _) = resource_args.resource();
+            let resource = (&*value_name(&kind), &*name);
             let user = UserName::referenced(user_name(&user))
                 .map_err(|error| Failure::new(Exit::Usage, error.message))?;
-            let decision = client.check_access(user.as_str(), &word(&operation), resource).await?;
-            output.result(&decision, why)?;
+            let decision =
+                client.check_access(user.as_str(), &value_name(&operation), resource).await?;
+            output.result(&decision, format_decision)?;
         }
     }
     Ok(Exit::Done)
 }
 
-async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<(), Failure> {
-    check_rule(rule)?;
+async fn add_acl(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    validate_acl(rule)?;
     client.change_access_rules(std::slice::from_ref(rule), &[]).await?;
-    let names = client.users().await?;
+    let users = client.users().await?;
     match rule.principal.split_once(':') {
-        Some(("User", user)) if names.iter().any(|it| it.name == user && it.admin) => {
+        Some(("User", user)) if users.iter().any(|it| it.name == user && it.admin) => {
             let hint = format!("ottla user alter {user} --admin=false");
             output
                 .note(format!("ACLs do not apply to {user} while it is an administrator: {hint}"));
         }
         Some(("User", user))
-            if UserName::new(user).is_ok() && !names.iter().any(|it| it.name == user) =>
+            if UserName::new(user).is_ok() && !users.iter().any(|it| it.name == user) =>
         {
             let hint = format!("ottla user create {user}");
             output.note(format!("there is no user {user} with a password yet: {hint}"));
         }
-        Some(("Role", name)) if !names.iter().any(|it| it.roles.iter().any(|its| its == name)) => {
+        Some(("Role", name))
+            if !users.iter().any(|it| it.roles.iter().any(|role| role == name)) =>
+        {
             let hint = format!("ottla user alter NAME --roles {name}");
             output.note(format!("no user has the role {name} yet: {hint}"));
         }
@@ -337,42 +341,42 @@ async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<
         let name = &rule.name;
         output.note(format!("this prefix also matches names such as {name}x: end it with a dash or a dot to avoid that"));
     }
-    output.done(rule, sentence)?;
+    output.done(rule, format_acl)?;
     Ok(())
 }
 
-fn sentence(rule: &AccessRule) -> String {
+fn format_acl(rule: &AccessRule) -> String {
     let AccessRule { principal, host, permission, operation, resource, name, is_prefix } = rule;
     let star = if *is_prefix { "*" } else { "" };
     let from = if host == "*" { String::new() } else { format!(" from {host}") };
     format!("{permission} {principal} {operation} on {resource} {name}{star}{from}")
 }
 
-fn why(decision: &AccessDecision) -> String {
-    let word = if decision.allowed { "allowed" } else { "denied" };
+fn format_decision(decision: &AccessDecision) -> String {
+    let verdict = if decision.allowed { "allowed" } else { "denied" };
     if decision.by == "administrator" {
-        return format!("{word}: the user is an administrator");
+        return format!("{verdict}: the user is an administrator");
     }
     if decision.rules.is_empty() {
-        return format!("{word}: no ACL allows it");
+        return format!("{verdict}: no ACL allows it");
     }
-    let rules: Vec<String> = decision.rules.iter().map(sentence).collect();
-    format!("{word} by\n  {}", rules.join("\n  "))
+    let rules: Vec<String> = decision.rules.iter().map(format_acl).collect();
+    format!("{verdict} by\n  {}", rules.join("\n  "))
 }
 
 fn user_table(users: &[UserView]) -> String {
     let mut table = Table::new(["USER", "ADMIN", "PASSWORD", "ROLES", "TOKENS"]);
     for user in users {
-        let yes = |is: bool| if is { "yes" } else { "-" }.to_owned();
+        let yes_or_dash = |flag: bool| if flag { "yes" } else { "-" }.to_owned();
         let roles = if user.roles.is_empty() { "-".to_owned() } else { user.roles.join(",") };
-        let has_password = yes(!user.mechanisms.is_empty());
+        let has_password = yes_or_dash(!user.mechanisms.is_empty());
         let tokens = user.tokens.len().to_string();
-        table.row([user.name.clone(), yes(user.admin), has_password, roles, tokens]);
+        table.row([user.name.clone(), yes_or_dash(user.admin), has_password, roles, tokens]);
     }
-    table.lines()
+    table.render()
 }
 
-fn rule_table(rules: &[AccessRule]) -> String {
+fn acl_table(rules: &[AccessRule]) -> String {
     let mut table =
         Table::new(["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "RESOURCE", "NAME"]);
     for rule in rules {
@@ -386,5 +390,5 @@ fn rule_table(rules: &[AccessRule]) -> String {
             format!("{}{star}", rule.name),
         ]);
     }
-    table.lines()
+    table.render()
 }

@@ -66,7 +66,7 @@ impl Broker {
 
     /// Waits until the cluster rejects this node, and returns the reason.
     pub async fn refused(&self) -> String {
-        self.inner.cluster().refused().await
+        self.inner.cluster().await_rejection().await
     }
 
     /// Returns the current metrics of this node.
@@ -209,10 +209,10 @@ impl Broker {
     /// Renews a member's session and returns its assignment.
     pub async fn heartbeat(
         &self,
-        beat: Heartbeat,
+        heartbeat: Heartbeat,
         deadline: Instant,
     ) -> Result<MemberAssignment, Error> {
-        self.inner.groups().heartbeat(beat, deadline).await
+        self.inner.groups().heartbeat(heartbeat, deadline).await
     }
 
     /// Replaces the subscription of a member.

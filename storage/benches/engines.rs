@@ -44,19 +44,19 @@ const RUN_TIME_MAX: Duration = Duration::from_millis(700);
 /// The amount of memory that is touched before each repetition.
 const WARM_BYTES: usize = 256 << 20;
 
-struct Cell {
+struct Case {
     logs: usize,
     entry_bytes: usize,
     entries_per_barrier: usize,
 }
 
-const CELLS: [Cell; 6] = [
-    Cell { logs: 1, entry_bytes: 64 << 10, entries_per_barrier: 1 },
-    Cell { logs: 1, entry_bytes: 64 << 10, entries_per_barrier: 16 },
-    Cell { logs: 16, entry_bytes: 64 << 10, entries_per_barrier: 16 },
-    Cell { logs: 1, entry_bytes: 1 << 10, entries_per_barrier: 1 },
-    Cell { logs: 1, entry_bytes: 1 << 10, entries_per_barrier: 1024 },
-    Cell { logs: 16, entry_bytes: 1 << 10, entries_per_barrier: 1024 },
+const CASES: [Case; 6] = [
+    Case { logs: 1, entry_bytes: 64 << 10, entries_per_barrier: 1 },
+    Case { logs: 1, entry_bytes: 64 << 10, entries_per_barrier: 16 },
+    Case { logs: 16, entry_bytes: 64 << 10, entries_per_barrier: 16 },
+    Case { logs: 1, entry_bytes: 1 << 10, entries_per_barrier: 1 },
+    Case { logs: 1, entry_bytes: 1 << 10, entries_per_barrier: 1024 },
+    Case { logs: 16, entry_bytes: 1 << 10, entries_per_barrier: 1024 },
 ];
 
 /// Opens an engine under an empty directory.
@@ -84,10 +84,11 @@ fn main() -> io::Result<()> {
         write!(out, " {:>13} {:>6}", format!("{name} MB/s"), "of raw")?;
     }
     writeln!(out)?;
-    for cell in CELLS {
-        let (raw, engines) = measure(&cell, &root);
-        let group_bytes = cell.entry_bytes * cell.entries_per_barrier;
-        let (logs, entry, barrier) = (cell.logs, size(cell.entry_bytes), size(group_bytes));
+    for case in CASES {
+        let (raw, engines) = measure(&case, &root);
+        let group_bytes = case.entry_bytes * case.entries_per_barrier;
+        let (logs, entry, barrier) =
+            (case.logs, format_size(case.entry_bytes), format_size(group_bytes));
         write!(out, "{logs:>5} {entry:>9} {barrier:>8} {:>10.0}", median(&raw))?;
         for speeds in engines {
             // Compute the ratio per repetition, because adjacent runs see similar disk conditions.
@@ -102,42 +103,42 @@ fn main() -> io::Result<()> {
 }
 
 /// Returns the throughput in MB/s of the raw file and of each engine, with one value per repetition.
-fn measure(cell: &Cell, root: &Path) -> (Vec<f64>, Vec<Vec<f64>>) {
-    let payload = incompressible(cell.entry_bytes);
+fn measure(case: &Case, root: &Path) -> (Vec<f64>, Vec<Vec<f64>>) {
+    let payload = incompressible(case.entry_bytes);
     let (mut raw, mut engines) = (Vec::new(), vec![Vec::new(); ENGINES.len()]);
     for _ in 0..REPETITIONS {
-        warm();
+        warm_memory();
         let dir = tempfile::tempdir_in(root).unwrap();
-        raw.push(run_raw(cell, &payload, dir.path()));
+        raw.push(run_raw(case, &payload, dir.path()));
         for ((_, open), speeds) in ENGINES.iter().zip(&mut engines) {
             let dir = tempfile::tempdir_in(root).unwrap();
-            speeds.push(run_engine(cell, &payload, &*open(dir.path())));
+            speeds.push(run_engine(case, &payload, &*open(dir.path())));
         }
     }
     (raw, engines)
 }
 
-fn run_raw(cell: &Cell, payload: &Bytes, dir: &Path) -> f64 {
+fn run_raw(case: &Case, payload: &Bytes, dir: &Path) -> f64 {
     let file = File::options().create_new(true).write(true).open(dir.join("raw")).unwrap();
-    let group = payload.repeat(cell.entries_per_barrier);
-    let mut at = 0;
-    timed(group.len(), || {
-        file.write_all_at(&group, at).unwrap();
+    let group = payload.repeat(case.entries_per_barrier);
+    let mut position = 0;
+    measure_throughput(group.len(), || {
+        file.write_all_at(&group, position).unwrap();
         file.sync_data().unwrap();
-        at += group.len() as u64;
+        position += group.len() as u64;
     })
 }
 
-fn run_engine(cell: &Cell, payload: &Bytes, engine: &dyn Engine) -> f64 {
+fn run_engine(case: &Case, payload: &Bytes, engine: &dyn Engine) -> f64 {
     let mut logs: Vec<BenchLog> =
-        (0..cell.logs).map(|group| BenchLog::create(engine, group as u64)).collect();
-    let mut turn = 0;
-    timed(cell.entry_bytes * cell.entries_per_barrier, || {
-        for _ in 0..cell.entries_per_barrier {
-            logs[turn % cell.logs].pending.push(payload.clone());
-            turn += 1;
+        (0..case.logs).map(|group| BenchLog::create(engine, group as u64)).collect();
+    let mut next_log = 0;
+    measure_throughput(case.entry_bytes * case.entries_per_barrier, || {
+        for _ in 0..case.entries_per_barrier {
+            logs[next_log % case.logs].pending.push(payload.clone());
+            next_log += 1;
         }
-        let mut dirty = Vec::with_capacity(cell.logs);
+        let mut dirty = Vec::with_capacity(case.logs);
         for log in logs.iter_mut().filter(|log| !log.pending.is_empty()) {
             dirty.push(log.write(engine));
         }
@@ -145,12 +146,12 @@ fn run_engine(cell: &Cell, payload: &Bytes, engine: &dyn Engine) -> f64 {
     })
 }
 
-/// Calls `group` until the byte limit or the time limit is reached, and returns the throughput in MB/s.
-fn timed(group_bytes: usize, mut group: impl FnMut()) -> f64 {
+/// Calls `write_group` until the byte limit or the time limit is reached, and returns the throughput in MB/s.
+fn measure_throughput(group_bytes: usize, mut write_group: impl FnMut()) -> f64 {
     let start = Instant::now();
     let mut bytes = 0;
     while bytes < RUN_BYTES_MAX && start.elapsed() < RUN_TIME_MAX {
-        group();
+        write_group();
         bytes += group_bytes;
     }
     bytes as f64 / 1e6 / start.elapsed().as_secs_f64()
@@ -207,7 +208,7 @@ fn incompressible(len: usize) -> Bytes {
 }
 
 /// Touches free memory, so that its pages are resident before the measurement.
-fn warm() {
+fn warm_memory() {
     let mut memory = vec![0_u8; WARM_BYTES];
     memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
     std::hint::black_box(&memory);
@@ -219,6 +220,6 @@ fn median(values: &[f64]) -> f64 {
     sorted[sorted.len() / 2]
 }
 
-fn size(bytes: usize) -> String {
+fn format_size(bytes: usize) -> String {
     if bytes >= 1 << 20 { format!("{} MiB", bytes >> 20) } else { format!("{} KiB", bytes >> 10) }
 }

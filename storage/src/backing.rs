@@ -15,7 +15,7 @@ pub(crate) struct SharedLogResources {
     pub(crate) state: State,
     pub(crate) queue: Queue,
     /// The driver that runs commit cycles when there is no commit thread.
-    pub(crate) stepped: OnceLock<Weak<ManualCommitDriver>>,
+    pub(crate) manual_driver: OnceLock<Weak<ManualCommitDriver>>,
     pub(crate) totals: Totals,
     pub(crate) clock: Clock,
     /// The memory budget shared by the tail caches of all logs.
@@ -43,7 +43,7 @@ impl SharedLogResources {
             engine,
             state,
             queue: Queue::default(),
-            stepped: OnceLock::new(),
+            manual_driver: OnceLock::new(),
             totals: Totals::default(),
             clock: Clock::default(),
             budget: Arc::new(TailCacheBudget::new(cache_bytes)),
@@ -55,9 +55,9 @@ impl SharedLogResources {
     }
 
     /// Records the failure that prevents the node from committing. Only the first failure is kept.
-    pub(crate) fn fail(&self, fault: Fault, why: String) {
-        if self.failure.set((fault, why)).is_ok() {
-            self.totals.fault(fault);
+    pub(crate) fn fail(&self, fault: Fault, reason: String) {
+        if self.failure.set((fault, reason)).is_ok() {
+            self.totals.record_fault(fault);
         }
     }
 
@@ -68,33 +68,33 @@ impl SharedLogResources {
 
     /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on a
     /// commit.
-    pub(crate) fn work_off(&self) {
-        if let Some(stepped) = self.stepped.get().and_then(Weak::upgrade) {
-            stepped.work_off();
+    pub(crate) fn run_pending(&self) {
+        if let Some(driver) = self.manual_driver.get().and_then(Weak::upgrade) {
+            driver.run_pending();
         }
     }
 
     /// Waits until the queue has capacity for `bytes` more bytes. See [`Queue::reserve`].
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
         if self.queue.is_full_for(bytes) {
-            self.work_off();
+            self.run_pending();
         }
         self.queue.reserve(bytes)
     }
 
     pub(crate) fn check(&self) -> io::Result<()> {
-        self.failure().map_or(Ok(()), |(fault, why)| Err(fault.error(why)))
+        self.failure().map_or(Ok(()), |(fault, reason)| Err(fault.error(reason)))
     }
 
     /// Returns a snapshot of the counters and gauges.
     pub(crate) fn counters(&self) -> Counters {
-        let (depth, bytes) = self.queue.load();
+        let (depth, bytes) = self.queue.depth_and_bytes();
         Counters {
             queue_depth: depth,
             queue_bytes: bytes,
             cache_bytes: u64::try_from(self.budget.used()).unwrap_or(u64::MAX),
             open_segments: self.engine.open_files(),
-            ..self.totals.read()
+            ..self.totals.snapshot()
         }
     }
 }
@@ -112,6 +112,6 @@ pub(crate) fn group_key(group: GroupId) -> [u8; 8] {
 }
 
 /// Prefixes `error` with the name of the log that it concerns.
-pub(crate) fn about(name: &str, error: &io::Error) -> io::Error {
-    fault::named(error, format!("log of {name}: {error}"))
+pub(crate) fn with_log_name(name: &str, error: &io::Error) -> io::Error {
+    fault::with_message(error, format!("log of {name}: {error}"))
 }

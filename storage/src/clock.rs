@@ -13,8 +13,8 @@ impl Clock {
     /// Returns the current time in milliseconds since the Unix epoch.
     #[expect(clippy::disallowed_methods, reason = "nothing that replicas agree on depends on it")]
     pub fn now_ms(&self) -> i64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX);
         now.saturating_add(self.skew_ms.load(Ordering::Relaxed))
     }
 

@@ -46,7 +46,7 @@ pub fn version_of(bytes: &[u8]) -> u8 {
 /// Decodes a value written by [`encode`] or [`encode_versioned`]. Fails with `InvalidData` and the reason if the bytes
 /// are invalid.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let body = match bytes {
         [FORMAT_BINCODE_2, body @ ..] | [FORMAT_VERSIONED, _, body @ ..] => Some(body),
         _ => None,

@@ -52,9 +52,9 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    pub(crate) fn fault(&self, fault: Fault) {
-        for (of, count) in Fault::ALL.iter().zip(&self.faults) {
-            if *of == fault {
+    pub(crate) fn record_fault(&self, fault: Fault) {
+        for (kind, count) in Fault::ALL.iter().zip(&self.faults) {
+            if *kind == fault {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -64,37 +64,37 @@ impl Totals {
         self.faults.iter().any(|count| count.load(Ordering::Relaxed) > 0)
     }
 
-    pub(crate) fn cycle(&self) {
+    pub(crate) fn record_cycle(&self) {
         self.group_commits.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn wrote(&self, entries: u64, bytes: u64) {
+    pub(crate) fn record_write(&self, entries: u64, bytes: u64) {
         self.entries.fetch_add(entries, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn scrubbed(&self, bytes: u64) {
+    pub(crate) fn record_scrub(&self, bytes: u64) {
         self.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn barrier(&self, took: Duration) {
+    pub(crate) fn record_barrier(&self, elapsed: Duration) {
         self.barriers.fetch_add(1, Ordering::Relaxed);
-        self.waited(took);
+        self.record_flush(elapsed);
     }
 
-    pub(crate) fn voted(&self, votes: u64, took: Duration) {
+    pub(crate) fn record_votes(&self, votes: u64, elapsed: Duration) {
         self.votes.fetch_add(votes, Ordering::Relaxed);
-        self.waited(took);
+        self.record_flush(elapsed);
     }
 
-    fn waited(&self, took: Duration) {
-        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.flushes.note(took);
+    fn record_flush(&self, elapsed: Duration) {
+        let ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        self.flushes.record(elapsed);
         self.barrier_ns_max.fetch_max(ns, Ordering::Relaxed);
     }
 
     /// Returns a snapshot of the totals. The caller fills in the gauges.
-    pub(crate) fn read(&self) -> Counters {
+    pub(crate) fn snapshot(&self) -> Counters {
         let load = |total: &AtomicU64| total.load(Ordering::Relaxed);
         Counters {
             barriers: load(&self.barriers),

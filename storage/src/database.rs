@@ -7,7 +7,7 @@
 //! [`ROW_BYTES_MAX`].
 //!
 //! A failed flush is permanent. After `fsync` reports an error, the kernel may have dropped the dirty pages, and a
-//! retry would falsely succeed. sled cannot retry a write either, so [`AHEAD_BYTES`] are always preallocated beyond the
+//! retry would falsely succeed. sled cannot retry a write either, so [`PREALLOCATE_BYTES`] are always preallocated beyond the
 //! end of its file. As a result, sled does not fail immediately when other files fill the disk.
 
 use crate::{MemoryPart, fault, planted};
@@ -24,7 +24,7 @@ pub(crate) const ROW_BYTES_MAX: usize = 4096;
 /// The capacity of sled's page cache.
 const CACHE_BYTES: u64 = 64 << 20;
 /// The space preallocated beyond the end of the data file: two of sled's segments.
-const AHEAD_BYTES: u64 = 1 << 20;
+const PREALLOCATE_BYTES: u64 = 1 << 20;
 /// The name sled gives its data file.
 const DATA_FILE: &str = "db";
 
@@ -37,7 +37,7 @@ pub(crate) struct Database {
     sled: sled::Db,
     file: DataFile,
     /// The length of the data file at the last preallocation.
-    ahead_of: AtomicU64,
+    preallocated_at_len: AtomicU64,
     flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
@@ -50,12 +50,12 @@ pub(crate) struct Database {
 struct DataFile {
     file: File,
     /// Whether a sled handle was leaked, so that sled never releases the lock.
-    is_kept: bool,
+    is_leaked: bool,
 }
 
 impl Drop for DataFile {
     fn drop(&mut self) {
-        if self.is_kept {
+        if self.is_leaked {
             return;
         }
         if let Err(error) = flock(&self.file, FlockOperation::LockExclusive) {
@@ -70,7 +70,7 @@ impl Drop for Database {
     fn drop(&mut self) {
         let flushes = self.flushes.get_mut();
         if flushes.failure.is_some() || fdatasync(&self.file.file).is_err() {
-            self.file.is_kept = true;
+            self.file.is_leaked = true;
             Box::leak(Box::new(self.sled.clone()));
         }
     }
@@ -79,8 +79,8 @@ impl Drop for Database {
 /// The state that lets concurrent callers share flushes. Any flush that starts after a caller's writes covers them.
 #[derive(Default)]
 struct SharedFlushState {
-    begun: u64,
-    ended: u64,
+    started: u64,
+    completed: u64,
     running: bool,
     failure: Option<io::Error>,
 }
@@ -91,8 +91,9 @@ impl Database {
     /// # Errors
     /// Errors include the directory. A panic in sled caused by a corrupt file is also returned as an error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let named = |error: io::Error| fault::named(&error, format!("{}: {error}", dir.display()));
-        std::fs::create_dir_all(dir).map_err(named)?;
+        let with_path =
+            |error: io::Error| fault::with_message(&error, format!("{}: {error}", dir.display()));
+        std::fs::create_dir_all(dir).map_err(with_path)?;
         // Opened before sled writes anything: a descriptor may miss a writeback error from before it was opened.
         let file = File::options()
             .read(true)
@@ -100,39 +101,39 @@ impl Database {
             .create(true)
             .truncate(false)
             .open(dir.join(DATA_FILE))
-            .map_err(named)?;
+            .map_err(with_path)?;
         let config = sled::Config::new()
             .path(dir)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .print_profile_on_drop(false);
         let sled = catch_unwind(AssertUnwindSafe(|| config.open()))
-            .map_err(|panic| named(damaged(panic.as_ref())))?
-            .map_err(|error| named(from_sled(error)))?;
-        sync_tree(dir).map_err(named)?;
-        let file = DataFile { file, is_kept: false };
+            .map_err(|panic| with_path(panic_to_error(panic.as_ref())))?
+            .map_err(|error| with_path(from_sled(error)))?;
+        sync_tree(dir).map_err(with_path)?;
+        let file = DataFile { file, is_leaked: false };
         let database = Self {
             dir: dir.to_path_buf(),
             sled,
             file,
-            ahead_of: AtomicU64::new(0),
+            preallocated_at_len: AtomicU64::new(0),
             flushes: Mutex::default(),
             flushed: Condvar::new(),
             device_flushes: AtomicU64::new(0),
             after_flush: Mutex::new(None),
         };
-        database.take_ahead();
+        database.preallocate();
         Ok(database)
     }
 
     /// Preallocates space beyond the end of the data file, if its length has changed since the last call.
-    fn take_ahead(&self) {
-        let Ok(len) = self.file.file.metadata().map(|found| found.len()) else { return };
-        if self.ahead_of.swap(len, Ordering::Relaxed) == len {
+    fn preallocate(&self) {
+        let Ok(len) = self.file.file.metadata().map(|metadata| metadata.len()) else { return };
+        if self.preallocated_at_len.swap(len, Ordering::Relaxed) == len {
             return;
         }
-        let taken = fallocate(&self.file.file, FallocateFlags::KEEP_SIZE, len, AHEAD_BYTES);
-        if let Err(error) = taken {
+        let result = fallocate(&self.file.file, FallocateFlags::KEEP_SIZE, len, PREALLOCATE_BYTES);
+        if let Err(error) = result {
             // The disk is full, or the file system does not support preallocation.
             tracing::debug!(dir = %self.dir.display(), %error, "cannot preallocate space for the state database");
         }
@@ -140,18 +141,18 @@ impl Database {
 
     /// Opens or creates the named tree.
     pub(crate) fn tree(&self, name: &str) -> io::Result<sled::Tree> {
-        self.sled.open_tree(name).map_err(|error| self.named(&from_sled(error)))
+        self.sled.open_tree(name).map_err(|error| self.with_path(&from_sled(error)))
     }
 
     /// Makes every write that returned before this call durable.
     pub(crate) fn durable_flush(&self) -> io::Result<()> {
         let mut flushes = self.flushes.lock();
-        let needed = flushes.begun + 1;
+        let needed = flushes.started + 1;
         loop {
             if let Some(error) = &flushes.failure {
-                return Err(fault::copied(error));
+                return Err(fault::clone_error(error));
             }
-            if flushes.ended >= needed {
+            if flushes.completed >= needed {
                 return Ok(());
             }
             if !flushes.running {
@@ -160,8 +161,8 @@ impl Database {
             self.flushed.wait(&mut flushes);
         }
         flushes.running = true;
-        flushes.begun += 1;
-        let mine = flushes.begun;
+        flushes.started += 1;
+        let flush_id = flushes.started;
         drop(flushes);
 
         let outcome = self.flush_now();
@@ -169,17 +170,17 @@ impl Database {
         let mut flushes = self.flushes.lock();
         flushes.running = false;
         match &outcome {
-            Ok(()) => flushes.ended = mine,
-            Err(error) => flushes.failure = Some(fault::copied(error)),
+            Ok(()) => flushes.completed = flush_id,
+            Err(error) => flushes.failure = Some(fault::clone_error(error)),
         }
         self.flushed.notify_all();
         outcome
     }
 
     fn flush_now(&self) -> io::Result<()> {
-        self.sled.flush().map_err(|error| self.named(&from_sled(error)))?;
-        self.take_ahead();
-        let synced = fdatasync(&self.file.file).map_err(|error| self.named(&error.into()));
+        self.sled.flush().map_err(|error| self.with_path(&from_sled(error)))?;
+        self.preallocate();
+        let synced = fdatasync(&self.file.file).map_err(|error| self.with_path(&error.into()));
         if !planted!(IgnoreSyncError) {
             synced?;
         }
@@ -199,7 +200,7 @@ impl Database {
     /// Estimates the memory used by the page cache as the file size, capped at the cache capacity. sled does not report
     /// its actual usage.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
-        let file_bytes = self.file.file.metadata().map_or(0, |found| found.len());
+        let file_bytes = self.file.file.metadata().map_or(0, |metadata| metadata.len());
         MemoryPart { name, bytes: file_bytes.min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
     }
 
@@ -210,17 +211,17 @@ impl Database {
     }
 
     /// Prefixes `error` with the directory of the database.
-    pub(crate) fn named(&self, error: &io::Error) -> io::Error {
-        fault::named(error, format!("{}: {error}", self.dir.display()))
+    pub(crate) fn with_path(&self, error: &io::Error) -> io::Error {
+        fault::with_message(error, format!("{}: {error}", self.dir.display()))
     }
 }
 
 /// Converts a sled error to an `io::Error` of the matching kind.
 pub(crate) fn from_sled(error: sled::Error) -> io::Error {
     match error {
-        sled::Error::Io(error) => system_error(error),
-        damaged @ sled::Error::Corruption { .. } => {
-            io::Error::new(io::ErrorKind::InvalidData, damaged.to_string())
+        sled::Error::Io(error) => recover_os_error(error),
+        corruption @ sled::Error::Corruption { .. } => {
+            io::Error::new(io::ErrorKind::InvalidData, corruption.to_string())
         }
         other @ (sled::Error::CollectionNotFound(_)
         | sled::Error::Unsupported(_)
@@ -230,7 +231,7 @@ pub(crate) fn from_sled(error: sled::Error) -> io::Error {
 
 /// Recovers the OS error behind a sled I/O error. When sled clones an error, it keeps only the debug text and loses the
 /// error code.
-fn system_error(error: io::Error) -> io::Error {
+fn recover_os_error(error: io::Error) -> io::Error {
     let text = error.to_string();
     let code = text.strip_prefix("Os { code: ").and_then(|rest| rest.split(',').next());
     match code.and_then(|code| code.parse().ok()) {
@@ -239,13 +240,13 @@ fn system_error(error: io::Error) -> io::Error {
     }
 }
 
-fn damaged(panic: &(dyn std::any::Any + Send)) -> io::Error {
-    let why = panic
+fn panic_to_error(panic: &(dyn std::any::Any + Send)) -> io::Error {
+    let reason = panic
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no reason given");
-    io::Error::new(io::ErrorKind::InvalidData, format!("sled cannot open its files: {why}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("sled cannot open its files: {reason}"))
 }
 
 /// Makes the files of a fresh database and their names durable.

@@ -19,33 +19,33 @@ pub(crate) struct Directory {
 impl Directory {
     /// Creates the directory if it is not there, and locks it.
     pub(crate) fn lock(path: &Path) -> io::Result<Self> {
-        let named = |error: io::Error| {
-            fault::named(&error, format!("data directory {}: {error}", path.display()))
+        let with_path = |error: io::Error| {
+            fault::with_message(&error, format!("data directory {}: {error}", path.display()))
         };
-        std::fs::create_dir_all(path).map_err(named)?;
+        std::fs::create_dir_all(path).map_err(with_path)?;
         let lock = File::options()
             .write(true)
             .create(true)
             .truncate(false)
             .open(path.join(LOCK_FILE))
-            .map_err(named)?;
+            .map_err(with_path)?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { path: path.to_path_buf(), _lock: lock }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::new(
                 io::ErrorKind::ResourceBusy,
                 format!("data directory {} is in use by another process", path.display()),
             )),
-            Err(error) => Err(named(error.into())),
+            Err(error) => Err(with_path(error.into())),
         }
     }
 
     /// Returns the directory of the state store.
-    pub(crate) fn state(&self) -> PathBuf {
+    pub(crate) fn state_path(&self) -> PathBuf {
         self.path.join("state")
     }
 
     /// Returns the directory in which the engine stores log entries.
-    pub(crate) fn entries(&self) -> PathBuf {
+    pub(crate) fn entries_path(&self) -> PathBuf {
         self.path.join("entries")
     }
 }
@@ -58,9 +58,9 @@ mod tests {
     fn the_error_for_a_directory_in_use_names_the_directory() {
         let dir = tempfile::tempdir().unwrap();
         let first = Directory::lock(dir.path()).unwrap();
-        let refused = Directory::lock(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains(&dir.path().display().to_string()), "{refused}");
-        assert!(refused.contains("in use"), "{refused}");
+        let message = Directory::lock(dir.path()).unwrap_err().to_string();
+        assert!(message.contains(&dir.path().display().to_string()), "{message}");
+        assert!(message.contains("in use"), "{message}");
         drop(first);
         Directory::lock(dir.path()).unwrap();
     }

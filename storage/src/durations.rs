@@ -26,13 +26,13 @@ pub struct DurationCounts {
 
 impl Durations {
     /// Records one duration.
-    pub fn note(&self, took: Duration) {
-        let us = took.as_micros();
-        let at = DURATION_BOUNDS_US.iter().take_while(|bound| us > u128::from(**bound)).count();
-        if let Some(count) = self.counts.get(at) {
+    pub fn record(&self, duration: Duration) {
+        let us = duration.as_micros();
+        let bucket = DURATION_BOUNDS_US.iter().take_while(|bound| us > u128::from(**bound)).count();
+        if let Some(count) = self.counts.get(bucket) {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
@@ -46,6 +46,15 @@ impl Durations {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Durations {
+    #[deprecated(note = "renamed to `record`")]
+    pub fn note(&self, duration: Duration) {
+        self.record(duration);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -54,13 +63,13 @@ mod tests {
     fn each_duration_is_counted_in_the_bucket_of_its_upper_bound() {
         let durations = Durations::default();
         for us in [0, 100, 101, 2_500_000, 2_500_001] {
-            durations.note(Duration::from_micros(us));
+            durations.record(Duration::from_micros(us));
         }
-        let read = durations.read();
+        let snapshot = durations.read();
         assert_eq!(
-            (read.counts[0], read.counts[1], read.counts[11], read.counts[12]),
+            (snapshot.counts[0], snapshot.counts[1], snapshot.counts[11], snapshot.counts[12]),
             (2, 1, 1, 1)
         );
-        assert_eq!(read.sum_ns, 5_000_202_000);
+        assert_eq!(snapshot.sum_ns, 5_000_202_000);
     }
 }

@@ -51,16 +51,16 @@ impl Fault {
     }
 
     /// Returns whether the fault is transient, so that it can clear without a repair.
-    pub const fn passes(self) -> bool {
+    pub const fn is_transient(self) -> bool {
         match self {
             Self::NoSpace | Self::NoDescriptors => true,
             Self::Damaged | Self::Device => false,
         }
     }
 
-    /// Creates an error of this category with the message `text`.
-    pub(crate) fn error(self, text: &str) -> io::Error {
-        io::Error::other(ContextualError { text: text.to_owned(), fault: self })
+    /// Creates an error of this category with the message `message`.
+    pub(crate) fn error(self, message: &str) -> io::Error {
+        io::Error::other(ContextualError { message: message.to_owned(), fault: self })
     }
 
     /// Returns the name used in metric labels.
@@ -74,16 +74,25 @@ impl Fault {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Fault {
+    #[deprecated(note = "renamed to `is_transient`")]
+    pub const fn passes(self) -> bool {
+        self.is_transient()
+    }
+}
+
 /// An error message with added context that preserves the fault category.
 #[derive(Debug)]
 struct ContextualError {
-    text: String,
+    message: String,
     fault: Fault,
 }
 
 impl fmt::Display for ContextualError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(&self.message)
     }
 }
 
@@ -92,18 +101,22 @@ impl std::error::Error for ContextualError {}
 /// Returns the category of an error that this crate has wrapped with context, or `None` for any other error.
 pub fn of_storage(error: &io::Error) -> Option<Fault> {
     let inner = error.get_ref()?;
-    inner.downcast_ref::<ContextualError>().map(|named| named.fault)
+    inner.downcast_ref::<ContextualError>().map(|contextual| contextual.fault)
 }
 
 /// Duplicates an error, so that it can be reported to another caller.
-pub(crate) fn copied(error: &io::Error) -> io::Error {
-    named(error, error.to_string())
+pub(crate) fn clone_error(error: &io::Error) -> io::Error {
+    with_message(error, error.to_string())
 }
 
-/// Replaces the message of `error` with `text`, preserving its kind and fault category.
-pub fn named(error: &io::Error, text: String) -> io::Error {
-    io::Error::new(error.kind(), ContextualError { text, fault: Fault::of(error) })
+/// Replaces the message of `error` with `message`, preserving its kind and fault category.
+pub fn with_message(error: &io::Error, message: String) -> io::Error {
+    io::Error::new(error.kind(), ContextualError { message, fault: Fault::of(error) })
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::with_message as named;
 
 #[cfg(test)]
 mod tests {
@@ -111,7 +124,7 @@ mod tests {
 
     #[test]
     fn an_error_keeps_its_fault_kind_when_context_is_added() {
-        for (errno, fault, passes) in [
+        for (errno, fault, is_transient) in [
             (Errno::NOSPC, Fault::NoSpace, true),
             (Errno::DQUOT, Fault::NoSpace, true),
             (Errno::MFILE, Fault::NoDescriptors, true),
@@ -121,9 +134,12 @@ mod tests {
         ] {
             let error = io::Error::from(errno);
             assert_eq!(Fault::of(&error), fault);
-            let outer = named(&named(&error, format!("a.log: {error}")), "group 1: a.log".into());
+            let outer = with_message(
+                &with_message(&error, format!("a.log: {error}")),
+                "group 1: a.log".into(),
+            );
             assert_eq!((Fault::of(&outer), outer.to_string().as_str()), (fault, "group 1: a.log"));
-            assert_eq!(fault.passes(), passes);
+            assert_eq!(fault.is_transient(), is_transient);
         }
     }
 

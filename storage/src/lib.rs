@@ -44,7 +44,7 @@ pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};
 pub use fault::Fault;
 pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
-pub use log::{Done, Log, LogState, SealedEnd};
+pub use log::{CompletionCallback, Log, LogState, SealedEnd};
 pub use memory::MemoryPart;
 pub use planted::{self as sabotage, planted};
 pub use protocol::batch;
@@ -52,3 +52,7 @@ pub use roll::Roll;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
 pub use store::{CommitCycles, EngineKind, Store, StoreOptions};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::CompletionCallback as Done;

@@ -15,15 +15,15 @@ pub struct MemoryPart {
 impl MemoryPart {
     /// Creates the usage report of a component with a byte limit.
     pub fn new(name: &'static str, bytes: usize, limit: usize) -> Self {
-        Self { limit: Some(wide(limit)), ..Self::without_limit(name, bytes) }
+        Self { limit: Some(to_u64(limit)), ..Self::without_limit(name, bytes) }
     }
 
     /// Creates the usage report of a component that is bounded by something other than a byte limit.
     pub fn without_limit(name: &'static str, bytes: usize) -> Self {
-        Self { name, bytes: wide(bytes), limit: None }
+        Self { name, bytes: to_u64(bytes), limit: None }
     }
 }
 
-fn wide(bytes: usize) -> u64 {
+fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

@@ -25,20 +25,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The default reserve is 1/`RESERVE_PART` of the disk, clamped between this minimum and `RESERVE_MAX`.
+/// The default reserve is 1/`RESERVE_DIVISOR` of the disk, clamped between this minimum and `RESERVE_MAX`.
 const RESERVE_MIN: u64 = 4 << 20;
 const RESERVE_MAX: u64 = 16 << 20;
-const RESERVE_PART: u64 = 100;
+const RESERVE_DIVISOR: u64 = 100;
 /// On a small disk, the default reserve is at most 1/N of the disk.
-const RESERVE_PART_MAX: u64 = 10;
-/// By default, the disk is full when less than 1/N of it is free. This threshold is capped at `LEAST_MAX`.
-const LEAST_PART: u64 = 50;
-const LEAST_MAX: u64 = 1 << 30;
-/// By default, the disk is low when less than 1/N of it is free. This threshold is capped at `LOW_MAX`.
-const LOW_PART: u64 = 20;
-const LOW_MAX: u64 = 10 << 30;
+const SMALL_DISK_DIVISOR: u64 = 10;
+/// By default, the disk is full when less than 1/N of it is free. This threshold is capped at `FULL_THRESHOLD_MAX`.
+const FULL_DIVISOR: u64 = 50;
+const FULL_THRESHOLD_MAX: u64 = 1 << 30;
+/// By default, the disk is low when less than 1/N of it is free. This threshold is capped at `LOW_THRESHOLD_MAX`.
+const LOW_DIVISOR: u64 = 20;
+const LOW_THRESHOLD_MAX: u64 = 10 << 30;
 /// The number of written bytes after which the file system is queried again.
-const ASK_AFTER_BYTES: u64 = 1 << 20;
+const REFRESH_AFTER_BYTES: u64 = 1 << 20;
 /// The name of the reserve file in the data directory.
 const RESERVE_FILE: &str = "reserve";
 
@@ -93,27 +93,27 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(options: SpaceOptions, total: u64) -> Self {
+    fn resolve(options: SpaceOptions, total: u64) -> Self {
         let reserve = options.reserve.unwrap_or_else(|| {
-            let part = (total / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX);
-            part.min(total / RESERVE_PART_MAX)
+            let share = (total / RESERVE_DIVISOR).clamp(RESERVE_MIN, RESERVE_MAX);
+            share.min(total / SMALL_DISK_DIVISOR)
         });
-        let part = (total / LEAST_PART).min(LEAST_MAX);
-        let least = options.least.unwrap_or_else(|| part.max(reserve.saturating_mul(2)));
-        let part = (total / LOW_PART).min(LOW_MAX);
-        let low = options.low.unwrap_or_else(|| part.max(least.saturating_mul(2)));
+        let share = (total / FULL_DIVISOR).min(FULL_THRESHOLD_MAX);
+        let least = options.least.unwrap_or_else(|| share.max(reserve.saturating_mul(2)));
+        let share = (total / LOW_DIVISOR).min(LOW_THRESHOLD_MAX);
+        let low = options.low.unwrap_or_else(|| share.max(least.saturating_mul(2)));
         Self { low, least, reserve }
     }
 
-    /// Returns the state for `free` bytes of free space, given the previous state `was`. To avoid flapping, the state
+    /// Returns the state for `free` bytes of free space, given the previous state `previous`. To avoid flapping, the state
     /// improves only when the free space exceeds the threshold by a quarter.
-    fn state(self, was: DiskState, free: u64) -> DiskState {
+    fn state(self, previous: DiskState, free: u64) -> DiskState {
         let with_margin = |limit: u64, is_below: bool| {
             if is_below { limit.saturating_add(limit / 4) } else { limit }
         };
-        if free < with_margin(self.least, was == DiskState::Full) {
+        if free < with_margin(self.least, previous == DiskState::Full) {
             DiskState::Full
-        } else if free < with_margin(self.low, was >= DiskState::Low) {
+        } else if free < with_margin(self.low, previous >= DiskState::Low) {
             DiskState::Low
         } else {
             DiskState::Ample
@@ -126,7 +126,7 @@ pub(crate) struct DiskSpaceMonitor {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
-    now: Mutex<DiskSpaceEstimate>,
+    estimate: Mutex<DiskSpaceEstimate>,
 }
 
 #[derive(Default)]
@@ -141,66 +141,69 @@ impl DiskSpaceMonitor {
     /// rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
         disk.create_dir(dir)?;
-        let limits = Limits::of(options, disk.room(dir)?.total);
-        let space = Self { disk, dir: dir.to_path_buf(), limits, now: Mutex::default() };
-        if let Ok(file) = space.disk.open(&space.file()) {
-            space.lock().space.reserve = file.allocated()?;
+        let limits = Limits::resolve(options, disk.room(dir)?.total);
+        let monitor = Self { disk, dir: dir.to_path_buf(), limits, estimate: Mutex::default() };
+        if let Ok(file) = monitor.disk.open(&monitor.reserve_path()) {
+            monitor.lock().space.reserve = file.allocated()?;
         }
-        let found = space.look()?;
-        if found.reserve > 0 && found.free < limits.reserve {
-            space.give_back();
+        let measured = monitor.measure()?;
+        if measured.reserve > 0 && measured.free < limits.reserve {
+            monitor.release_reserve();
         }
-        Ok(space)
+        Ok(monitor)
     }
 
     /// Returns the last measurement, minus the bytes written since.
-    pub(crate) fn now(&self) -> DiskSpace {
+    pub(crate) fn current(&self) -> DiskSpace {
         self.lock().space
     }
 
     /// Returns whether records from leaders on other nodes are accepted. Below this threshold, the remaining space is
     /// kept for operations that free space.
-    pub(crate) fn takes_records(&self) -> bool {
-        self.now().free >= self.limits.least / 2
+    pub(crate) fn accepts_records(&self) -> bool {
+        self.current().free >= self.limits.least / 2
     }
 
     /// Accounts for written bytes, and queries the file system again once enough have accumulated.
-    pub(crate) fn wrote(&self, bytes: u64) {
+    pub(crate) fn record_write(&self, bytes: u64) {
         let is_due = {
-            let mut now = self.lock();
-            now.written = now.written.saturating_add(bytes);
-            let free = now.space.free.saturating_sub(bytes);
-            now.space.free = free;
-            now.space.state = self.limits.state(now.space.state, free);
-            now.written >= ASK_AFTER_BYTES
+            let mut estimate = self.lock();
+            estimate.written = estimate.written.saturating_add(bytes);
+            let free = estimate.space.free.saturating_sub(bytes);
+            estimate.space.free = free;
+            estimate.space.state = self.limits.state(estimate.space.state, free);
+            estimate.written >= REFRESH_AFTER_BYTES
         };
-        if is_due && let Err(error) = self.look() {
+        if is_due && let Err(error) = self.measure() {
             tracing::debug!(%error, "cannot query the free space of the file system");
         }
     }
 
     /// Queries the file system. Reallocates the reserve if there is enough space, or releases it if there is almost
     /// none.
-    pub(crate) fn survey(&self) -> io::Result<DiskSpace> {
-        let found = self.look()?;
-        if found.reserve == 0 && found.free >= self.limits.least.saturating_add(self.limits.reserve)
+    pub(crate) fn refresh(&self) -> io::Result<DiskSpace> {
+        let measured = self.measure()?;
+        if measured.reserve == 0
+            && measured.free >= self.limits.least.saturating_add(self.limits.reserve)
         {
-            self.take_reserve();
-            return self.look();
+            self.allocate_reserve();
+            return self.measure();
         }
         // The state store cannot retry a failed write, so release the reserve before it runs out of space.
-        if found.reserve > 0 && found.free < self.limits.reserve / 4 && self.give_back() {
-            return self.look();
+        if measured.reserve > 0 && measured.free < self.limits.reserve / 4 && self.release_reserve()
+        {
+            return self.measure();
         }
-        Ok(found)
+        Ok(measured)
     }
 
     /// Releases the reserve to the file system, and returns whether any space was freed.
-    pub(crate) fn give_back(&self) -> bool {
+    pub(crate) fn release_reserve(&self) -> bool {
         if std::mem::take(&mut self.lock().space.reserve) == 0 {
             return false;
         }
-        let removed = self.disk.remove(&self.file()).and_then(|()| self.disk.sync_dir(&self.dir));
+        let removed =
+            self.disk.remove(&self.reserve_path()).and_then(|()| self.disk.sync_dir(&self.dir));
         match removed {
             Ok(()) => {
                 tracing::warn!(dir = %self.dir.display(), "the disk is full: its reserve has been released");
@@ -213,14 +216,14 @@ impl DiskSpaceMonitor {
         }
     }
 
-    fn take_reserve(&self) {
+    fn allocate_reserve(&self) {
         let bytes = self.limits.reserve;
         if bytes == 0 {
             return;
         }
-        let path = self.file();
-        let taken = self.disk.create(&path).and_then(|file| file.allocate(bytes));
-        match taken {
+        let path = self.reserve_path();
+        let result = self.disk.create(&path).and_then(|file| file.allocate(bytes));
+        match result {
             Ok(()) => self.lock().space.reserve = bytes,
             Err(error) => {
                 // The file system does not support preallocation, or another writer took the space first. Continue
@@ -233,21 +236,22 @@ impl DiskSpaceMonitor {
         }
     }
 
-    fn look(&self) -> io::Result<DiskSpace> {
+    fn measure(&self) -> io::Result<DiskSpace> {
         let FileSystemSize { total, free } = self.disk.room(&self.dir)?;
-        let mut now = self.lock();
-        now.written = 0;
-        let state = self.limits.state(now.space.state, free);
-        now.space = DiskSpace { total, free, least: self.limits.least, state, ..now.space };
-        Ok(now.space)
+        let mut estimate = self.lock();
+        estimate.written = 0;
+        let state = self.limits.state(estimate.space.state, free);
+        estimate.space =
+            DiskSpace { total, free, least: self.limits.least, state, ..estimate.space };
+        Ok(estimate.space)
     }
 
-    fn file(&self) -> PathBuf {
+    fn reserve_path(&self) -> PathBuf {
         self.dir.join(RESERVE_FILE)
     }
 
     fn lock(&self) -> MutexGuard<'_, DiskSpaceEstimate> {
-        self.now.lock()
+        self.estimate.lock()
     }
 }
 
@@ -261,7 +265,7 @@ mod tests {
     #[test]
     fn space_limits_are_clamped_fractions_of_the_disk_size() {
         let limits = |total| {
-            let Limits { low, least, reserve } = Limits::of(SpaceOptions::default(), total);
+            let Limits { low, least, reserve } = Limits::resolve(SpaceOptions::default(), total);
             [low / MIB, least / MIB, reserve / MIB]
         };
         assert_eq!(limits(20 * MIB), [8, 4, 2]);
@@ -289,7 +293,7 @@ mod tests {
         }
     }
 
-    fn space(disk: &FaultyDisk) -> DiskSpaceMonitor {
+    fn open_monitor(disk: &FaultyDisk) -> DiskSpaceMonitor {
         let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         let options =
@@ -301,38 +305,42 @@ mod tests {
     fn writes_reduce_estimated_free_space_between_file_system_queries() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(20 * MIB + 10));
-        let space = space(&disk);
-        assert_eq!(space.now().state, DiskState::Low);
-        space.wrote(11);
-        assert_eq!(space.now().state, DiskState::Full);
-        assert!(space.takes_records());
+        let monitor = open_monitor(&disk);
+        assert_eq!(monitor.current().state, DiskState::Low);
+        monitor.record_write(11);
+        assert_eq!(monitor.current().state, DiskState::Full);
+        assert!(monitor.accepts_records());
         disk.limit_space(Some(10 * MIB - 1));
-        space.wrote(ASK_AFTER_BYTES);
-        assert!(!space.takes_records());
+        monitor.record_write(REFRESH_AFTER_BYTES);
+        assert!(!monitor.accepts_records());
     }
 
     #[test]
     fn the_reserve_is_allocated_when_space_allows_and_released_when_low() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
-        let space = space(&disk);
-        assert_eq!(space.now().reserve, 0);
-        assert_eq!(space.survey().unwrap().reserve, 8 * MIB);
-        assert_eq!(space.now().free, 92 * MIB);
+        let monitor = open_monitor(&disk);
+        assert_eq!(monitor.current().reserve, 0);
+        assert_eq!(monitor.refresh().unwrap().reserve, 8 * MIB);
+        assert_eq!(monitor.current().free, 92 * MIB);
         disk.limit_space(Some(MIB));
-        let found = space.survey().unwrap();
-        assert_eq!((found.reserve, found.free), (0, 9 * MIB), "before anything fails");
-        assert_eq!(space.survey().unwrap().reserve, 0, "there is not enough space for the reserve");
+        let measured = monitor.refresh().unwrap();
+        assert_eq!((measured.reserve, measured.free), (0, 9 * MIB), "before anything fails");
+        assert_eq!(
+            monitor.refresh().unwrap().reserve,
+            0,
+            "there is not enough space for the reserve"
+        );
         disk.limit_space(Some(28 * MIB));
-        assert_eq!(space.survey().unwrap().reserve, 8 * MIB);
+        assert_eq!(monitor.refresh().unwrap().reserve, 8 * MIB);
     }
 
     #[test]
     fn starting_on_a_full_disk_releases_the_reserve() {
         let disk = FaultyDisk::new(1);
         disk.limit_space(Some(100 * MIB));
-        space(&disk).survey().unwrap();
+        open_monitor(&disk).refresh().unwrap();
         disk.limit_space(Some(0));
-        assert_eq!(space(&disk).survey().unwrap().free, 8 * MIB);
+        assert_eq!(open_monitor(&disk).refresh().unwrap().free, 8 * MIB);
     }
 }

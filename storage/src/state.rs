@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The number of buffered writes after which the rows are passed to sled, even without a read or a flush.
-const LAZY_WRITES_MAX: usize = 8192;
+const BUFFERED_WRITES_MAX: usize = 8192;
 
 /// The tables of a node's state; one sled tree each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -50,12 +50,12 @@ struct Inner {
     catalogue: sled::Tree,
     node: sled::Tree,
     database: Database,
-    lazy: Mutex<LazyRows>,
+    buffer: Mutex<BufferedRows>,
 }
 
 /// The buffered rows of [`Table::Committed`] that have not been passed to sled yet.
 #[derive(Default)]
-struct LazyRows {
+struct BufferedRows {
     rows: HashMap<Vec<u8>, Vec<u8>>,
     writes: usize,
 }
@@ -75,14 +75,14 @@ impl State {
             catalogue: database.tree("catalogue")?,
             node: database.tree("node")?,
             database,
-            lazy: Mutex::default(),
+            buffer: Mutex::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns the value of a row.
     pub fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let row = self.tree(table)?.get(key).map_err(|error| self.named(error))?;
+        let row = self.tree(table)?.get(key).map_err(|error| self.with_context(error))?;
         Ok(row.map(|value| value.to_vec()))
     }
 
@@ -91,25 +91,25 @@ impl State {
     /// # Panics
     /// Panics if the key and value together exceed [`State::ROW_BYTES_MAX`].
     pub fn put(&self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
-        assert_row(key, value);
-        self.tree(table)?.insert(key, value).map_err(|error| self.named(error))?;
+        assert_row_size(key, value);
+        self.tree(table)?.insert(key, value).map_err(|error| self.with_context(error))?;
         Ok(())
     }
 
     /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows change with every
     /// record, so they are buffered and sled receives only the latest value.
     pub(crate) fn put_committed(&self, key: &[u8], value: Vec<u8>) -> io::Result<()> {
-        let mut lazy = self.inner.lazy.lock();
-        lazy.rows.insert(key.to_vec(), value);
-        lazy.writes += 1;
-        let is_due = lazy.writes >= LAZY_WRITES_MAX;
-        drop(lazy);
-        if is_due { self.write_lazy_rows() } else { Ok(()) }
+        let mut buffer = self.inner.buffer.lock();
+        buffer.rows.insert(key.to_vec(), value);
+        buffer.writes += 1;
+        let is_due = buffer.writes >= BUFFERED_WRITES_MAX;
+        drop(buffer);
+        if is_due { self.write_buffered_rows() } else { Ok(()) }
     }
 
     /// Removes a row.
     pub fn delete(&self, table: Table, key: &[u8]) -> io::Result<()> {
-        self.tree(table)?.remove(key).map_err(|error| self.named(error))?;
+        self.tree(table)?.remove(key).map_err(|error| self.with_context(error))?;
         Ok(())
     }
 
@@ -122,13 +122,13 @@ impl State {
         for (key, value) in changes {
             match value {
                 Some(value) => {
-                    assert_row(&key, &value);
+                    assert_row_size(&key, &value);
                     batch.insert(key, value);
                 }
                 None => batch.remove(key),
             }
         }
-        self.tree(table)?.apply_batch(batch).map_err(|error| self.named(error))
+        self.tree(table)?.apply_batch(batch).map_err(|error| self.with_context(error))
     }
 
     /// Returns all rows whose key starts with `prefix`, in ascending key order.
@@ -137,7 +137,7 @@ impl State {
             .scan_prefix(prefix)
             .map(|row| match row {
                 Ok((key, value)) => Ok((key.to_vec(), value.to_vec())),
-                Err(error) => Err(self.named(error)),
+                Err(error) => Err(self.with_context(error)),
             })
             .collect()
     }
@@ -145,7 +145,7 @@ impl State {
     /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file. Concurrent callers
     /// share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
-        self.write_lazy_rows()?;
+        self.write_buffered_rows()?;
         self.inner.database.durable_flush()
     }
 
@@ -166,11 +166,11 @@ impl State {
         self.inner.database.after_flush(Box::new(hook));
     }
 
-    fn write_lazy_rows(&self) -> io::Result<()> {
-        let mut lazy = self.inner.lazy.lock();
-        lazy.writes = 0;
-        for (key, value) in lazy.rows.drain() {
-            self.inner.committed.insert(key, value).map_err(|error| self.named(error))?;
+    fn write_buffered_rows(&self) -> io::Result<()> {
+        let mut buffer = self.inner.buffer.lock();
+        buffer.writes = 0;
+        for (key, value) in buffer.rows.drain() {
+            self.inner.committed.insert(key, value).map_err(|error| self.with_context(error))?;
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ impl State {
     /// Returns the tree of a table, after writing the table's buffered rows to it.
     fn tree(&self, table: Table) -> io::Result<&sled::Tree> {
         if table == Table::Committed {
-            self.write_lazy_rows()?;
+            self.write_buffered_rows()?;
         }
         Ok(match table {
             Table::Votes => &self.inner.votes,
@@ -190,12 +190,12 @@ impl State {
         })
     }
 
-    fn named(&self, error: sled::Error) -> io::Error {
-        self.inner.database.named(&from_sled(error))
+    fn with_context(&self, error: sled::Error) -> io::Error {
+        self.inner.database.with_path(&from_sled(error))
     }
 }
 
-fn assert_row(key: &[u8], value: &[u8]) {
+fn assert_row_size(key: &[u8], value: &[u8]) {
     assert!(
         key.len() + value.len() <= ROW_BYTES_MAX,
         "a row of {} bytes; at most {ROW_BYTES_MAX} are kept durable",

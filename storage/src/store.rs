@@ -6,9 +6,9 @@ use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_left};
+use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_leftovers};
 use crate::engine::sled::SledEngine;
-use crate::log::{LogCore, half_removed, remove_group};
+use crate::log::{LogCore, interrupted_removals, remove_group};
 use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
     Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
@@ -73,26 +73,26 @@ pub struct Store {
 }
 
 struct Inner {
-    backing: Arc<SharedLogResources>,
-    committing: CommitDriver,
+    shared: Arc<SharedLogResources>,
+    driver: CommitDriver,
     logs: Mutex<HashMap<GroupId, Arc<OpenLogSlot>>>,
 }
 
 /// The driver of the commit cycles: a dedicated thread or the caller.
 enum CommitDriver {
     Thread(CommitThread),
-    Caller(Arc<ManualCommitDriver>),
+    Manual(Arc<ManualCommitDriver>),
 }
 
 /// A handle for running the commit cycles of a store that was opened without a commit thread.
 pub struct CommitCycles {
-    stepped: Arc<ManualCommitDriver>,
+    driver: Arc<ManualCommitDriver>,
 }
 
 impl CommitCycles {
     /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
     pub fn run(&self) -> Option<Instant> {
-        self.stepped.run()
+        self.driver.run()
     }
 }
 
@@ -111,9 +111,9 @@ impl Store {
     /// Opens the store with the given free space thresholds and reserve, locks its directory and starts its commit
     /// thread.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
-        let backing = prepare(options, space, HelperThreadMode::Threads)?;
-        let committing = CommitDriver::Thread(CommitThread::start(Arc::clone(&backing))?);
-        Ok(Self { inner: Arc::new(Inner { backing, committing, logs: Mutex::default() }) })
+        let shared = open_shared(options, space, HelperThreadMode::Threads)?;
+        let driver = CommitDriver::Thread(CommitThread::start(Arc::clone(&shared))?);
+        Ok(Self { inner: Arc::new(Inner { shared, driver, logs: Mutex::default() }) })
     }
 
     /// Opens the store for a simulation. The store starts no threads other than sled's, and the caller runs the commit
@@ -125,13 +125,13 @@ impl Store {
         clock: fn() -> Instant,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
-        let backing = prepare(options, space, HelperThreadMode::None)?;
-        let stepped = Arc::new(ManualCommitDriver::new(&backing, clock));
-        backing.queue.on_work(Box::new(on_work));
-        backing.stepped.get_or_init(|| Arc::downgrade(&stepped));
-        let committing = CommitDriver::Caller(Arc::clone(&stepped));
-        let inner = Inner { backing, committing, logs: Mutex::default() };
-        Ok((Self { inner: Arc::new(inner) }, CommitCycles { stepped }))
+        let shared = open_shared(options, space, HelperThreadMode::None)?;
+        let manual = Arc::new(ManualCommitDriver::new(&shared, clock));
+        shared.queue.set_notifier(Box::new(on_work));
+        shared.manual_driver.get_or_init(|| Arc::downgrade(&manual));
+        let driver = CommitDriver::Manual(Arc::clone(&manual));
+        let inner = Inner { shared, driver, logs: Mutex::default() };
+        Ok((Self { inner: Arc::new(inner) }, CommitCycles { driver: manual }))
     }
 
     /// Opens a group's log under the name `group N`.
@@ -140,19 +140,19 @@ impl Store {
     }
 
     /// Opens and recovers a group's log, or creates it. `name` identifies the log in log messages and errors while it
-    /// is open. A corrupt log fails with `InvalidData`. A log that failed with a transient fault ([`Fault::passes`]) is
+    /// is open. A corrupt log fails with `InvalidData`. A log that failed with a transient fault ([`Fault::is_transient`]) is
     /// recovered again, as after a restart, but its old handles remain failed.
     pub fn named_log(&self, group: GroupId, name: &str) -> io::Result<Log> {
-        self.inner.backing.check()?;
+        self.inner.shared.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         let mut open = slot.0.lock();
-        let passed = |core: &mut Arc<LogCore>| {
-            core.failure().is_some() && core.fault().is_some_and(Fault::passes)
+        let failed_transiently = |core: &mut Arc<LogCore>| {
+            core.failure().is_some() && core.fault().is_some_and(Fault::is_transient)
         };
-        drop(open.take_if(passed));
+        drop(open.take_if(failed_transiently));
         let core = match &*open {
             Some(core) => Arc::clone(core),
-            None => Arc::clone(open.insert(LogCore::open(&self.inner.backing, group, name)?)),
+            None => Arc::clone(open.insert(LogCore::open(&self.inner.shared, group, name)?)),
         };
         core.check()?;
         Ok(Log { core })
@@ -161,7 +161,7 @@ impl Store {
     /// Returns the groups that have a log in this store.
     pub fn groups(&self) -> io::Result<Vec<GroupId>> {
         let mut groups: BTreeSet<GroupId> =
-            self.inner.backing.engine.groups()?.into_iter().collect();
+            self.inner.shared.engine.groups()?.into_iter().collect();
         for table in [Table::Votes, Table::Purged] {
             for (key, _) in self.state().scan(table, &[])? {
                 let group = key.as_slice().try_into().map(u64::from_be_bytes);
@@ -174,11 +174,11 @@ impl Store {
     /// Removes a group's log and all its rows, and frees its disk space. All calls on remaining handles fail.
     pub fn remove(&self, group: GroupId) -> io::Result<()> {
         let slot = self.inner.lock().get(&group).cloned();
-        let backing = &self.inner.backing;
+        let shared = &self.inner.shared;
         let open = slot.map(|slot| slot.0.lock().clone());
         match open.flatten() {
             Some(core) => core.push_and_wait(OpKind::Remove)()?,
-            None => remove_group(backing.engine.as_ref(), &backing.state, group)?,
+            None => remove_group(shared.engine.as_ref(), &shared.state, group)?,
         }
         self.inner.lock().remove(&group);
         Ok(())
@@ -186,53 +186,53 @@ impl Store {
 
     /// Returns the state store, in which higher layers keep their own rows (table [`crate::Table::Node`]).
     pub fn state(&self) -> &State {
-        &self.inner.backing.state
+        &self.inner.shared.state
     }
 
     /// Returns the default segment size limit in bytes, which each log can override.
     pub fn segment_bytes(&self) -> u64 {
-        self.inner.backing.segment_bytes
+        self.inner.shared.segment_bytes
     }
 
     /// Returns this node's wall clock.
     pub fn clock(&self) -> &Clock {
-        &self.inner.backing.clock
+        &self.inner.shared.clock
     }
 
     /// Returns whether any log has had a [`Fault`] since the store was opened.
     pub fn has_had_faults(&self) -> bool {
-        self.inner.backing.totals.has_faults()
+        self.inner.shared.totals.has_faults()
     }
 
     /// Returns a snapshot of the storage counters.
     pub fn counters(&self) -> Counters {
-        self.inner.backing.counters()
+        self.inner.shared.counters()
     }
 
     /// Returns the memory usage of the store's caches and queues.
     pub fn memory(&self) -> Vec<MemoryPart> {
-        self.inner.backing.memory()
+        self.inner.shared.memory()
     }
 
     /// Returns the category and message of the error that stopped the commit thread, if any. The node cannot continue
     /// after such an error.
     pub fn failure(&self) -> Option<(Fault, String)> {
-        self.inner.backing.failure().cloned()
+        self.inner.shared.failure().cloned()
     }
 
     /// Returns the current estimate of disk space usage, without querying the file system.
     pub fn space(&self) -> DiskSpace {
-        self.inner.backing.space.now()
+        self.inner.shared.space.current()
     }
 
     /// Queries the file system for its free space. If the disk is low or full, releases space that is held only as an
     /// optimization. Call it about once per second.
     pub fn survey(&self) -> io::Result<DiskSpace> {
-        let found = self.inner.backing.space.survey()?;
-        if found.state != DiskState::Ample {
-            self.inner.backing.engine.shrink();
+        let space = self.inner.shared.space.refresh()?;
+        if space.state != DiskState::Ample {
+            self.inner.shared.engine.shrink();
         }
-        Ok(found)
+        Ok(space)
     }
 
     /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the logs fail. The
@@ -241,14 +241,14 @@ impl Store {
         let slots: Vec<Arc<OpenLogSlot>> = self.inner.lock().values().cloned().collect();
         let open = |slot: &Arc<OpenLogSlot>| slot.0.lock().clone();
         let cores: Vec<Arc<LogCore>> = slots.iter().filter_map(open).collect();
-        let synced: Vec<_> = cores.iter().map(|core| core.push_and_wait(OpKind::Sync)).collect();
+        let waits: Vec<_> = cores.iter().map(|core| core.push_and_wait(OpKind::Sync)).collect();
         let mut outcome = Ok(());
-        for (core, synced) in cores.iter().zip(synced) {
-            let noted = synced().and_then(|()| core.note_durable());
-            outcome = outcome.and(noted);
+        for (core, waits) in cores.iter().zip(waits) {
+            let result = waits().and_then(|()| core.record_durable());
+            outcome = outcome.and(result);
         }
-        self.inner.end();
-        outcome.and(self.inner.backing.state.durable_flush())
+        self.inner.shut_down();
+        outcome.and(self.inner.shared.state.durable_flush())
     }
 }
 
@@ -257,34 +257,34 @@ impl Inner {
         self.logs.lock()
     }
 
-    fn end(&self) {
-        self.backing.queue.close();
-        match &self.committing {
+    fn shut_down(&self) {
+        self.shared.queue.close();
+        match &self.driver {
             CommitDriver::Thread(thread) => thread.join(),
-            CommitDriver::Caller(stepped) => stepped.work_off(),
+            CommitDriver::Manual(manual) => manual.run_pending(),
         }
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
 /// Opens the resources that all logs share, and finishes the removals that an earlier process left incomplete.
-fn prepare(
+fn open_shared(
     options: StoreOptions,
     space: SpaceOptions,
     helpers: HelperThreadMode,
 ) -> io::Result<Arc<SharedLogResources>> {
     let directory = Directory::lock(&options.dir)?;
     let space = DiskSpaceMonitor::open(Arc::clone(&options.disk), &options.dir, space)?;
-    if space.now().state == DiskState::Full {
-        discard_left(&*options.disk, &options.dir)?;
+    if space.current().state == DiskState::Full {
+        discard_leftovers(&*options.disk, &options.dir)?;
     }
-    let state = State::open(&directory.state())?;
-    settle_engine(&state, &options)?;
+    let state = State::open(&directory.state_path())?;
+    check_engine_kind(&state, &options)?;
     let space = Arc::new(space);
     let engine: Arc<dyn Engine> = match options.engine {
         EngineKind::Segment => {
@@ -297,12 +297,12 @@ fn prepare(
                 helpers,
             )?)
         }
-        EngineKind::Sled => Arc::new(SledEngine::open(&directory.entries())?),
+        EngineKind::Sled => Arc::new(SledEngine::open(&directory.entries_path())?),
     };
-    for group in half_removed(&state)? {
+    for group in interrupted_removals(&state)? {
         remove_group(engine.as_ref(), &state, group)?;
     }
-    space.survey()?;
+    space.refresh()?;
     Ok(Arc::new(SharedLogResources::new(
         engine,
         state,
@@ -315,20 +315,20 @@ fn prepare(
 
 /// Records the engine kind on first use, and rejects a different one later, because another engine would not find the
 /// logs.
-fn settle_engine(state: &State, options: &StoreOptions) -> io::Result<()> {
-    let wanted = options.engine.name();
+fn check_engine_kind(state: &State, options: &StoreOptions) -> io::Result<()> {
+    let requested = options.engine.name();
     match state.get(Table::Node, ENGINE_KEY)? {
         None => {
-            state.put(Table::Node, ENGINE_KEY, wanted.as_bytes())?;
+            state.put(Table::Node, ENGINE_KEY, requested.as_bytes())?;
             state.durable_flush()
         }
-        Some(found) if found == wanted.as_bytes() => Ok(()),
-        Some(found) => Err(io::Error::new(
+        Some(stored) if stored == requested.as_bytes() => Ok(()),
+        Some(stored) => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!(
-                "data directory {} was created with engine {}, not {wanted}",
+                "data directory {} was created with engine {}, not {requested}",
                 options.dir.display(),
-                String::from_utf8_lossy(&found)
+                String::from_utf8_lossy(&stored)
             ),
         )),
     }

@@ -25,36 +25,36 @@ use std::time::Duration;
 use storage::disk::FaultyDisk;
 use storage::{EngineKind, GroupId, Index, Store};
 
-const DEADLINE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 #[test]
 fn log_messages_name_the_affected_log() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(6));
-    let mut lines = tempfile::tempfile().unwrap();
-    let writer = Arc::new(lines.try_clone().unwrap());
-    let told = tracing_subscriber::fmt().with_writer(writer).with_ansi(false).finish();
-    let _in_this_thread = tracing::subscriber::set_default(told);
+    let mut log_file = tempfile::tempfile().unwrap();
+    let writer = Arc::new(log_file.try_clone().unwrap());
+    let handle = tracing_subscriber::fmt().with_writer(writer).with_ansi(false).finish();
+    let _guard = tracing::subscriber::set_default(handle);
     let open = |store: &Store| store.named_log(GroupId::new(7), "orders-3").unwrap();
     let start = || Store::open(options(dir.path(), EngineKind::Segment, Arc::new(disk.clone())));
     let store = start().unwrap();
     let log = open(&store);
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.shorten_next_write(100);
-    let (done, told) = done();
+    let (done, handle) = done();
     log.append(vec![data(1, 1, batch(1, 100, 1))], done).unwrap();
-    let refused = told.recv_timeout(DEADLINE).unwrap().unwrap_err().to_string();
-    assert!(refused.contains("log of orders-3 is broken"), "{refused}");
+    let error = handle.recv_timeout(TIMEOUT).unwrap().unwrap_err().to_string();
+    assert!(error.contains("log of orders-3 is broken"), "{error}");
     drop((log, store));
     let store = start().unwrap();
     let log = open(&store);
     disk.fail_reads(1);
     log.entries(Index::ZERO..Index::new(1), 1000).unwrap_err();
     let mut text = String::new();
-    lines.rewind().unwrap();
-    lines.read_to_string(&mut text).unwrap();
-    for what in ["truncating a torn tail", "cannot read"] {
-        let named = |line: &str| line.contains(what) && line.contains("orders-3");
-        assert!(text.lines().any(named), "{what}: {text}");
+    log_file.rewind().unwrap();
+    log_file.read_to_string(&mut text).unwrap();
+    for message in ["truncating a torn tail", "cannot read"] {
+        let names_log = |line: &str| line.contains(message) && line.contains("orders-3");
+        assert!(text.lines().any(names_log), "{message}: {text}");
     }
     assert!(text.lines().all(|line| line.contains("orders-3")), "{text}");
 }

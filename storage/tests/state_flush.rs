@@ -84,7 +84,7 @@ fn rows_never_become_blobs() {
 
 #[test]
 #[should_panic(expected = "at most 4096")]
-fn a_row_too_large_to_be_durable_is_a_bug() {
+fn an_oversized_row_panics() {
     let dir = tempfile::tempdir().unwrap();
     let state = State::open(dir.path()).unwrap();
     let _unreached = state.put(Table::Node, b"k", &[0; State::ROW_BYTES_MAX]);

@@ -22,15 +22,16 @@ fn work_per_request_stays_within_its_budget() {
     let cases = report["cases"].as_array().unwrap();
     let budget: toml::Table = std::fs::read_to_string(BUDGET).unwrap().parse().unwrap();
     assert_eq!(budget.len(), cases.len(), "each case needs a budget: {report}");
-    let mut over = String::new();
+    let mut violations = String::new();
     for case in cases {
         let name = case["name"].as_str().unwrap();
-        for (what, most) in budget[name].as_table().unwrap() {
-            let (counted, most) = (case[what].as_f64().unwrap(), most.as_float().unwrap());
-            if counted > most {
-                writeln!(over, "  {name}: {counted:.2} {what}, but the budget is {most}").unwrap();
+        for (counter, limit) in budget[name].as_table().unwrap() {
+            let (counted, limit) = (case[counter].as_f64().unwrap(), limit.as_float().unwrap());
+            if counted > limit {
+                writeln!(violations, "  {name}: {counted:.2} {counter}, but the budget is {limit}")
+                    .unwrap();
             }
         }
     }
-    assert!(over.is_empty(), "a request exceeds its work budget:\n{over}{report:#}");
+    assert!(violations.is_empty(), "a request exceeds its work budget:\n{violations}{report:#}");
 }

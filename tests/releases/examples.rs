@@ -4,7 +4,7 @@
 //! target of its own in `Cargo.toml`, because it imports from its crate root.
 #![allow(dead_code, reason = "the programs are only compiled")]
 #![allow(clippy::duplicate_mod, reason = "each program includes the shared modules")]
-#![allow(clippy::large_futures, reason = "the programs cannot be changed")]
+#![allow(deprecated, clippy::large_futures, reason = "the programs cannot be changed")]
 
 /// The `request` module of both releases imports this type from its crate root.
 mod cluster {

@@ -1,7 +1,7 @@
 //! The builder of a consumer, with its options.
 
 use super::rebalance::OnRebalance;
-use super::{Begin, Consumer, Options};
+use super::{AutoOffsetReset, Consumer, Options};
 use crate::Error;
 use crate::Security;
 use crate::bootstrap::Bootstrap;
@@ -14,7 +14,7 @@ use std::time::Duration;
 const RECORDS_MAX: usize = 500;
 /// The default number of bytes to prefetch across all partitions.
 const PREFETCH_BYTES: u64 = 32 * 1024 * 1024;
-const AUTO_COMMIT: Duration = Duration::from_secs(5);
+const AUTO_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// The default timeout of a call other than a fetch, including retries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct ConsumerBuilder {
     bootstrap: Bootstrap,
     group: Option<String>,
-    wish: NewMember,
+    join_request: NewMember,
     listener: Option<Box<dyn OnRebalance>>,
     options: Options,
     request_timeout: Duration,
@@ -33,15 +33,18 @@ impl ConsumerBuilder {
         Self {
             bootstrap,
             group: None,
-            wish: NewMember { client_id: "ottla-client".to_owned(), ..NewMember::default() },
+            join_request: NewMember {
+                client_id: "ottla-client".to_owned(),
+                ..NewMember::default()
+            },
             listener: None,
             options: Options {
-                begin: Begin::default(),
+                offset_reset: AutoOffsetReset::default(),
                 records_max: RECORDS_MAX,
                 prefetch_bytes: PREFETCH_BYTES,
                 fetch_bytes: None,
                 retry_timeout: None,
-                auto_commit: Some(AUTO_COMMIT),
+                auto_commit: Some(AUTO_COMMIT_INTERVAL),
             },
             request_timeout: REQUEST_TIMEOUT,
         }
@@ -66,28 +69,28 @@ impl ConsumerBuilder {
     /// Subscribes to these topics. The group assigns their partitions to its members.
     #[must_use]
     pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.wish.topics = Some(topics.into_iter().map(Into::into).collect());
+        self.join_request.topics = Some(topics.into_iter().map(Into::into).collect());
         self
     }
 
     /// Subscribes to every existing or future topic whose entire name matches `pattern`.
     #[must_use]
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
-        self.wish.topic_pattern = Some(pattern.into());
+        self.join_request.topic_pattern = Some(pattern.into());
         self
     }
 
     /// Excludes the topics that match this pattern from a [`pattern`](Self::pattern) subscription.
     #[must_use]
     pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
-        self.wish.exclude_pattern = Some(pattern.into());
+        self.join_request.exclude_pattern = Some(pattern.into());
         self
     }
 
     /// Sets the partition assignor that this member votes for. The group uses the sticky assignor if no member votes.
     #[must_use]
     pub fn assignor(mut self, assignor: Assignor) -> Self {
-        self.wish.assignor = Some(assignor.name().to_owned());
+        self.join_request.assignor = Some(assignor.name().to_owned());
         self
     }
 
@@ -95,21 +98,21 @@ impl ConsumerBuilder {
     /// gets its previous partitions back without a rebalance.
     #[must_use]
     pub fn instance_id(mut self, instance: impl Into<String>) -> Self {
-        self.wish.instance_id = Some(instance.into());
+        self.join_request.instance_id = Some(instance.into());
         self
     }
 
     /// Sets the client ID, which identifies the consumer in descriptions of the group.
     #[must_use]
     pub fn client_id(mut self, name: impl Into<String>) -> Self {
-        self.wish.client_id = name.into();
+        self.join_request.client_id = name.into();
         self
     }
 
     /// Sets how long the group waits for a heartbeat before it reassigns this member's partitions. The default is 45 s.
     #[must_use]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
-        self.wish.session_timeout_ms = Some(milliseconds(timeout));
+        self.join_request.session_timeout_ms = Some(milliseconds(timeout));
         self
     }
 
@@ -117,7 +120,7 @@ impl ConsumerBuilder {
     /// this. The default is 60 s.
     #[must_use]
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
-        self.wish.rebalance_timeout_ms = Some(milliseconds(timeout));
+        self.join_request.rebalance_timeout_ms = Some(milliseconds(timeout));
         self
     }
 
@@ -132,18 +135,18 @@ impl ConsumerBuilder {
     /// default is the end of the partition.
     ///
     /// This also applies when the position is out of range. If records were removed before they were read, both
-    /// `Begin::Earliest` and `Begin::Latest` resume at the log start offset.
+    /// `AutoOffsetReset::Earliest` and `AutoOffsetReset::Latest` resume at the log start offset.
     #[must_use]
-    pub const fn begin(mut self, begin: Begin) -> Self {
-        self.options.begin = begin;
+    pub const fn begin(mut self, begin: AutoOffsetReset) -> Self {
+        self.options.offset_reset = begin;
         self
     }
 
-    /// Commits the offsets of the records returned by earlier polls automatically, at most once per interval `every`.
+    /// Commits the offsets of the records returned by earlier polls automatically, at most once per `interval`.
     /// The default is 5 s.
     #[must_use]
-    pub const fn auto_commit(mut self, every: Duration) -> Self {
-        self.options.auto_commit = Some(every);
+    pub const fn auto_commit(mut self, interval: Duration) -> Self {
+        self.options.auto_commit = Some(interval);
         self
     }
 
@@ -198,23 +201,25 @@ impl ConsumerBuilder {
     /// # Errors
     /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(self) -> Result<Consumer, Error> {
-        self.check().map_err(|why| Error::Invalid(why.to_owned()))?;
-        let Self { bootstrap, group, mut wish, listener, options, request_timeout } = self;
-        wish.auto_offset_reset = Some(options.begin.as_str().to_owned());
+        self.validate().map_err(|reason| Error::Invalid(reason.to_owned()))?;
+        let Self { bootstrap, group, mut join_request, listener, options, request_timeout } = self;
+        join_request.auto_offset_reset = Some(options.offset_reset.as_str().to_owned());
         let client = bootstrap.into_client(request_timeout)?;
-        Ok(Consumer::new(client, group, wish, listener, options))
+        Ok(Consumer::new(client, group, join_request, listener, options))
     }
 
-    fn check(&self) -> Result<(), &'static str> {
-        let subscribes = self.wish.topics.is_some() || self.wish.topic_pattern.is_some();
+    fn validate(&self) -> Result<(), &'static str> {
+        let subscribes =
+            self.join_request.topics.is_some() || self.join_request.topic_pattern.is_some();
         self.bootstrap.check()?;
         if self.options.fetch_bytes == Some(0) {
             return Err("fetch_bytes is 0, but must be at least 1");
         }
-        if self.wish.topics.is_some() && self.wish.topic_pattern.is_some() {
+        if self.join_request.topics.is_some() && self.join_request.topic_pattern.is_some() {
             return Err("topics and pattern are mutually exclusive");
         }
-        if self.wish.exclude_pattern.is_some() && self.wish.topic_pattern.is_none() {
+        if self.join_request.exclude_pattern.is_some() && self.join_request.topic_pattern.is_none()
+        {
             return Err("exclude requires pattern; to exclude a named topic, omit it from topics");
         }
         if subscribes && self.group.is_none() {
@@ -227,17 +232,17 @@ impl ConsumerBuilder {
     }
 }
 
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl fmt::Debug for ConsumerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { bootstrap, group, wish, options, .. } = self;
+        let Self { bootstrap, group, join_request, options, .. } = self;
         f.debug_struct("ConsumerBuilder")
             .field("servers", bootstrap)
             .field("group", group)
-            .field("join_request", wish)
+            .field("join_request", join_request)
             .field("options", options)
             .finish_non_exhaustive()
     }
@@ -250,9 +255,9 @@ mod tests {
     #[test]
     fn invalid_builder_settings_are_named_in_the_error() {
         let builder = || Consumer::builder(["a:1"]);
-        assert_eq!(builder().check(), Ok(()));
-        assert_eq!(builder().group("g").topics(["t"]).check(), Ok(()));
-        for (refused, named) in [
+        assert_eq!(builder().validate(), Ok(()));
+        assert_eq!(builder().group("g").topics(["t"]).validate(), Ok(()));
+        for (invalid, setting) in [
             (builder().topics(["t"]), "group"),
             (builder().group("g").topics(["t"]).pattern("t"), "pattern"),
             (builder().group("g").topics(["t"]).exclude("t"), "exclude"),
@@ -260,8 +265,8 @@ mod tests {
             (builder().records_max(0), "records_max"),
             (Consumer::builder(Vec::<String>::new()), "server"),
         ] {
-            let why = refused.check().unwrap_err();
-            assert!(why.contains(named), "{why}");
+            let message = invalid.validate().unwrap_err();
+            assert!(message.contains(setting), "{message}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
 
 /// The capacity of the commit queue. When it is full, callers wait for free space.
-pub(super) const WAITING_MAX: usize = 16;
+pub(super) const QUEUED_COMMITS_MAX: usize = 16;
 
 /// A handle for committing a consumer's offsets. Clones share the same commit queue.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub struct Commits {
 #[derive(Debug)]
 pub(super) struct CommitJob {
     offsets: Vec<Commit>,
-    done: oneshot::Sender<Result<(), Error>>,
+    reply: oneshot::Sender<Result<(), Error>>,
 }
 
 /// A future that resolves to the result of a commit. The commit proceeds even if the future is not awaited.
@@ -33,14 +33,14 @@ impl Future for Committing {
     type Output = Result<(), Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let done = Pin::new(&mut self.0).poll(context);
-        done.map(|done| done.unwrap_or(Err(Error::Closed)))
+        let polled = Pin::new(&mut self.0).poll(context);
+        polled.map(|polled| polled.unwrap_or(Err(Error::Closed)))
     }
 }
 
 impl Commits {
     pub(super) fn new() -> (Self, mpsc::Receiver<CommitJob>) {
-        let (queue, jobs) = mpsc::channel(WAITING_MAX);
+        let (queue, jobs) = mpsc::channel(QUEUED_COMMITS_MAX);
         (Self { queue }, jobs)
     }
 
@@ -58,15 +58,15 @@ impl Commits {
     /// # Errors
     /// Returns [`Error::Closed`] if the consumer was closed or dropped.
     pub async fn begin(&self, offsets: Vec<Commit>) -> Result<Committing, Error> {
-        let (done, committing) = oneshot::channel();
-        let sent = self.queue.send(CommitJob { offsets, done }).await;
-        sent.map(|()| Committing(committing)).map_err(|_closed| Error::Closed)
+        let (reply, receiver) = oneshot::channel();
+        let sent = self.queue.send(CommitJob { offsets, reply }).await;
+        sent.map(|()| Committing(receiver)).map_err(|_closed| Error::Closed)
     }
 
     /// Queues a commit unless the queue is full. Returns whether it was queued.
-    pub(super) fn offer(&self, offsets: Vec<Commit>) -> bool {
-        let (done, _unheard) = oneshot::channel();
-        self.queue.try_send(CommitJob { offsets, done }).is_ok()
+    pub(super) fn try_enqueue(&self, offsets: Vec<Commit>) -> bool {
+        let (reply, _receiver) = oneshot::channel();
+        self.queue.try_send(CommitJob { offsets, reply }).is_ok()
     }
 }
 
@@ -75,15 +75,15 @@ pub(super) struct CommitTask {
     pub(super) client: Client,
     pub(super) group: String,
     /// The consumer's identity in its group, if it is a member.
-    pub(super) member: Member,
+    pub(super) member: SharedCommitter,
     pub(super) jobs: mpsc::Receiver<CommitJob>,
 }
 
 /// The consumer's current member identity, shared between its tasks. It is empty while the consumer is not a member.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Member(Arc<Mutex<Option<Committer>>>);
+pub(super) struct SharedCommitter(Arc<Mutex<Option<Committer>>>);
 
-impl Member {
+impl SharedCommitter {
     pub(super) fn set(&self, member: Option<String>) {
         // The coordinator checks that the member owns the partitions, so the acknowledged generation adds nothing. It
         // may also be unknown here after a lost response.
@@ -98,13 +98,13 @@ impl Member {
 
 impl CommitTask {
     pub(super) async fn run(mut self) {
-        while let Some(CommitJob { offsets, done }) = self.jobs.recv().await {
-            let committed = if offsets.is_empty() {
+        while let Some(CommitJob { offsets, reply }) = self.jobs.recv().await {
+            let result = if offsets.is_empty() {
                 Ok(())
             } else {
                 self.client.commit(&self.group, self.member.get().as_ref(), &offsets).await
             };
-            if let Err(Err(error)) = done.send(committed) {
+            if let Err(Err(error)) = reply.send(result) {
                 tracing::warn!(group = self.group, %error, "failed to commit offsets");
             }
         }

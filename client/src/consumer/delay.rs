@@ -24,15 +24,15 @@ pub(super) struct Delays(Arc<Mutex<BTreeMap<u64, Delay>>>);
 /// A handle to one task's entry in `Delays`. Dropping it removes the entry.
 #[derive(Debug)]
 pub(super) struct TaskDelay {
-    all: Delays,
+    delays: Delays,
     /// The ID of the task.
     task: u64,
 }
 
 impl Delays {
     /// Returns the handle for a task. `task` must be unique within the consumer.
-    pub(super) fn of(&self, task: u64) -> TaskDelay {
-        TaskDelay { all: self.clone(), task }
+    pub(super) fn for_task(&self, task: u64) -> TaskDelay {
+        TaskDelay { delays: self.clone(), task }
     }
 
     /// Returns the delay of every delayed task, by task ID.
@@ -47,22 +47,22 @@ impl Delays {
 }
 
 impl TaskDelay {
-    /// Records the failure of an attempt that started at `began`.
-    pub(super) fn failed(&self, began: Instant, error: &Error) {
-        let mut all = self.all.0.lock();
-        let since = all.get(&self.task).map_or(began, |delay| delay.since);
-        all.insert(self.task, Delay { since, error: error.clone() });
+    /// Records the failure of an attempt that started at `started_at`.
+    pub(super) fn record_failure(&self, started_at: Instant, error: &Error) {
+        let mut delays = self.delays.0.lock();
+        let since = delays.get(&self.task).map_or(started_at, |delay| delay.since);
+        delays.insert(self.task, Delay { since, error: error.clone() });
     }
 
     /// Clears the delay after a successful attempt.
-    pub(super) fn ended(&self) {
-        self.all.0.lock().remove(&self.task);
+    pub(super) fn clear(&self) {
+        self.delays.0.lock().remove(&self.task);
     }
 }
 
 impl Drop for TaskDelay {
     fn drop(&mut self) {
-        self.ended();
+        self.clear();
     }
 }
 
@@ -73,17 +73,17 @@ mod tests {
 
     #[test]
     fn longest_delay_is_reported_until_its_task_succeeds_or_ends() {
-        let (delays, began) = (Delays::default(), Instant::now());
-        let (one, other) = (delays.of(1), delays.of(2));
-        let later = began + Duration::from_secs(1);
-        other.failed(later, &Error::Closed);
-        one.failed(began, &Error::Closed);
-        one.failed(later, &Error::Invalid("why".to_owned()));
-        let longest = Delay { since: began, error: Error::Invalid("why".to_owned()) };
+        let (delays, start) = (Delays::default(), Instant::now());
+        let (first, second) = (delays.for_task(1), delays.for_task(2));
+        let later = start + Duration::from_secs(1);
+        second.record_failure(later, &Error::Closed);
+        first.record_failure(start, &Error::Closed);
+        first.record_failure(later, &Error::Invalid("why".to_owned()));
+        let longest = Delay { since: start, error: Error::Invalid("why".to_owned()) };
         assert_eq!(delays.longest(), Some(longest));
-        one.ended();
+        first.clear();
         assert_eq!(delays.longest(), Some(Delay { since: later, error: Error::Closed }));
-        drop(other);
+        drop(second);
         assert_eq!(delays.longest(), None);
     }
 }

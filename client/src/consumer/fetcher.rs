@@ -2,9 +2,9 @@
 //! changes, and pauses while its pages are not consumed.
 
 use super::delay::TaskDelay;
-use super::position::{Begin, Place};
+use super::position::{AutoOffsetReset, StartPosition};
 use crate::leaders::MetadataCache;
-use crate::{Backoff, Client, Error, FetchAt};
+use crate::{Backoff, Client, Error, FetchRequest};
 use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
@@ -23,18 +23,18 @@ const FETCH_GRACE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct FetcherEvent {
     /// The partition that was read.
-    pub(super) at: Arc<TopicPartition>,
+    pub(super) partition: Arc<TopicPartition>,
     /// The ID of the fetcher. Events from fetchers started before the last seek are ignored.
-    pub(super) round: u64,
+    pub(super) fetcher_id: u64,
     /// The payload of the event.
-    pub(super) what: FetcherEventKind,
+    pub(super) kind: FetcherEventKind,
 }
 
 /// The payload of a fetcher's event.
 #[derive(Debug)]
 pub(super) enum FetcherEventKind {
     /// The resolved start offset.
-    Begins(u64),
+    StartOffset(u64),
     /// A page with records.
     Page(Page),
     /// All pages before the end offset were delivered, and the fetcher has stopped.
@@ -47,28 +47,28 @@ pub(super) enum FetcherEventKind {
 #[derive(Debug)]
 pub(super) struct Page {
     /// The first requested offset. The first batch may start before it.
-    pub(super) from: u64,
+    pub(super) start_offset: u64,
     /// The batches, in offset order.
     pub(super) batches: VecDeque<RecordBatch>,
     /// The offset at which the next page starts.
-    pub(super) next: u64,
+    pub(super) next_offset: u64,
     /// The permit held until this page is consumed. It limits the fetcher to one further page in the meantime.
-    pub(super) _slot: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 /// The state of the task that fetches one partition.
 #[derive(Debug)]
 pub(super) struct Fetcher {
     pub(super) client: Client,
-    pub(super) leaders: MetadataCache,
-    pub(super) at: Arc<TopicPartition>,
-    pub(super) round: u64,
-    pub(super) place: Place,
+    pub(super) metadata: MetadataCache,
+    pub(super) partition: Arc<TopicPartition>,
+    pub(super) id: u64,
+    pub(super) start: StartPosition,
     /// The offset at which fetching stops, if any.
     pub(super) end: Option<u64>,
     /// How long failing fetches are retried, or `None` for no limit.
     pub(super) retry_timeout: Option<Duration>,
-    pub(super) begin: Begin,
+    pub(super) offset_reset: AutoOffsetReset,
     pub(super) group: Option<String>,
     /// The number of bytes to request per fetch. It changes with the number of assigned partitions.
     pub(super) page_bytes: Arc<AtomicU64>,
@@ -81,69 +81,83 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// Fetches until the end offset is reached, a non-retriable error occurs, or the consumer is dropped.
     pub(super) async fn run(self) {
-        if let Err(error) = self.read().await {
-            self.tell(FetcherEventKind::Failed(error));
+        if let Err(error) = self.fetch_loop().await {
+            self.send_event(FetcherEventKind::Failed(error));
         }
     }
 
-    async fn read(&self) -> Result<(), Error> {
-        let mut next = self.first(self.place).await?;
-        if !self.tell(FetcherEventKind::Begins(next)) {
+    async fn fetch_loop(&self) -> Result<(), Error> {
+        let mut offset = self.resolve_offset(self.start).await?;
+        if !self.send_event(FetcherEventKind::StartOffset(offset)) {
             return Ok(());
         }
-        let slots = Arc::new(Semaphore::new(1));
-        while self.end.is_none_or(|end| next < end) {
-            let (batches, after) = match self.fetch(next).await {
+        let permits = Arc::new(Semaphore::new(1));
+        while self.end.is_none_or(|end| offset < end) {
+            let (batches, next_offset) = match self.fetch(offset).await {
                 Ok(fetched) => fetched,
-                Err(error) if error.is_out_of_range() && self.begin != Begin::Nowhere => {
-                    let after = self.first(self.elsewhere(next, &error)).await?;
-                    tracing::warn!("{}: {}", self.at, passed_over(next, after, &error));
-                    next = after;
+                Err(error)
+                    if error.is_out_of_range() && self.offset_reset != AutoOffsetReset::Nowhere =>
+                {
+                    let next_offset =
+                        self.resolve_offset(self.reset_position(offset, &error)).await?;
+                    tracing::warn!(
+                        "{}: {}",
+                        self.partition,
+                        reset_warning(offset, next_offset, &error)
+                    );
+                    offset = next_offset;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             if batches.is_empty() {
-                next = after;
+                offset = next_offset;
                 continue;
             }
-            let slot = Arc::clone(&slots).acquire_owned().await;
-            let slot = slot.map_err(|_closed| Error::Closed)?;
-            let page = Page { from: next, batches, next: after, _slot: slot };
-            if !self.tell(FetcherEventKind::Page(page)) {
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            let permit = permit.map_err(|_closed| Error::Closed)?;
+            let page = Page { start_offset: offset, batches, next_offset, _permit: permit };
+            if !self.send_event(FetcherEventKind::Page(page)) {
                 return Ok(());
             }
-            next = after;
+            offset = next_offset;
         }
-        self.tell(FetcherEventKind::Finished);
+        self.send_event(FetcherEventKind::Finished);
         Ok(())
     }
 
-    /// Returns where to resume when the offset `next` is out of range.
-    fn elsewhere(&self, next: u64, error: &Error) -> Place {
-        match (self.begin, error.range()) {
+    /// Returns where to resume when the offset `offset` is out of range.
+    fn reset_position(&self, offset: u64, error: &Error) -> StartPosition {
+        match (self.offset_reset, error.range()) {
             // The records were removed. Resume at the log start offset, so that no remaining record is skipped.
-            (Begin::Earliest | Begin::Latest, Some(range)) if next < range.start => {
-                Place::Offset(range.start)
+            (AutoOffsetReset::Earliest | AutoOffsetReset::Latest, Some(range))
+                if offset < range.start =>
+            {
+                StartPosition::Offset(range.start)
             }
-            (Begin::Latest, _) => Place::Latest,
-            (Begin::Earliest | Begin::Nowhere, _) => Place::Earliest,
+            (AutoOffsetReset::Latest, _) => StartPosition::Latest,
+            (AutoOffsetReset::Earliest | AutoOffsetReset::Nowhere, _) => StartPosition::Earliest,
         }
     }
 
-    /// Resolves `place` to an offset, retrying transient errors indefinitely.
-    async fn first(&self, place: Place) -> Result<u64, Error> {
+    /// Resolves `position` to an offset, retrying transient errors indefinitely.
+    async fn resolve_offset(&self, position: StartPosition) -> Result<u64, Error> {
         let mut backoff = Backoff::default();
         loop {
-            let asked = Instant::now();
-            let found = place.resolve(&self.client, self.group.as_deref(), self.begin, &self.at);
-            match found.await {
+            let started_at = Instant::now();
+            let lookup = position.resolve(
+                &self.client,
+                self.group.as_deref(),
+                self.offset_reset,
+                &self.partition,
+            );
+            match lookup.await {
                 Ok(offset) => {
-                    self.delay.ended();
+                    self.delay.clear();
                     return Ok(offset);
                 }
-                Err(error) if error.is_passing() => {
-                    self.delay.failed(asked, &error);
+                Err(error) if error.is_transient() => {
+                    self.delay.record_failure(started_at, &error);
                     sleep(backoff.next(error.retry_after())).await;
                 }
                 Err(error) => return Err(error),
@@ -151,60 +165,68 @@ impl Fetcher {
         }
     }
 
-    /// Fetches from offset `next`, retrying transient errors until the retry timeout. Returns the batches and the next
+    /// Fetches from offset `offset`, retrying transient errors until the retry timeout. Returns the batches and the next
     /// offset to fetch.
-    async fn fetch(&self, next: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
+    async fn fetch(&self, offset: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
         let mut backoff = Backoff::default();
         let mut deadline = None;
         loop {
-            let TopicPartition { topic, partition } = &*self.at;
-            let leader = self.leaders.leader(topic, *partition);
-            let at = FetchAt {
+            let TopicPartition { topic, partition } = &*self.partition;
+            let leader = self.metadata.leader(topic, *partition);
+            let request = FetchRequest {
                 topic,
                 partition: *partition,
-                offset: next,
+                offset,
                 bytes_max: self.page_bytes.load(Ordering::Relaxed),
                 wait: FETCH_WAIT,
                 leader,
             };
-            let asked = Instant::now();
-            let error = match self.client.fetch(at, asked + FETCH_WAIT + FETCH_GRACE).await {
+            let started_at = Instant::now();
+            let error = match self
+                .client
+                .fetch(request, started_at + FETCH_WAIT + FETCH_GRACE)
+                .await
+            {
                 Ok(fetched) => {
-                    self.delay.ended();
-                    self.leaders.note(topic, *partition, fetched.leader);
+                    self.delay.clear();
+                    self.metadata.set_leader(topic, *partition, fetched.leader);
                     let batches = RecordBatch::split_stored(fetched.batches).map_err(|error| {
-                        Error::Unreadable(format!("{} from {next}: {error}", self.at))
+                        Error::Unreadable(format!("{} from {offset}: {error}", self.partition))
                     })?;
-                    return Ok((batches.into(), fetched.next.max(next)));
+                    return Ok((batches.into(), fetched.next.max(offset)));
                 }
                 Err(error) => error,
             };
-            if !error.is_passing() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            if !error.is_transient() || deadline.is_some_and(|deadline| Instant::now() >= deadline)
+            {
                 return Err(error);
             }
-            deadline = deadline.or_else(|| asked.checked_add(self.retry_timeout?));
-            self.delay.failed(asked, &error);
-            self.leaders.note(topic, *partition, None);
-            tracing::debug!(partition = %self.at, %error, "retrying fetch");
+            deadline = deadline.or_else(|| started_at.checked_add(self.retry_timeout?));
+            self.delay.record_failure(started_at, &error);
+            self.metadata.set_leader(topic, *partition, None);
+            tracing::debug!(partition = %self.partition, %error, "retrying fetch");
             sleep(backoff.next(error.retry_after())).await;
         }
     }
 
     /// Sends an event to the consumer. Returns `false` if the consumer was dropped.
-    fn tell(&self, what: FetcherEventKind) -> bool {
-        let event = FetcherEvent { at: Arc::clone(&self.at), round: self.round, what };
+    fn send_event(&self, kind: FetcherEventKind) -> bool {
+        let event =
+            FetcherEvent { partition: Arc::clone(&self.partition), fetcher_id: self.id, kind };
         self.events.send(event).is_ok()
     }
 }
 
-/// Formats the warning for an offset reset from `next` to `after`.
-fn passed_over(next: u64, after: u64, error: &Error) -> String {
-    match after.checked_sub(next).filter(|missed| *missed > 0) {
-        Some(1) => format!("1 record (offset {next}) was removed before it was read"),
+/// Formats the warning for an offset reset from `previous` to `current`.
+fn reset_warning(previous: u64, current: u64, error: &Error) -> String {
+    match current.checked_sub(previous).filter(|missed| *missed > 0) {
+        Some(1) => format!("1 record (offset {previous}) was removed before it was read"),
         Some(missed) => {
-            format!("{missed} records (offsets {next}..{after}) were removed before they were read")
+            format!(
+                "{missed} records (offsets {previous}..{current}) were removed before they were read"
+            )
         }
-        None => format!("resuming at offset {after}: {error}"),
+        None => format!("resuming at offset {current}: {error}"),
     }
 }
 
@@ -216,11 +238,11 @@ mod tests {
     fn records_that_were_removed_before_they_were_read_are_counted() {
         let error = Error::Invalid("offset 9 is not in 2..=5".to_owned());
         assert_eq!(
-            passed_over(1000, 1500, &error),
+            reset_warning(1000, 1500, &error),
             "500 records (offsets 1000..1500) were removed before they were read"
         );
-        assert!(passed_over(7, 8, &error).starts_with("1 record (offset 7) was removed"));
-        let back = "resuming at offset 5: offset 9 is not in 2..=5";
-        assert_eq!(passed_over(9, 5, &error), back);
+        assert!(reset_warning(7, 8, &error).starts_with("1 record (offset 7) was removed"));
+        let rewound = "resuming at offset 5: offset 9 is not in 2..=5";
+        assert_eq!(reset_warning(9, 5, &error), rewound);
     }
 }

@@ -7,9 +7,9 @@
 //!               └──── heartbeat that acknowledges generation g ◄──────────────────────┘
 //! ```
 
-use super::commits::Member;
+use super::commits::SharedCommitter;
 use super::delay::TaskDelay;
-use crate::groups::{Heartbeat, Joined, NewMember, Share};
+use crate::groups::{Heartbeat, Joined, MemberAssignment, NewMember};
 use crate::{Backoff, Client, Error};
 use protocol::{ErrorKind, TopicPartition};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The timeout for leaving the group.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A notification from the membership task to the consumer.
 #[derive(Debug)]
@@ -38,14 +38,14 @@ pub(super) enum MembershipEvent {
 pub(super) struct Membership {
     pub(super) client: Client,
     pub(super) group: String,
-    pub(super) wish: NewMember,
+    pub(super) join_request: NewMember,
     /// The member whose offsets are committed.
-    pub(super) member: Member,
+    pub(super) member: SharedCommitter,
     /// The channel to the consumer. In practice it is bounded, because each revocation waits for its confirmation.
-    pub(super) news: mpsc::UnboundedSender<MembershipEvent>,
+    pub(super) events: mpsc::UnboundedSender<MembershipEvent>,
     /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
-    pub(super) stopping: CancellationToken,
+    pub(super) shutdown: CancellationToken,
 }
 
 impl Membership {
@@ -53,11 +53,12 @@ impl Membership {
     /// partitions.
     pub(super) async fn run(self) {
         let mut joined = None;
-        let stopping = self.stopping.clone();
-        stopping.run_until_cancelled(self.be_member(&mut joined)).await;
-        if let (Some(member), None) = (joined, &self.wish.instance_id) {
-            let left = timeout(LEAVE_PATIENCE, self.client.leave_group(&self.group, &member)).await;
-            if !matches!(left, Ok(Ok(()))) {
+        let shutdown = self.shutdown.clone();
+        shutdown.run_until_cancelled(self.join_loop(&mut joined)).await;
+        if let (Some(member), None) = (joined, &self.join_request.instance_id) {
+            let result =
+                timeout(LEAVE_TIMEOUT, self.client.leave_group(&self.group, &member)).await;
+            if !matches!(result, Ok(Ok(()))) {
                 tracing::debug!(
                     group = self.group,
                     member,
@@ -67,62 +68,63 @@ impl Membership {
         }
     }
 
-    async fn be_member(&self, member: &mut Option<String>) {
+    async fn join_loop(&self, member: &mut Option<String>) {
         let mut backoff = Backoff::default();
         loop {
-            let asked = Instant::now();
-            let joined = match self.client.join_group(&self.group, &self.wish).await {
+            let started_at = Instant::now();
+            let joined = match self.client.join_group(&self.group, &self.join_request).await {
                 Ok(joined) => joined,
-                Err(error) if error.is_passing() => {
-                    self.delay.failed(asked, &error);
+                Err(error) if error.is_transient() => {
+                    self.delay.record_failure(started_at, &error);
                     sleep(backoff.next(error.retry_after())).await;
                     continue;
                 }
-                Err(error) => return self.tell(MembershipEvent::Failed(error)),
+                Err(error) => return self.send_event(MembershipEvent::Failed(error)),
             };
-            self.delay.ended();
+            self.delay.clear();
             *member = Some(joined.member_id.clone());
             self.member.set(member.clone());
-            let mut held = BTreeSet::new();
-            let error = self.live(joined, &mut held).await;
+            let mut owned = BTreeSet::new();
+            let error = self.heartbeat_loop(joined, &mut owned).await;
             self.member.set(None);
             *member = None;
             if !is_expelled(&error) {
-                return self.tell(MembershipEvent::Failed(error));
+                return self.send_event(MembershipEvent::Failed(error));
             }
             tracing::warn!(group = self.group, %error, "rejoining the group");
-            self.tell(MembershipEvent::Lost(held));
+            self.send_event(MembershipEvent::Lost(owned));
         }
     }
 
-    /// Sends heartbeats and applies assignment changes until a heartbeat fails. `held` tracks the consumer's
+    /// Sends heartbeats and applies assignment changes until a heartbeat fails. `owned` tracks the consumer's
     /// partitions.
-    async fn live(&self, joined: Joined, held: &mut BTreeSet<TopicPartition>) -> Error {
+    async fn heartbeat_loop(&self, joined: Joined, owned: &mut BTreeSet<TopicPartition>) -> Error {
         let Joined { member_id, heartbeat_interval_ms, mut share } = joined;
-        let every = Duration::from_millis(heartbeat_interval_ms);
+        let interval = Duration::from_millis(heartbeat_interval_ms);
         // The generation returned by the join is unacknowledged until the first heartbeat succeeds.
         let mut acknowledged = None;
         loop {
-            let revoked: BTreeSet<_> = held.difference(&share.assigned).cloned().collect();
+            let revoked: BTreeSet<_> = owned.difference(&share.assigned).cloned().collect();
             if !revoked.is_empty() {
-                held.retain(|at| share.assigned.contains(at));
-                if let Err(error) = self.revoke(revoked, &member_id, every).await {
+                owned.retain(|partition| share.assigned.contains(partition));
+                if let Err(error) = self.revoke(revoked, &member_id, interval).await {
                     return error;
                 }
             }
-            let assigned: BTreeSet<_> = share.assigned.difference(held).cloned().collect();
+            let assigned: BTreeSet<_> = share.assigned.difference(owned).cloned().collect();
             if !assigned.is_empty() {
-                held.extend(assigned.iter().cloned());
-                self.tell(MembershipEvent::Assigned(assigned));
+                owned.extend(assigned.iter().cloned());
+                self.send_event(MembershipEvent::Assigned(assigned));
             }
             // Acknowledge a new generation without waiting, because that may trigger further assignments.
-            let wait = if acknowledged == Some(share.generation) { every } else { Duration::ZERO };
-            let said = share.generation;
-            share = match self.beat(&member_id, Some(said), wait, every).await {
+            let wait =
+                if acknowledged == Some(share.generation) { interval } else { Duration::ZERO };
+            let generation = share.generation;
+            share = match self.send_heartbeat(&member_id, Some(generation), wait, interval).await {
                 Ok(share) => share,
                 Err(error) => return error,
             };
-            acknowledged = Some(said);
+            acknowledged = Some(generation);
         }
     }
 
@@ -132,48 +134,48 @@ impl Membership {
         &self,
         revoked: BTreeSet<TopicPartition>,
         member: &str,
-        every: Duration,
+        interval: Duration,
     ) -> Result<(), Error> {
-        let (done, mut heard) = oneshot::channel();
-        self.tell(MembershipEvent::Revoked(revoked, done));
+        let (reply, mut released) = oneshot::channel();
+        self.send_event(MembershipEvent::Revoked(revoked, reply));
         loop {
-            match timeout(every, &mut heard).await {
+            match timeout(interval, &mut released).await {
                 Ok(_done_or_dropped) => return Ok(()),
                 Err(_elapsed) => {
-                    self.beat(member, None, Duration::ZERO, every).await?;
+                    self.send_heartbeat(member, None, Duration::ZERO, interval).await?;
                 }
             }
         }
     }
 
     /// Sends one heartbeat, retrying until it succeeds or fails with a non-retriable error.
-    async fn beat(
+    async fn send_heartbeat(
         &self,
         member: &str,
         generation: Option<u32>,
         wait: Duration,
-        every: Duration,
-    ) -> Result<Share, Error> {
+        interval: Duration,
+    ) -> Result<MemberAssignment, Error> {
         let mut backoff = Backoff::default();
         loop {
-            let sign = Heartbeat { group: &self.group, member, generation, wait };
-            let asked = Instant::now();
-            match self.client.heartbeat(sign, wait + every).await {
-                Err(error) if error.is_passing() => {
-                    self.delay.failed(asked, &error);
+            let request = Heartbeat { group: &self.group, member, generation, wait };
+            let started_at = Instant::now();
+            match self.client.heartbeat(request, wait + interval).await {
+                Err(error) if error.is_transient() => {
+                    self.delay.record_failure(started_at, &error);
                     sleep(backoff.next(error.retry_after())).await;
                 }
-                answer => {
-                    self.delay.ended();
-                    return answer;
+                result => {
+                    self.delay.clear();
+                    return result;
                 }
             }
         }
     }
 
     /// Notifies the consumer. A closed channel is ignored: the consumer was dropped, so this task is about to stop.
-    fn tell(&self, news: MembershipEvent) {
-        self.news.send(news).ok();
+    fn send_event(&self, event: MembershipEvent) {
+        self.events.send(event).ok();
     }
 }
 

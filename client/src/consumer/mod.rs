@@ -28,7 +28,7 @@ pub use batch::PartitionEvent;
 pub use builder::ConsumerBuilder;
 pub use commits::{Commits, Committing};
 pub use delay::Delay;
-pub use position::{Begin, Place};
+pub use position::{AutoOffsetReset, StartPosition};
 pub use rebalance::{OnRebalance, Rebalance};
 pub use record::Record;
 
@@ -37,7 +37,7 @@ use super::leaders::MetadataCache;
 use super::{Client, Error};
 use crate::bootstrap::Bootstrap;
 use crate::tasks::Tasks;
-use commits::{CommitTask, Member};
+use commits::{CommitTask, SharedCommitter};
 use delay::Delays;
 use fetch_buffer::{FetchBuffer, PartitionFlowState};
 use fetcher::{Fetcher, FetcherEvent};
@@ -57,14 +57,14 @@ use tokio::time::{Instant, sleep_until};
 const FETCH_BYTES_MIN: u64 = 16 * 1024;
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 /// The task ID of the membership task in `Delays`. Fetcher IDs start at 1.
-const MEMBERSHIP: u64 = 0;
+const MEMBERSHIP_TASK_ID: u64 = 0;
 /// How long closing the consumer waits for its tasks to stop.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings that control fetching and committing.
 #[derive(Debug, Clone, Copy)]
 struct Options {
-    begin: Begin,
+    offset_reset: AutoOffsetReset,
     records_max: usize,
     prefetch_bytes: u64,
     fetch_bytes: Option<u64>,
@@ -109,26 +109,26 @@ struct Options {
 /// ```
 pub struct Consumer {
     client: Client,
-    leaders: MetadataCache,
+    metadata: MetadataCache,
     group: Option<String>,
     options: Options,
     fetch_buffer: FetchBuffer,
-    events: (UnboundedSender<FetcherEvent>, UnboundedReceiver<FetcherEvent>),
+    fetcher_events: (UnboundedSender<FetcherEvent>, UnboundedReceiver<FetcherEvent>),
     /// The number of fetchers started so far, which is also the ID of the latest one.
-    rounds: u64,
+    last_fetcher_id: u64,
     /// The reasons why the consumer's tasks are delayed.
     delays: Delays,
     /// The page size in bytes, derived from the number of assigned partitions.
     page_bytes: Arc<AtomicU64>,
     /// The consumer's identity in its group.
-    member: Member,
+    member: SharedCommitter,
     commits: Option<Commits>,
-    commit_due: Instant,
+    next_commit_at: Instant,
     listener: Option<Box<dyn OnRebalance>>,
     /// Notifications from the membership task, if the consumer has a subscription.
-    news: Option<UnboundedReceiver<MembershipEvent>>,
+    membership_events: Option<UnboundedReceiver<MembershipEvent>>,
     /// A notification that was received but has not been fully handled yet.
-    pending: Option<MembershipEvent>,
+    pending_event: Option<MembershipEvent>,
     tasks: Tasks,
 }
 
@@ -141,12 +141,12 @@ impl Consumer {
     fn new(
         client: Client,
         group: Option<String>,
-        wish: NewMember,
+        join_request: NewMember,
         listener: Option<Box<dyn OnRebalance>>,
         options: Options,
     ) -> Self {
         let tasks = Tasks::default();
-        let member = Member::default();
+        let member = SharedCommitter::default();
         let commits = group.clone().map(|group| {
             let (commits, jobs) = Commits::new();
             let commit_task =
@@ -155,32 +155,33 @@ impl Consumer {
             commits
         });
         let delays = Delays::default();
-        let subscribes = wish.topics.is_some() || wish.topic_pattern.is_some();
-        let news = group.clone().filter(|_| subscribes).map(|group| {
-            let (news, heard) = mpsc::unbounded_channel();
-            let (client, stopping) = (client.clone(), tasks.stopping().clone());
+        let subscribes = join_request.topics.is_some() || join_request.topic_pattern.is_some();
+        let events = group.clone().filter(|_| subscribes).map(|group| {
+            let (events, receiver) = mpsc::unbounded_channel();
+            let (client, shutdown) = (client.clone(), tasks.shutdown_token().clone());
             let member = member.clone();
-            let delay = delays.of(MEMBERSHIP);
-            let membership = Membership { client, group, wish, member, news, delay, stopping };
-            tasks.spawn_to_end(membership.run());
-            heard
+            let delay = delays.for_task(MEMBERSHIP_TASK_ID);
+            let membership =
+                Membership { client, group, join_request, member, events, delay, shutdown };
+            tasks.spawn_graceful(membership.run());
+            receiver
         });
         Self {
-            leaders: MetadataCache::new(client.clone()),
+            metadata: MetadataCache::new(client.clone()),
             client,
             group,
             options,
             fetch_buffer: FetchBuffer::default(),
-            events: mpsc::unbounded_channel(),
-            rounds: 0,
+            fetcher_events: mpsc::unbounded_channel(),
+            last_fetcher_id: 0,
             delays,
             page_bytes: Arc::new(AtomicU64::new(options.fetch_bytes.unwrap_or(FETCH_BYTES_MAX))),
             member,
             commits,
-            commit_due: Instant::now(),
+            next_commit_at: Instant::now(),
             listener,
-            news,
-            pending: None,
+            membership_events: events,
+            pending_event: None,
             tasks,
         }
     }
@@ -196,26 +197,34 @@ impl Consumer {
     /// Fails if the consumer has a subscription, because its group then assigns the partitions.
     pub fn assign(
         &mut self,
-        partitions: impl IntoIterator<Item = (TopicPartition, Place)>,
+        partitions: impl IntoIterator<Item = (TopicPartition, StartPosition)>,
     ) -> Result<(), Error> {
         self.check_unsubscribed()?;
         self.fetch_buffer = FetchBuffer::default();
-        for (at, place) in partitions {
-            self.begin(Arc::new(at), place, None);
+        for (partition, position) in partitions {
+            self.start_fetcher(Arc::new(partition), position, None);
         }
         Ok(())
     }
 
-    /// Adds all current partitions of a topic to the assignment, starting at `place`. Returns the number of partitions.
+    /// Adds all current partitions of a topic to the assignment, starting at `position`. Returns the number of partitions.
     ///
     /// # Errors
     /// Fails if the topic does not exist or cannot be looked up, or if the consumer has a subscription.
-    pub async fn assign_topic(&mut self, topic: &str, place: Place) -> Result<u32, Error> {
+    pub async fn assign_topic(
+        &mut self,
+        topic: &str,
+        position: StartPosition,
+    ) -> Result<u32, Error> {
         self.check_unsubscribed()?;
         let topic = TopicName::new(topic).map_err(|error| Error::Invalid(error.message))?;
-        let partitions = self.leaders.partitions(&topic).await?;
+        let partitions = self.metadata.partitions(&topic).await?;
         for partition in (0..partitions).map(PartitionId) {
-            self.begin(Arc::new(TopicPartition::new(topic.clone(), partition)), place, None);
+            self.start_fetcher(
+                Arc::new(TopicPartition::new(topic.clone(), partition)),
+                position,
+                None,
+            );
         }
         Ok(partitions)
     }
@@ -230,7 +239,7 @@ impl Consumer {
     /// Fails if the consumer has a subscription.
     pub fn assign_range(&mut self, at: TopicPartition, offsets: Range<u64>) -> Result<(), Error> {
         self.check_unsubscribed()?;
-        self.begin(Arc::new(at), Place::Offset(offsets.start), Some(offsets.end));
+        self.start_fetcher(Arc::new(at), StartPosition::Offset(offsets.start), Some(offsets.end));
         Ok(())
     }
 
@@ -244,8 +253,8 @@ impl Consumer {
     /// and resets are disabled. Call [`seek`](Self::seek) to resume reading that partition. Also fails if the consumer
     /// cannot join or stay in its group.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
-        let until = Instant::now().checked_add(timeout);
-        self.gather(self.options.records_max, until).await
+        let deadline = Instant::now().checked_add(timeout);
+        self.poll_until(self.options.records_max, deadline).await
     }
 
     /// Returns the next event of any partition, or `None` if there is none within `timeout`.
@@ -270,7 +279,7 @@ impl Consumer {
     /// Returns the same errors as [`poll`](Self::poll).
     pub async fn next(&mut self) -> Result<Record, Error> {
         loop {
-            if let Some(record) = self.gather(1, None).await?.pop() {
+            if let Some(record) = self.poll_until(1, None).await?.pop() {
                 return Ok(record);
             }
         }
@@ -313,19 +322,24 @@ impl Consumer {
 
     /// Returns the offset of the next record of a partition, or `None` if the partition is not assigned or its start
     /// offset is still being resolved.
-    pub fn position(&self, at: &TopicPartition) -> Option<u64> {
-        self.fetch_buffer.position(at)
+    pub fn position(&self, partition: &TopicPartition) -> Option<u64> {
+        self.fetch_buffer.position(partition)
     }
 
-    /// Moves the consumer's position in a partition to `place`.
+    /// Moves the consumer's position in a partition to `position`.
     ///
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
-    pub fn seek(&mut self, at: &TopicPartition, place: Place) -> Result<(), Error> {
-        let found = self.fetch_buffer.partitions().find(|known| ***known == *at).cloned();
-        let at = found.ok_or_else(|| not_read(at))?;
-        let end = self.fetch_buffer.end_offset(&at);
-        self.begin(at, place, end);
+    pub fn seek(
+        &mut self,
+        partition: &TopicPartition,
+        position: StartPosition,
+    ) -> Result<(), Error> {
+        let found =
+            self.fetch_buffer.partitions().find(|assigned| ***assigned == *partition).cloned();
+        let partition = found.ok_or_else(|| not_assigned(partition))?;
+        let end = self.fetch_buffer.end_offset(&partition);
+        self.start_fetcher(partition, position, end);
         Ok(())
     }
 
@@ -333,22 +347,22 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
-    pub fn pause(&mut self, at: &TopicPartition) -> Result<(), Error> {
+    pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.fetch_buffer
-            .set_flow(at, PartitionFlowState::Held)
+            .set_flow(partition, PartitionFlowState::Paused)
             .then_some(())
-            .ok_or_else(|| not_read(at))
+            .ok_or_else(|| not_assigned(partition))
     }
 
     /// Resumes returning records from a paused partition.
     ///
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
-    pub fn resume(&mut self, at: &TopicPartition) -> Result<(), Error> {
+    pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), Error> {
         self.fetch_buffer
-            .set_flow(at, PartitionFlowState::Given)
+            .set_flow(partition, PartitionFlowState::Active)
             .then_some(())
-            .ok_or_else(|| not_read(at))
+            .ok_or_else(|| not_assigned(partition))
     }
 
     /// Commits the offsets of all records returned so far, and waits for the response.
@@ -359,7 +373,7 @@ impl Consumer {
     pub async fn commit(&mut self) -> Result<(), Error> {
         let positions = self.positions();
         self.commits()?.commit(positions).await?;
-        self.fetch_buffer.committed();
+        self.fetch_buffer.mark_committed();
         Ok(())
     }
 
@@ -371,7 +385,7 @@ impl Consumer {
     pub async fn commit_async(&mut self) -> Result<Committing, Error> {
         let positions = self.positions();
         let committing = self.commits()?.begin(positions).await?;
-        self.fetch_buffer.committed();
+        self.fetch_buffer.mark_committed();
         Ok(committing)
     }
 
@@ -401,8 +415,9 @@ impl Consumer {
     /// # Errors
     /// Returns the error of the final commit, if it fails.
     pub async fn close(self) -> Result<(), Error> {
-        let offsets = if self.options.auto_commit.is_some() { self.moved() } else { Vec::new() };
-        self.close_at(offsets).await
+        let offsets =
+            if self.options.auto_commit.is_some() { self.dirty_positions() } else { Vec::new() };
+        self.commit_and_close(offsets).await
     }
 
     /// Waits for the commits that have already begun and leaves the group, without committing anything else.
@@ -412,28 +427,28 @@ impl Consumer {
     /// # Errors
     /// Returns [`Error::Closed`] if the task that sends commits has stopped.
     pub async fn close_without_commit(self) -> Result<(), Error> {
-        self.close_at(Vec::new()).await
+        self.commit_and_close(Vec::new()).await
     }
 
-    async fn close_at(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
+    async fn commit_and_close(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
         let committed = match &self.commits {
             Some(commits) => commits.commit(offsets).await,
             None => Ok(()),
         };
         self.fetch_buffer = FetchBuffer::default();
-        self.tasks.close(CLOSE_PATIENCE).await;
+        self.tasks.close(CLOSE_TIMEOUT).await;
         committed
     }
 
-    async fn gather(
+    async fn poll_until(
         &mut self,
         records_max: usize,
-        until: Option<Instant>,
+        deadline: Option<Instant>,
     ) -> Result<Vec<Record>, Error> {
         let take = |buffer: &mut FetchBuffer| {
             Ok(Some(buffer.take(records_max)?).filter(|records| !records.is_empty()))
         };
-        Ok(self.wait_for(until, take).await?.unwrap_or_default())
+        Ok(self.wait_for(deadline, take).await?.unwrap_or_default())
     }
 
     /// Handles fetcher and membership events until `take` finds something in the buffer, or until the deadline.
@@ -443,50 +458,53 @@ impl Consumer {
         take: impl Fn(&mut FetchBuffer) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         loop {
-            while let Ok(event) = self.events.1.try_recv() {
-                self.fetch_buffer.hear(event);
+            while let Ok(event) = self.fetcher_events.1.try_recv() {
+                self.fetch_buffer.apply(event);
             }
-            self.hear_news().await?;
+            self.handle_membership_events().await?;
             self.auto_commit();
             if let Some(taken) = take(&mut self.fetch_buffer)? {
                 return Ok(Some(taken));
             }
-            let news = async {
-                match &mut self.news {
-                    Some(news) => news.recv().await,
+            let membership_event = async {
+                match &mut self.membership_events {
+                    Some(membership_event) => membership_event.recv().await,
                     None => std::future::pending().await,
                 }
             };
-            let commit_due = self.options.auto_commit.filter(|_| self.fetch_buffer.has_moved());
-            let commit_due = commit_due.map(|_| self.commit_due);
+            let next_commit_at = self.options.auto_commit.filter(|_| self.fetch_buffer.is_dirty());
+            let next_commit_at = next_commit_at.map(|_| self.next_commit_at);
             tokio::select! {
-                Some(event) = self.events.1.recv() => self.fetch_buffer.hear(event),
-                Some(news) = news => self.pending = Some(news),
-                () = due(commit_due) => {}
-                () = due(until) => return Ok(None),
+                Some(event) = self.fetcher_events.1.recv() => self.fetch_buffer.apply(event),
+                Some(membership_event) = membership_event => self.pending_event = Some(membership_event),
+                () = sleep_until_deadline(next_commit_at) => {}
+                () = sleep_until_deadline(until) => return Ok(None),
             }
         }
     }
 
     /// Handles pending notifications from the membership task. If the future is dropped midway, the next call handles
     /// the interrupted notification again from the start.
-    async fn hear_news(&mut self) -> Result<(), Error> {
+    async fn handle_membership_events(&mut self) -> Result<(), Error> {
         loop {
-            if self.pending.is_none() {
-                self.pending = self.news.as_mut().and_then(|news| news.try_recv().ok());
+            if self.pending_event.is_none() {
+                self.pending_event =
+                    self.membership_events.as_mut().and_then(|events| events.try_recv().ok());
             }
-            let event = match &self.pending {
+            let event = match &self.pending_event {
                 None => return Ok(()),
                 Some(MembershipEvent::Assigned(partitions)) => {
-                    Rebalance::Assigned(shared(partitions))
+                    Rebalance::Assigned(shared_partitions(partitions))
                 }
                 Some(MembershipEvent::Revoked(partitions, _)) => {
-                    Rebalance::Revoked(shared(partitions))
+                    Rebalance::Revoked(shared_partitions(partitions))
                 }
-                Some(MembershipEvent::Lost(partitions)) => Rebalance::Lost(shared(partitions)),
+                Some(MembershipEvent::Lost(partitions)) => {
+                    Rebalance::Lost(shared_partitions(partitions))
+                }
                 Some(MembershipEvent::Failed(error)) => {
                     let error = error.clone();
-                    self.pending = None;
+                    self.pending_event = None;
                     return Err(error);
                 }
             };
@@ -495,25 +513,25 @@ impl Consumer {
             }
             match event {
                 Rebalance::Assigned(partitions) => {
-                    for at in partitions {
-                        self.begin(at, Place::Committed, None);
+                    for partition in partitions {
+                        self.start_fetcher(partition, StartPosition::Committed, None);
                     }
                 }
-                Rebalance::Revoked(partitions) => self.give_up(&partitions).await,
-                Rebalance::Lost(partitions) => self.end(&partitions),
+                Rebalance::Revoked(partitions) => self.release(&partitions).await,
+                Rebalance::Lost(partitions) => self.stop_fetchers(&partitions),
             }
-            if let Some(MembershipEvent::Revoked(_, done)) = self.pending.take() {
+            if let Some(MembershipEvent::Revoked(_, reply)) = self.pending_event.take() {
                 // The receiver is gone if the member was expelled in the meantime.
-                done.send(()).ok();
+                reply.send(()).ok();
             }
         }
     }
 
     /// Releases revoked partitions. First waits for pending commits and, with automatic commits, commits their
     /// positions.
-    async fn give_up(&mut self, partitions: &[Arc<TopicPartition>]) {
-        let mut offsets = self.moved();
-        offsets.retain(|commit| partitions.iter().any(|at| **at == commit.at));
+    async fn release(&mut self, partitions: &[Arc<TopicPartition>]) {
+        let mut offsets = self.dirty_positions();
+        offsets.retain(|commit| partitions.iter().any(|partition| **partition == commit.at));
         if self.options.auto_commit.is_none() {
             offsets.clear();
         }
@@ -522,74 +540,84 @@ impl Consumer {
         {
             tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
         }
-        self.end(partitions);
+        self.stop_fetchers(partitions);
     }
 
-    fn end(&mut self, partitions: &[Arc<TopicPartition>]) {
-        for at in partitions {
-            self.fetch_buffer.end(at);
+    fn stop_fetchers(&mut self, partitions: &[Arc<TopicPartition>]) {
+        for partition in partitions {
+            self.fetch_buffer.stop(partition);
         }
-        self.share();
+        self.update_page_bytes();
     }
 
     /// Queues a commit of the changed positions if the automatic commit interval has elapsed.
     fn auto_commit(&mut self) {
-        let (Some(commits), Some(every)) = (&self.commits, self.options.auto_commit) else {
+        let (Some(commits), Some(interval)) = (&self.commits, self.options.auto_commit) else {
             return;
         };
         let now = Instant::now();
-        if now >= self.commit_due && self.fetch_buffer.has_moved() && commits.offer(self.moved()) {
-            self.commit_due = now + every;
-            self.fetch_buffer.committed();
+        if now >= self.next_commit_at
+            && self.fetch_buffer.is_dirty()
+            && commits.try_enqueue(self.dirty_positions())
+        {
+            self.next_commit_at = now + interval;
+            self.fetch_buffer.mark_committed();
         }
     }
 
-    /// Starts a fetcher that reads a partition from `place`, up to `end` if given.
-    fn begin(&mut self, at: Arc<TopicPartition>, place: Place, end: Option<u64>) {
-        self.rounds += 1;
+    /// Starts a fetcher that reads a partition from `start`, up to `end` if given.
+    fn start_fetcher(
+        &mut self,
+        partition: Arc<TopicPartition>,
+        start: StartPosition,
+        end: Option<u64>,
+    ) {
+        self.last_fetcher_id += 1;
         let fetcher = Fetcher {
             client: self.client.clone(),
-            leaders: self.leaders.clone(),
-            at: Arc::clone(&at),
-            round: self.rounds,
-            place,
+            metadata: self.metadata.clone(),
+            partition: Arc::clone(&partition),
+            id: self.last_fetcher_id,
+            start,
             end,
             retry_timeout: self.options.retry_timeout,
-            begin: self.options.begin,
+            offset_reset: self.options.offset_reset,
             group: self.group.clone(),
             page_bytes: Arc::clone(&self.page_bytes),
-            events: self.events.0.clone(),
-            delay: self.delays.of(self.rounds),
+            events: self.fetcher_events.0.clone(),
+            delay: self.delays.for_task(self.last_fetcher_id),
         };
-        let stop = self.tasks.stopping().child_token();
-        let until = stop.clone();
+        let cancel = self.tasks.shutdown_token().child_token();
+        let task_cancel = cancel.clone();
         self.tasks.spawn(async move {
-            until.run_until_cancelled(fetcher.run()).await;
+            task_cancel.run_until_cancelled(fetcher.run()).await;
         });
-        self.fetch_buffer.begin(at, self.rounds, end, Some(stop.drop_guard()));
-        self.share();
+        self.fetch_buffer.start(partition, self.last_fetcher_id, end, Some(cancel.drop_guard()));
+        self.update_page_bytes();
     }
 
     /// Divides the prefetch budget into two pages per partition: one in the buffer and one in flight.
-    fn share(&self) {
+    fn update_page_bytes(&self) {
         if self.options.fetch_bytes.is_some() {
             return;
         }
-        let pages = u64::try_from(self.fetch_buffer.partitions().count()).unwrap_or(u64::MAX);
-        let bytes = self.options.prefetch_bytes / (2 * pages.max(1));
+        let partitions = u64::try_from(self.fetch_buffer.partitions().count()).unwrap_or(u64::MAX);
+        let bytes = self.options.prefetch_bytes / (2 * partitions.max(1));
         self.page_bytes.store(bytes.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX), Ordering::Relaxed);
     }
 
     fn positions(&self) -> Vec<Commit> {
-        let commit =
-            |(at, offset): (&Arc<TopicPartition>, u64)| Commit::new((**at).clone(), offset);
+        let commit = |(partition, offset): (&Arc<TopicPartition>, u64)| {
+            Commit::new((**partition).clone(), offset)
+        };
         self.fetch_buffer.positions().map(commit).collect()
     }
 
-    fn moved(&self) -> Vec<Commit> {
-        let commit =
-            |(at, offset): (&Arc<TopicPartition>, u64)| Commit::new((**at).clone(), offset);
-        self.fetch_buffer.moved().map(commit).collect()
+    fn dirty_positions(&self) -> Vec<Commit> {
+        let commit = |(partition, offset): (&Arc<TopicPartition>, u64)| {
+            Commit::new((**partition).clone(), offset)
+        };
+        self.fetch_buffer.dirty_positions().map(commit).collect()
     }
 
     fn commits(&self) -> Result<&Commits, Error> {
@@ -597,7 +625,7 @@ impl Consumer {
     }
 
     fn check_unsubscribed(&self) -> Result<(), Error> {
-        match self.news {
+        match self.membership_events {
             None => Ok(()),
             Some(_) => Err(Error::Invalid(
                 "cannot assign partitions to a consumer that has a subscription".to_owned(),
@@ -608,7 +636,7 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.tasks.stopping().cancel();
+        self.tasks.shutdown_token().cancel();
     }
 }
 
@@ -622,22 +650,26 @@ impl fmt::Debug for Consumer {
     }
 }
 
-fn shared(partitions: &BTreeSet<TopicPartition>) -> Vec<Arc<TopicPartition>> {
+fn shared_partitions(partitions: &BTreeSet<TopicPartition>) -> Vec<Arc<TopicPartition>> {
     partitions.iter().cloned().map(Arc::new).collect()
 }
 
-fn not_read(at: &TopicPartition) -> Error {
-    Error::Invalid(format!("{at} is not assigned to this consumer"))
+fn not_assigned(partition: &TopicPartition) -> Error {
+    Error::Invalid(format!("{partition} is not assigned to this consumer"))
 }
 
 fn no_group() -> Error {
     Error::Invalid("this consumer has no group".to_owned())
 }
 
-/// Sleeps until `at`, or forever if it is `None`.
-async fn due(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
+/// Sleeps until `deadline`, or forever if it is `None`.
+async fn sleep_until_deadline(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{AutoOffsetReset as Begin, StartPosition as Place};

@@ -5,7 +5,7 @@ use protocol::TopicPartition;
 
 /// A position in a partition at which to start reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum StartPosition {
     /// The log start offset, which is the oldest available record.
     Earliest,
     /// The high watermark, just after the last committed record.
@@ -19,29 +19,31 @@ pub enum Place {
     Committed,
 }
 
-impl Place {
-    /// Resolves the position to an offset. `group` and `begin` are used only for [`Place::Committed`].
+impl StartPosition {
+    /// Resolves the position to an offset. `group` and `offset_reset` are used only for [`StartPosition::Committed`].
     pub(super) async fn resolve(
         self,
         client: &Client,
         group: Option<&str>,
-        begin: Begin,
-        at: &TopicPartition,
+        offset_reset: AutoOffsetReset,
+        topic_partition: &TopicPartition,
     ) -> Result<u64, Error> {
-        let (topic, partition) = (&at.topic, at.partition);
+        let (topic, partition) = (&topic_partition.topic, topic_partition.partition);
         match self {
             Self::Offset(offset) => Ok(offset),
-            Self::Earliest => Ok(client.ends(topic, partition).await?.log_start),
-            Self::Latest => Ok(client.ends(topic, partition).await?.high_watermark),
+            Self::Earliest => Ok(client.offset_range(topic, partition).await?.log_start),
+            Self::Latest => Ok(client.offset_range(topic, partition).await?.high_watermark),
             Self::Since(timestamp) => client.offset_at(topic, partition, timestamp).await,
             Self::Committed => {
                 let committed = match group {
-                    Some(group) => client.committed(group, std::slice::from_ref(at)).await?,
+                    Some(group) => {
+                        client.committed(group, std::slice::from_ref(topic_partition)).await?
+                    }
                     None => Vec::new(),
                 };
-                match committed.first().and_then(|found| found.offset) {
+                match committed.first().and_then(|entry| entry.offset) {
                     Some(offset) => Ok(offset),
-                    None => begin.resolve(client, at).await,
+                    None => offset_reset.resolve(client, topic_partition).await,
                 }
             }
         }
@@ -51,7 +53,7 @@ impl Place {
 /// The policy for a partition that has no committed offset or whose position is out of range, like Kafka's
 /// `auto.offset.reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Begin {
+pub enum AutoOffsetReset {
     /// Start at the oldest available record.
     Earliest,
     /// Start after the last committed record (Kafka's default).
@@ -61,7 +63,7 @@ pub enum Begin {
     Nowhere,
 }
 
-impl Begin {
+impl AutoOffsetReset {
     /// Returns the corresponding value of Kafka's `auto.offset.reset`.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
@@ -71,13 +73,18 @@ impl Begin {
         }
     }
 
-    pub(super) async fn resolve(self, client: &Client, at: &TopicPartition) -> Result<u64, Error> {
-        let ends = client.ends(&at.topic, at.partition).await?;
+    pub(super) async fn resolve(
+        self,
+        client: &Client,
+        topic_partition: &TopicPartition,
+    ) -> Result<u64, Error> {
+        let offsets =
+            client.offset_range(&topic_partition.topic, topic_partition.partition).await?;
         match self {
-            Self::Earliest => Ok(ends.log_start),
-            Self::Latest => Ok(ends.high_watermark),
+            Self::Earliest => Ok(offsets.log_start),
+            Self::Latest => Ok(offsets.high_watermark),
             Self::Nowhere => Err(Error::Invalid(format!(
-                "{at}: no committed offset, and offset reset is disabled"
+                "{topic_partition}: no committed offset, and offset reset is disabled"
             ))),
         }
     }

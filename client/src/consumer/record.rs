@@ -23,11 +23,14 @@ pub struct Record {
 }
 
 impl Record {
-    pub(super) fn of(at: &Arc<TopicPartition>, record: &RecordRef<'_>) -> Option<Self> {
+    pub(super) fn from_record_ref(
+        partition: &Arc<TopicPartition>,
+        record: &RecordRef<'_>,
+    ) -> Option<Self> {
         let offset = u64::try_from(record.offset).ok()?;
         let record = record.to_record();
         let protocol::batch::Record { timestamp, key, value, headers } = record;
-        Some(Self { at: Arc::clone(at), offset, timestamp, key, value, headers })
+        Some(Self { at: Arc::clone(partition), offset, timestamp, key, value, headers })
     }
 
     /// Returns the topic that the record was read from.

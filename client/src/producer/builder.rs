@@ -35,7 +35,7 @@ pub struct ProducerBuilder {
     buffer_bytes: usize,
     in_flight: Option<usize>,
     idempotent: bool,
-    sending: SendSettings,
+    send_settings: SendSettings,
 }
 
 impl ProducerBuilder {
@@ -47,7 +47,7 @@ impl ProducerBuilder {
             buffer_bytes: BUFFER_BYTES,
             in_flight: None,
             idempotent: true,
-            sending: SendSettings {
+            send_settings: SendSettings {
                 acks: Acks::Quorum,
                 compression: Compression::None,
                 in_flight_max: IN_FLIGHT_MAX,
@@ -108,7 +108,7 @@ impl ProducerBuilder {
     /// Sets the codec that batches are compressed with.
     #[must_use]
     pub const fn compression(mut self, compression: Compression) -> Self {
-        self.sending.compression = compression;
+        self.send_settings.compression = compression;
         self
     }
 
@@ -125,7 +125,7 @@ impl ProducerBuilder {
     /// twice. It is disabled by default, and has no effect on an idempotent producer.
     #[must_use]
     pub const fn retry_unknown(mut self, retry: bool) -> Self {
-        self.sending.on_failure.retry_unknown = retry;
+        self.send_settings.on_failure.retry_unknown = retry;
         self
     }
 
@@ -134,7 +134,7 @@ impl ProducerBuilder {
     /// is disabled by default.
     #[must_use]
     pub const fn stop_on_error(mut self, stop: bool) -> Self {
-        self.sending.on_failure.stop = stop;
+        self.send_settings.on_failure.stop = stop;
         self
     }
 
@@ -153,22 +153,22 @@ impl ProducerBuilder {
     /// [`Sent::UNKNOWN_OFFSET`](super::Sent::UNKNOWN_OFFSET).
     #[must_use]
     pub const fn acks(mut self, acks: Acks) -> Self {
-        self.sending.acks = acks;
+        self.send_settings.acks = acks;
         self
     }
 
     /// Sets the timeout of a single request. The default is 30 s.
     #[must_use]
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.sending.request_timeout = timeout;
+        self.send_settings.request_timeout = timeout;
         self
     }
 
     /// Sets the total time allowed for delivering a record, including retries. The default is 2 minutes.
     #[must_use]
     pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
-        self.sending.delivery_timeout = timeout;
-        self.sending.timeout_start = TimeoutStart::FirstRecord;
+        self.send_settings.delivery_timeout = timeout;
+        self.send_settings.timeout_start = TimeoutStart::FirstRecord;
         self
     }
 
@@ -177,8 +177,8 @@ impl ProducerBuilder {
     /// Records then wait in the buffer for as long as earlier batches make progress, which suits bulk loads.
     #[must_use]
     pub const fn retry_timeout(mut self, timeout: Duration) -> Self {
-        self.sending.delivery_timeout = timeout;
-        self.sending.timeout_start = TimeoutStart::FirstAttempt;
+        self.send_settings.delivery_timeout = timeout;
+        self.send_settings.timeout_start = TimeoutStart::FirstAttempt;
         self
     }
 
@@ -187,14 +187,22 @@ impl ProducerBuilder {
     /// # Errors
     /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(mut self) -> Result<Producer, Error> {
-        self.sending.in_flight_max = self.check().map_err(Error::Invalid)?;
-        let Self { bootstrap, partitioner, limits, buffer_bytes, idempotent, sending, .. } = self;
+        self.send_settings.in_flight_max = self.validate().map_err(Error::Invalid)?;
+        let Self {
+            bootstrap,
+            partitioner,
+            limits,
+            buffer_bytes,
+            idempotent,
+            send_settings: sending,
+            ..
+        } = self;
         let client = bootstrap.into_client(sending.delivery_timeout)?;
         Ok(Producer::new(client, partitioner, limits, buffer_bytes, sending, idempotent))
     }
 
     /// Validates the settings and returns the maximum number of in-flight batches.
-    fn check(&self) -> Result<usize, String> {
+    fn validate(&self) -> Result<usize, String> {
         let Self { buffer_bytes, limits: Limits { batch_bytes, .. }, idempotent, .. } = *self;
         self.bootstrap.check()?;
         if self.limits.batch_records == 0 {
@@ -210,7 +218,7 @@ impl ProducerBuilder {
                 "buffer_bytes {buffer_bytes} must be at least batch_bytes ({batch_bytes})"
             ));
         }
-        let SendSettings { request_timeout, delivery_timeout, acks, .. } = self.sending;
+        let SendSettings { request_timeout, delivery_timeout, acks, .. } = self.send_settings;
         if request_timeout > delivery_timeout {
             return Err(format!(
                 "request_timeout {request_timeout:?} is more than delivery_timeout \
@@ -235,7 +243,7 @@ impl ProducerBuilder {
                 );
             }
         }
-        let stops = self.sending.on_failure.stop;
+        let stops = self.send_settings.on_failure.stop;
         let in_flight =
             self.in_flight.unwrap_or(if idempotent && !stops { IN_FLIGHT_MAX } else { 1 });
         match in_flight {
@@ -251,14 +259,15 @@ impl ProducerBuilder {
 
 impl fmt::Debug for ProducerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { bootstrap, limits, buffer_bytes, in_flight, idempotent, sending, .. } = self;
+        let Self { bootstrap, limits, buffer_bytes, in_flight, idempotent, send_settings, .. } =
+            self;
         f.debug_struct("ProducerBuilder")
             .field("servers", bootstrap)
             .field("limits", limits)
             .field("buffer_bytes", buffer_bytes)
             .field("in_flight", in_flight)
             .field("idempotent", idempotent)
-            .field("options", sending)
+            .field("options", send_settings)
             .finish_non_exhaustive()
     }
 }
@@ -267,36 +276,36 @@ impl fmt::Debug for ProducerBuilder {
 mod tests {
     use super::*;
 
-    fn refused(change: impl FnOnce(ProducerBuilder) -> ProducerBuilder) -> Option<String> {
+    fn validation_error(change: impl FnOnce(ProducerBuilder) -> ProducerBuilder) -> Option<String> {
         let builder = change(Producer::builder(["a:1"]));
-        builder.check().err()
+        builder.validate().err()
     }
 
     #[test]
     fn invalid_builder_settings_are_named_in_the_error() {
-        assert_eq!(refused(|builder| builder), None);
-        assert_eq!(refused(|builder| builder.idempotent(false).acks(Acks::Leader)), None);
-        for (refusal, named) in [
-            (refused(|b| b.buffer_bytes(10)), "batch_bytes"),
-            (refused(|b| b.batch_bytes(usize::MAX)), "batch_bytes"),
-            (refused(|b| b.delivery_timeout(Duration::ZERO)), "request_timeout"),
-            (refused(|b| b.acks(Acks::Leader)), "idempotent"),
-            (refused(|b| b.acks(Acks::None)), "acks none"),
-            (refused(|b| b.in_flight(2).idempotent(false)), "idempotent"),
-            (refused(|b| b.in_flight(2).stop_on_error(true)), "stop_on_error"),
-            (refused(|b| b.batch_records(0)), "batch_records"),
-            (refused(|b| b.in_flight(6)), "1 to 5"),
-            (refused(|b| b.in_flight(0)), "1 to 5"),
+        assert_eq!(validation_error(|builder| builder), None);
+        assert_eq!(validation_error(|builder| builder.idempotent(false).acks(Acks::Leader)), None);
+        for (error, expected) in [
+            (validation_error(|b| b.buffer_bytes(10)), "batch_bytes"),
+            (validation_error(|b| b.batch_bytes(usize::MAX)), "batch_bytes"),
+            (validation_error(|b| b.delivery_timeout(Duration::ZERO)), "request_timeout"),
+            (validation_error(|b| b.acks(Acks::Leader)), "idempotent"),
+            (validation_error(|b| b.acks(Acks::None)), "acks none"),
+            (validation_error(|b| b.in_flight(2).idempotent(false)), "idempotent"),
+            (validation_error(|b| b.in_flight(2).stop_on_error(true)), "stop_on_error"),
+            (validation_error(|b| b.batch_records(0)), "batch_records"),
+            (validation_error(|b| b.in_flight(6)), "1 to 5"),
+            (validation_error(|b| b.in_flight(0)), "1 to 5"),
         ] {
-            assert!(refusal.as_ref().is_some_and(|why| why.contains(named)), "{refusal:?}");
+            assert!(error.as_ref().is_some_and(|message| message.contains(expected)), "{error:?}");
         }
-        assert!(Producer::builder(Vec::<String>::new()).check().is_err());
+        assert!(Producer::builder(Vec::<String>::new()).validate().is_err());
     }
 
     #[test]
     fn non_idempotent_producer_has_one_batch_in_flight() {
         let builder = Producer::builder(["a:1"]);
-        assert_eq!(builder.check(), Ok(IN_FLIGHT_MAX));
-        assert_eq!(builder.idempotent(false).check(), Ok(1));
+        assert_eq!(builder.validate(), Ok(IN_FLIGHT_MAX));
+        assert_eq!(builder.idempotent(false).validate(), Ok(1));
     }
 }

@@ -44,11 +44,11 @@ impl SendError {
 
 impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.outcome {
+        let outcome = match self.outcome {
             WriteOutcome::NotAppended => "not appended",
             WriteOutcome::Unknown => "may or may not have been appended",
         };
-        write!(f, "{what}: {}", self.error)
+        write!(f, "{outcome}: {}", self.error)
     }
 }
 
@@ -67,19 +67,19 @@ pub(super) type Outcome = Result<u64, SendError>;
 pub(super) type OutcomeFuture = Shared<oneshot::Receiver<Outcome>>;
 
 /// Creates the sender and the shared future for the outcome of a batch.
-pub(super) fn fate() -> (oneshot::Sender<Outcome>, OutcomeFuture) {
-    let (tell, told) = oneshot::channel();
-    (tell, told.shared())
+pub(super) fn outcome_channel() -> (oneshot::Sender<Outcome>, OutcomeFuture) {
+    let (sender, receiver) = oneshot::channel();
+    (sender, receiver.shared())
 }
 
 /// A future that resolves to the partition and offset of a buffered record, or to the reason why it failed. Dropping
 /// the future does not cancel the send.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    pub(super) fate: OutcomeFuture,
+    pub(super) outcome: OutcomeFuture,
     pub(super) partition: PartitionId,
     /// The record's index in its batch.
-    pub(super) place: u32,
+    pub(super) index: u32,
 }
 
 impl Delivery {
@@ -93,7 +93,7 @@ impl Delivery {
     /// The partition's following records share its outcome, up to the next record that starts a batch. An application
     /// can therefore keep one `Delivery` per batch instead of one per record.
     pub fn starts_batch(&self) -> bool {
-        self.place == 0
+        self.index == 0
     }
 }
 
@@ -101,7 +101,7 @@ impl Future for Delivery {
     type Output = Result<Sent, SendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let base_offset = match ready!(self.fate.poll_unpin(context)) {
+        let base_offset = match ready!(self.outcome.poll_unpin(context)) {
             Ok(outcome) => outcome?,
             // The producer was dropped, possibly while the batch was in flight.
             Err(_dropped) => {
@@ -110,7 +110,7 @@ impl Future for Delivery {
             }
         };
         // Saturation preserves `Sent::UNKNOWN_OFFSET`.
-        let offset = base_offset.saturating_add(u64::from(self.place));
+        let offset = base_offset.saturating_add(u64::from(self.index));
         Poll::Ready(Ok(Sent { partition: self.partition, offset }))
     }
 }

@@ -29,7 +29,7 @@ pub use delivery::{Delivery, SendError, Sent};
 pub use record::NewRecord;
 pub use writer::TopicWriter;
 
-use super::leaders::{KNOWN_FOR, MetadataCache};
+use super::leaders::{METADATA_AGE_MAX, MetadataCache};
 use super::{Client, Error};
 use crate::bootstrap::Bootstrap;
 use crate::tasks::Tasks;
@@ -39,7 +39,7 @@ use parking_lot::{Mutex, RwLock};
 use protocol::partitioner::Partitioner;
 use protocol::{PartitionId, TopicName};
 use queue::{Limits, Queue};
-use sender::{PartitionSender, SendSettings, Sender};
+use sender::{PartitionSender, SendSettings, SenderContext};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
@@ -49,9 +49,9 @@ use topic::Topic;
 use window::Session;
 
 /// The buffer space charged for each record in addition to its contents.
-const RECORD_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: usize = 64;
 /// How long closing the producer waits for its partition tasks to stop after the flush.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client that sends records to topics. Clones share the same buffer and connections.
 ///
@@ -89,11 +89,11 @@ pub struct Producer {
 }
 
 struct Inner {
-    sender: Arc<Sender>,
+    context: Arc<SenderContext>,
     partitioner: Arc<dyn Partitioner>,
     limits: Limits,
     buffer_bytes: usize,
-    room: Arc<Semaphore>,
+    buffer_permits: Arc<Semaphore>,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
     idempotent: bool,
     /// The producer ID and epoch, requested before the first record is accepted.
@@ -112,17 +112,18 @@ impl Producer {
         partitioner: Arc<dyn Partitioner>,
         limits: Limits,
         buffer_bytes: usize,
-        sending: SendSettings,
+        settings: SendSettings,
         idempotent: bool,
     ) -> Self {
-        let leaders = MetadataCache::new(client.clone());
-        let sender = Arc::new(Sender { client, leaders, sending, failed: Mutex::default() });
+        let metadata = MetadataCache::new(client.clone());
+        let context =
+            Arc::new(SenderContext { client, metadata, settings, first_error: Mutex::default() });
         let inner = Inner {
-            sender,
+            context,
             partitioner,
             limits,
             buffer_bytes,
-            room: Arc::new(Semaphore::new(buffer_bytes)),
+            buffer_permits: Arc::new(Semaphore::new(buffer_bytes)),
             topics: RwLock::default(),
             idempotent,
             identity: OnceCell::new(),
@@ -155,12 +156,12 @@ impl Producer {
     /// # Errors
     /// Returns the same errors as [`Producer::send`].
     pub async fn send_record(&self, record: NewRecord<'_>) -> Result<Delivery, SendError> {
-        let room = self.room(record.bytes() + RECORD_BYTES).await?;
+        let permit = self.reserve(record.bytes() + RECORD_OVERHEAD_BYTES).await?;
         let topic = self.topic(record.topic).await?;
-        let partition = topic.choose(&record, &*self.inner.partitioner)?;
-        let queue = topic.queue(partition, || self.open(&topic.name, partition));
-        let now = record.timestamp.unwrap_or_else(|| Timestamp::now().as_millisecond());
-        Ok(queue.push(&record, now, room))
+        let partition = topic.choose_partition(&record, &*self.inner.partitioner)?;
+        let queue = topic.queue(partition, || self.start_sender(&topic.name, partition));
+        let timestamp = record.timestamp.unwrap_or_else(|| Timestamp::now().as_millisecond());
+        Ok(queue.push(&record, timestamp, permit))
     }
 
     /// Returns a writer for loading many records into one topic.
@@ -181,10 +182,11 @@ impl Producer {
             let topics = self.inner.topics.read();
             topics.values().cloned().collect()
         };
-        let fates = topics.iter().flat_map(|topic| topic.open()).flat_map(|queue| queue.flush());
-        join_all(fates).await;
-        let mut failed = self.inner.sender.failed.lock();
-        failed.take().map_or(Ok(()), Err)
+        let outcomes =
+            topics.iter().flat_map(|topic| topic.all_queues()).flat_map(|queue| queue.flush());
+        join_all(outcomes).await;
+        let mut first_error = self.inner.context.first_error.lock();
+        first_error.take().map_or(Ok(()), Err)
     }
 
     /// Stops accepting records, flushes the buffer, and stops the producer's tasks.
@@ -192,80 +194,82 @@ impl Producer {
     /// # Errors
     /// Returns the first delivery failure since the last flush.
     pub async fn close(&self) -> Result<(), SendError> {
-        self.inner.room.close();
+        self.inner.buffer_permits.close();
         let flushed = self.flush().await;
-        self.inner.tasks.close(CLOSE_PATIENCE).await;
+        self.inner.tasks.close(CLOSE_TIMEOUT).await;
         flushed
     }
 
     /// Reserves `bytes` in the buffer, waiting for free space if necessary.
-    async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let all = self.inner.buffer_bytes;
-        let permits = u32::try_from(bytes).ok().filter(|_| bytes <= all).ok_or_else(|| {
-            Error::Invalid(format!("the record needs {bytes} bytes, but the buffer has only {all}"))
+    async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
+        let capacity = self.inner.buffer_bytes;
+        let permits = u32::try_from(bytes).ok().filter(|_| bytes <= capacity).ok_or_else(|| {
+            Error::Invalid(format!(
+                "the record needs {bytes} bytes, but the buffer has only {capacity}"
+            ))
         })?;
-        let room = Arc::clone(&self.inner.room).acquire_many_owned(permits).await;
-        room.map_err(|_closed| Error::Closed)
+        let permit = Arc::clone(&self.inner.buffer_permits).acquire_many_owned(permits).await;
+        permit.map_err(|_closed| Error::Closed)
     }
 
     /// Returns the state of a topic, looking up its metadata if the topic is new or the cached entry is stale.
     async fn topic(&self, name: &str) -> Result<Arc<Topic>, Error> {
         let inner = &*self.inner;
-        let known = inner.topics.read().get(name).cloned();
-        if let Some(known) = &known
-            && known.found.elapsed() < KNOWN_FOR
+        let cached = inner.topics.read().get(name).cloned();
+        if let Some(cached) = &cached
+            && cached.loaded_at.elapsed() < METADATA_AGE_MAX
         {
-            return Ok(Arc::clone(known));
+            return Ok(Arc::clone(cached));
         }
         if inner.idempotent {
-            inner.identity.get_or_try_init(|| inner.sender.client.new_producer()).await?;
+            inner.identity.get_or_try_init(|| inner.context.client.new_producer()).await?;
         }
         let name = TopicName::new(name).map_err(|error| Error::Invalid(error.message))?;
-        let partitions = match (inner.sender.leaders.partitions(&name).await, known) {
+        let partitions = match (inner.context.metadata.partitions(&name).await, cached) {
             (Ok(partitions), _) => partitions,
             // Use the stale entry for now. The next send repeats the lookup.
-            (Err(_), Some(known)) => return Ok(known),
+            (Err(_), Some(cached)) => return Ok(cached),
             (Err(error), None) => return Err(error),
         };
         let mut topics = inner.topics.write();
-        let before = topics.get(name.as_str()).cloned();
-        if let Some(topic) = &before
-            && topic.found.elapsed() < KNOWN_FOR
+        let previous = topics.get(name.as_str()).cloned();
+        if let Some(topic) = &previous
+            && topic.loaded_at.elapsed() < METADATA_AGE_MAX
         {
             return Ok(Arc::clone(topic));
         }
-        let topic = Arc::new(Topic::new(name.clone(), partitions, before.as_deref()));
+        let topic = Arc::new(Topic::new(name.clone(), partitions, previous.as_deref()));
         topics.insert(name.into(), Arc::clone(&topic));
         Ok(topic)
     }
 
     /// Creates a partition's queue and spawns the task that drains it.
-    fn open(&self, topic: &TopicName, partition: PartitionId) -> Arc<Queue> {
+    fn start_sender(&self, topic: &TopicName, partition: PartitionId) -> Arc<Queue> {
         let queue = Arc::new(Queue::new(partition, self.inner.limits));
         let identity = self.inner.identity.get();
-        let lane = PartitionSender {
-            sender: Arc::clone(&self.inner.sender),
+        let partition_sender = PartitionSender {
+            context: Arc::clone(&self.inner.context),
             topic: topic.clone(),
             partition,
             queue: Arc::clone(&queue),
             session: identity.map(|(id, epoch)| Session::new(*id, *epoch)),
         };
-        self.inner.tasks.spawn(lane.run());
+        self.inner.tasks.spawn(partition_sender.run());
         queue
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.tasks.stopping().cancel();
+        self.tasks.shutdown_token().cancel();
     }
 }
 
 impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Producer")
-            .field("options", &self.inner.sender.sending)
-            .field("available_bytes", &self.inner.room.available_permits())
+            .field("options", &self.inner.context.settings)
+            .field("available_bytes", &self.inner.buffer_permits.available_permits())
             .finish_non_exhaustive()
     }
 }

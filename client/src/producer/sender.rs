@@ -5,7 +5,7 @@ use super::delivery::{SendError, Sent};
 use super::queue::{Batch, Queue};
 use super::window::{AppendAttempt, BatchResult, FailurePolicy, Session, Window};
 use crate::leaders::MetadataCache;
-use crate::{Acks, AppendAt, Client, Error};
+use crate::{Acks, AppendRequest, Client, Error};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -53,17 +53,17 @@ impl SendSettings {
 
 /// The state shared by all partition tasks of a producer.
 #[derive(Debug)]
-pub(super) struct Sender {
+pub(super) struct SenderContext {
     pub(super) client: Client,
-    pub(super) leaders: MetadataCache,
-    pub(super) sending: SendSettings,
+    pub(super) metadata: MetadataCache,
+    pub(super) settings: SendSettings,
     /// The first failure since the last flush.
-    pub(super) failed: Mutex<Option<SendError>>,
+    pub(super) first_error: Mutex<Option<SendError>>,
 }
 
 /// The state of the task that sends one partition's batches.
 pub(super) struct PartitionSender {
-    pub(super) sender: Arc<Sender>,
+    pub(super) context: Arc<SenderContext>,
     pub(super) topic: TopicName,
     pub(super) partition: PartitionId,
     pub(super) queue: Arc<Queue>,
@@ -77,117 +77,120 @@ type BatchCompletion = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphoreP
 impl PartitionSender {
     /// Sends batches until the future is dropped.
     pub(super) async fn run(self) {
-        let SendSettings { in_flight_max, on_failure, .. } = self.sender.sending;
+        let SendSettings { in_flight_max, on_failure, .. } = self.context.settings;
         let mut window = Window::new(in_flight_max, on_failure, self.session);
         let mut requests = FuturesUnordered::new();
         loop {
             let now = Instant::now();
-            while window.has_room()
-                && let Some(batch) = self.queue.take(now)
+            while window.has_capacity()
+                && let Some(batch) = self.queue.pop_ready(now)
             {
-                requests.push(self.request(self.admit(&mut window, batch)));
+                requests.push(self.send_attempt(self.admit(&mut window, batch)));
             }
-            if let Some(attempt) = window.again(now) {
-                requests.push(self.request(attempt));
+            if let Some(attempt) = window.poll_retry(now) {
+                requests.push(self.send_attempt(attempt));
             }
-            if let Some(done) = window.late(now) {
-                self.done(done);
+            if let Some(completed) = window.poll_expired(now) {
+                self.complete(completed);
                 continue;
             }
-            self.give_up(now);
+            self.expire_queued(now);
             tokio::select! {
-                Some((number, answer)) = requests.next(), if !requests.is_empty() => {
-                    if let Some(done) = window.answered(number, answer, Instant::now()) {
-                        self.done(done);
+                Some((number, result)) = requests.next(), if !requests.is_empty() => {
+                    if let Some(completed) = window.on_response(number, result, Instant::now()) {
+                        self.complete(completed);
                     }
                 }
                 () = self.queue.changed.notified() => {}
-                () = until(self.due(&window)) => {}
+                () = sleep_until_deadline(self.next_deadline(&window)) => {}
             }
         }
     }
 
     fn admit(&self, window: &mut Window<BatchCompletion>, batch: Batch) -> AppendAttempt {
-        let sending = &self.sender.sending;
-        let Batch { number, records, since, tell, room } = batch;
-        let built = records.finish(sending.compression);
-        let start = match sending.timeout_start {
-            TimeoutStart::FirstRecord => since,
+        let settings = &self.context.settings;
+        let Batch { number, records, created_at, reply, permit } = batch;
+        let built = records.finish(settings.compression);
+        let start = match settings.timeout_start {
+            TimeoutStart::FirstRecord => created_at,
             TimeoutStart::FirstAttempt => Instant::now(),
         };
-        window.admit(number, built, start + sending.delivery_timeout, (tell, room))
+        window.admit(number, built, start + settings.delivery_timeout, (reply, permit))
     }
 
-    async fn request(&self, attempt: AppendAttempt) -> (u64, Result<u64, Error>) {
+    async fn send_attempt(&self, attempt: AppendAttempt) -> (u64, Result<u64, Error>) {
         let AppendAttempt { number, batch, deadline } = attempt;
-        let Sender { client, leaders, sending, .. } = &*self.sender;
-        let at = AppendAt {
+        let SenderContext { client, metadata, settings, .. } = &*self.context;
+        let request = AppendRequest {
             topic: &self.topic,
             partition: self.partition,
-            acks: sending.acks,
-            leader: leaders.leader(&self.topic, self.partition),
+            acks: settings.acks,
+            leader: metadata.leader(&self.topic, self.partition),
             after: None,
         };
-        let deadline = deadline.min(Instant::now() + sending.request_timeout);
-        let answer = client.append(at, batch.into_bytes(), deadline).await;
-        let leader = answer.as_ref().ok().and_then(|appended| appended.leader.clone());
-        let is_gap = answer.as_ref().is_err_and(|error| error.expected_sequence().is_some());
+        let deadline = deadline.min(Instant::now() + settings.request_timeout);
+        let result = client.append(request, batch.into_bytes(), deadline).await;
+        let leader = result.as_ref().ok().and_then(|appended| appended.leader.clone());
+        let is_gap = result.as_ref().is_err_and(|error| error.expected_sequence().is_some());
         if !is_gap {
-            leaders.note(&self.topic, self.partition, leader);
+            metadata.set_leader(&self.topic, self.partition, leader);
         }
-        let answer = answer.and_then(|appended| {
-            let unreported = (sending.acks == Acks::None).then_some(Sent::UNKNOWN_OFFSET);
+        let result = result.and_then(|appended| {
+            let unreported = (settings.acks == Acks::None).then_some(Sent::UNKNOWN_OFFSET);
             let offset = appended.base_offset.or(unreported);
             offset.ok_or_else(|| Error::Unreadable("the append response has no offset".to_owned()))
         });
-        (number, answer)
+        (number, result)
     }
 
     /// Returns when the next timer is due: the end of a linger period, a retry, or a delivery timeout.
-    fn due(&self, window: &Window<BatchCompletion>) -> Option<Instant> {
-        let queued = if window.has_room() {
-            self.queue.due()
+    fn next_deadline(&self, window: &Window<BatchCompletion>) -> Option<Instant> {
+        let queued = if window.has_capacity() {
+            self.queue.next_ready_at()
         } else {
-            let timeout = self.sender.sending.queue_timeout();
-            self.queue.oldest().zip(timeout).map(|(since, timeout)| since + timeout)
+            let timeout = self.context.settings.queue_timeout();
+            self.queue
+                .oldest_created_at()
+                .zip(timeout)
+                .map(|(created_at, timeout)| created_at + timeout)
         };
-        [queued, window.due()].into_iter().flatten().min()
+        [queued, window.next_deadline()].into_iter().flatten().min()
     }
 
     /// Fails the batches whose delivery timeout expired while they were still queued.
-    fn give_up(&self, now: Instant) {
-        let Some(timeout) = self.sender.sending.queue_timeout() else { return };
-        let Some(than) = now.checked_sub(timeout) else { return };
-        while let Some(batch) = self.queue.take_older(than) {
+    fn expire_queued(&self, now: Instant) {
+        let Some(timeout) = self.context.settings.queue_timeout() else { return };
+        let Some(cutoff) = now.checked_sub(timeout) else { return };
+        while let Some(batch) = self.queue.pop_expired(cutoff) {
             let (topic, partition) = (&self.topic, self.partition);
-            let why = format!("{topic} partition {partition}: not sent within {timeout:?}");
-            let Batch { number, tell, room, .. } = batch;
-            let result = Err((WriteOutcome::NotAppended, Error::NotSent(why.into())));
-            self.done(BatchResult { number, result, load: (tell, room) });
+            let reason = format!("{topic} partition {partition}: not sent within {timeout:?}");
+            let Batch { number, reply, permit, .. } = batch;
+            let result = Err((WriteOutcome::NotAppended, Error::NotSent(reason.into())));
+            self.complete(BatchResult { number, result, context: (reply, permit) });
         }
     }
 
-    fn done(&self, done: BatchResult<BatchCompletion>) {
-        let BatchResult { number, result, load: (tell, room) } = done;
-        drop(room);
+    fn complete(&self, done: BatchResult<BatchCompletion>) {
+        let BatchResult { number, result, context: (reply, permit) } = done;
+        drop(permit);
         let outcome = result.map_err(|(outcome, error)| SendError { outcome, error });
         if let Err(error) = &outcome {
-            let mut failed = self.sender.failed.lock();
-            failed.get_or_insert_with(|| error.clone());
+            let mut first_error = self.context.first_error.lock();
+            first_error.get_or_insert_with(|| error.clone());
         }
-        if outcome.is_err() && self.sender.sending.on_failure.stop {
+        if outcome.is_err() && self.context.settings.on_failure.stop {
             self.queue.stop();
         }
         // The queue holds an outcome future for each batch, so the receiver is still alive.
-        tell.send(outcome).ok();
-        self.queue.told(number);
+        reply.send(outcome).ok();
+        self.queue.mark_completed(number);
     }
 }
 
-/// Sleeps until `due`, or forever if it is `None`.
-async fn until(due: Option<Instant>) {
-    match due {
-        Some(due) => sleep_until(due).await,
+/// Sleeps until `deadline`, or forever if it is `None`.
+async fn sleep_until_deadline(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

@@ -15,25 +15,25 @@ use tokio::time::Instant;
 pub(super) struct Topic {
     pub(super) name: TopicName,
     /// The time of the metadata lookup.
-    pub(super) found: Instant,
+    pub(super) loaded_at: Instant,
     /// The number of partitions.
     pub(super) partitions: u32,
     /// The counter of the sticky partitioner, which sends each batch of keyless records to the next partition.
-    turn: AtomicU32,
+    sticky_counter: AtomicU32,
     /// Shared with the earlier and later states of this topic, so that a partition never has two queues.
     queues: Arc<Mutex<Vec<Option<Arc<Queue>>>>>,
 }
 
 impl Topic {
-    /// Creates the state of a topic with at least one partition, keeping the queues of the previous state, `before`.
-    pub(super) fn new(name: TopicName, partitions: u32, before: Option<&Self>) -> Self {
-        let queues = before.map(|before| Arc::clone(&before.queues)).unwrap_or_default();
-        let turn = AtomicU32::new(rand::random_range(0..partitions.max(1)));
-        Self { name, found: Instant::now(), partitions, turn, queues }
+    /// Creates the state of a topic with at least one partition, keeping the queues of the previous state, `previous`.
+    pub(super) fn new(name: TopicName, partitions: u32, previous: Option<&Self>) -> Self {
+        let queues = previous.map(|previous| Arc::clone(&previous.queues)).unwrap_or_default();
+        let sticky_counter = AtomicU32::new(rand::random_range(0..partitions.max(1)));
+        Self { name, loaded_at: Instant::now(), partitions, sticky_counter, queues }
     }
 
     /// Chooses the partition for a record.
-    pub(super) fn choose(
+    pub(super) fn choose_partition(
         &self,
         record: &NewRecord<'_>,
         partitioner: &dyn Partitioner,
@@ -41,47 +41,49 @@ impl Topic {
         let partition = match (record.partition, record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partitioner.partition(key, self.partitions),
-            (None, None) => self.turn(record.bytes()),
+            (None, None) => self.sticky_partition(record.bytes()),
         };
         if partition.0 < self.partitions {
             return Ok(partition);
         }
-        let (name, has) = (&self.name, self.partitions);
-        Err(Error::Invalid(format!("topic {name} has no partition {partition}: it has {has}")))
+        let (name, count) = (&self.name, self.partitions);
+        Err(Error::Invalid(format!("topic {name} has no partition {partition}: it has {count}")))
     }
 
     /// Chooses the partition for a keyless record. Stays on one partition while its open batch has space, then moves to
     /// the next.
-    fn turn(&self, bytes: usize) -> PartitionId {
-        let at = |turn: u32| PartitionId(turn % self.partitions.max(1));
-        let turn = self.turn.load(Ordering::Relaxed);
-        let queue = self.queues().get(slot(at(turn))).cloned().flatten();
-        if queue.is_none_or(|queue| queue.joins(bytes)) {
-            return at(turn);
+    fn sticky_partition(&self, bytes: usize) -> PartitionId {
+        let partition_for = |counter: u32| PartitionId(counter % self.partitions.max(1));
+        let counter = self.sticky_counter.load(Ordering::Relaxed);
+        let queue = self.queues().get(queue_index(partition_for(counter))).cloned().flatten();
+        if queue.is_none_or(|queue| queue.fits_open_batch(bytes)) {
+            return partition_for(counter);
         }
-        let next = turn.wrapping_add(1);
+        let next = counter.wrapping_add(1);
         // If two callers find the batch closed, only one advances the counter, and both use the same partition.
-        self.turn.compare_exchange(turn, next, Ordering::Relaxed, Ordering::Relaxed).ok();
-        at(next)
+        self.sticky_counter
+            .compare_exchange(counter, next, Ordering::Relaxed, Ordering::Relaxed)
+            .ok();
+        partition_for(next)
     }
 
-    /// Returns the partition's queue, creating it with `make` if necessary.
+    /// Returns the partition's queue, creating it with `create` if necessary.
     pub(super) fn queue(
         &self,
         partition: PartitionId,
-        make: impl FnOnce() -> Arc<Queue>,
+        create: impl FnOnce() -> Arc<Queue>,
     ) -> Arc<Queue> {
-        let at = slot(partition);
+        let index = queue_index(partition);
         let mut queues = self.queues();
-        if queues.len() <= at {
-            queues.resize(at + 1, None);
+        if queues.len() <= index {
+            queues.resize(index + 1, None);
         }
-        let slot = queues.get_mut(at).expect("the vector was just resized");
-        Arc::clone(slot.get_or_insert_with(make))
+        let slot = queues.get_mut(index).expect("the vector was just resized");
+        Arc::clone(slot.get_or_insert_with(create))
     }
 
     /// Returns all queues created so far.
-    pub(super) fn open(&self) -> Vec<Arc<Queue>> {
+    pub(super) fn all_queues(&self) -> Vec<Arc<Queue>> {
         self.queues().iter().flatten().cloned().collect()
     }
 
@@ -90,7 +92,7 @@ impl Topic {
     }
 }
 
-fn slot(partition: PartitionId) -> usize {
+fn queue_index(partition: PartitionId) -> usize {
     usize::try_from(partition.0).expect("at most 1000")
 }
 
@@ -110,7 +112,9 @@ mod tests {
         let topic = topic(3);
         let by_length = |key: &[u8], _: u32| PartitionId(u32::try_from(key.len()).unwrap());
         let keyed = NewRecord::to("t").key("ab");
-        let choose = |record: &NewRecord<'_>| topic.choose(record, &by_length).map(|at| at.0);
+        let choose = |record: &NewRecord<'_>| {
+            topic.choose_partition(record, &by_length).map(|partition| partition.0)
+        };
         assert_eq!(choose(&keyed), Ok(2));
         assert_eq!(choose(&keyed.clone().partition(PartitionId(1))), Ok(1));
         let first = choose(&NewRecord::to("t")).unwrap();
@@ -126,7 +130,7 @@ mod tests {
     #[test]
     fn unknown_partition_is_named_in_the_error() {
         let record = NewRecord::to("t").partition(PartitionId(3));
-        let error = topic(3).choose(&record, &Murmur2).unwrap_err();
+        let error = topic(3).choose_partition(&record, &Murmur2).unwrap_err();
         assert_eq!(error, Error::Invalid("topic t has no partition 3: it has 3".to_owned()));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::queue::Queue;
 use super::topic::Topic;
-use super::{Delivery, NewRecord, Producer, RECORD_BYTES, SendError};
+use super::{Delivery, NewRecord, Producer, RECORD_OVERHEAD_BYTES, SendError};
 use crate::Error;
 use jiff::Timestamp;
 use protocol::PartitionId;
@@ -46,19 +46,19 @@ impl TopicWriter {
                 format!("the record is for {}, but the writer for {}", record.topic, topic.name);
             return Err(Error::Invalid(why).into());
         }
-        let bytes = (record.bytes() + RECORD_BYTES).min(producer.inner.buffer_bytes);
+        let bytes = (record.bytes() + RECORD_OVERHEAD_BYTES).min(producer.inner.buffer_bytes);
         let permit = if let Some(permit) = self.try_reserve(bytes) {
             permit
         } else {
             self.send_open_batches();
-            producer.room(bytes).await?
+            producer.reserve(bytes).await?
         };
-        let partition = topic.choose(record, &*producer.inner.partitioner)?;
-        let queue = topic.queue(partition, || producer.open(&topic.name, partition));
+        let partition = topic.choose_partition(record, &*producer.inner.partitioner)?;
+        let queue = topic.queue(partition, || producer.start_sender(&topic.name, partition));
         // Cork only a batch that this record starts. Steady input could otherwise keep an older batch open forever.
         if let Some(corked) = &mut self.corked
             && !corked.contains_key(&partition)
-            && !queue.joins(record.bytes())
+            && !queue.fits_open_batch(record.bytes())
         {
             queue.cork();
             corked.insert(partition, Arc::clone(&queue));
@@ -84,21 +84,21 @@ impl TopicWriter {
 
     /// Ends the linger period of the topic's open batches. Unlike [`Producer::flush`], it does not wait for them.
     pub fn send_open_batches(&self) {
-        for queue in self.topic.open() {
+        for queue in self.topic.all_queues() {
             queue.end_linger();
         }
     }
 
     /// [Cancels](SendError::is_cancelled) the records in the topic's open batches. Closed batches are still sent.
     pub fn discard_open_batches(&self) {
-        for queue in self.topic.open() {
+        for queue in self.topic.all_queues() {
             queue.cancel_open();
         }
     }
 
     fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let permits = u32::try_from(bytes).ok()?;
-        Arc::clone(&self.producer.inner.room).try_acquire_many_owned(permits).ok()
+        Arc::clone(&self.producer.inner.buffer_permits).try_acquire_many_owned(permits).ok()
     }
 }
 

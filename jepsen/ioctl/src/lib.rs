@@ -26,7 +26,7 @@ const DEVICE_NAME_BYTES: usize = 16;
 struct InterfaceRequest {
     name: [u8; DEVICE_NAME_BYTES],
     flags: i16,
-    rest: [u8; 22],
+    padding: [u8; 22],
 }
 
 /// Simulates a power cut of the file system mounted at `mount`, discarding all unflushed data.
@@ -50,14 +50,14 @@ pub fn open_tun(name: &str) -> io::Result<File> {
     let mut request = InterfaceRequest {
         name: [0; DEVICE_NAME_BYTES],
         flags: IFF_TUN | IFF_NO_PI,
-        rest: [0; 22],
+        padding: [0; 22],
     };
     if name.is_empty() || name.len() >= DEVICE_NAME_BYTES {
         let message = format!("device name {name:?} must be 1 to {} bytes", DEVICE_NAME_BYTES - 1);
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
-    for (to, from) in request.name.iter_mut().zip(name.bytes()) {
-        *to = from;
+    for (slot, byte) in request.name.iter_mut().zip(name.bytes()) {
+        *slot = byte;
     }
     let device = OpenOptions::new().read(true).write(true).open("/dev/net/tun")?;
     // SAFETY: this opcode reads and writes a `struct ifreq` through its argument, and `InterfaceRequest` has
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_does_not_fit_is_refused() {
+    fn an_empty_or_overlong_device_name_is_rejected() {
         for name in ["", "sixteen-letters-"] {
             assert_eq!(open_tun(name).unwrap_err().kind(), io::ErrorKind::InvalidInput, "{name}");
         }

@@ -9,7 +9,7 @@ use crate::history::{Header, Key, SubscribedBy};
 use crate::index::{Index, OpId};
 
 /// The maximum number of anomalies of one kind that are kept with their details. The rest are only counted.
-const SHOWN_MAX: u64 = 32;
+const EXAMPLES_MAX: u64 = 32;
 
 /// Defines `Name` from a list of variants, each with its name in reports and a one-line description.
 macro_rules! names {
@@ -155,7 +155,7 @@ impl Name {
     }
 
     /// Returns the name of this anomaly in `jepsen.tests.kafka`, or `None` if that checker does not detect it.
-    pub fn original(self) -> Option<&'static str> {
+    pub fn jepsen_name(self) -> Option<&'static str> {
         match self {
             Name::InconsistentOffsets
             | Name::Duplicate
@@ -217,8 +217,22 @@ impl Name {
     }
 
     /// Parses the name used in reports.
-    pub fn of(word: &str) -> Option<Name> {
-        Name::ALL.iter().copied().find(|name| name.word() == word)
+    pub fn parse(text: &str) -> Option<Name> {
+        Name::ALL.iter().copied().find(|name| name.word() == text)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Name {
+    #[deprecated(note = "renamed to `jepsen_name`")]
+    pub fn original(self) -> Option<&'static str> {
+        self.jepsen_name()
+    }
+
+    #[deprecated(note = "renamed to `parse`")]
+    pub fn of(text: &str) -> Option<Name> {
+        Self::parse(text)
     }
 }
 
@@ -250,7 +264,7 @@ pub struct Anomaly {
 
 /// The anomalies that a check found.
 #[derive(Default)]
-pub struct Found {
+pub struct Findings {
     /// The number of anomalies of each kind.
     pub counts: BTreeMap<Name, u64>,
     /// The first few anomalies of each kind, with their details.
@@ -258,49 +272,49 @@ pub struct Found {
 }
 
 /// The evidence for an anomaly: operations, whose invocation and completion are both shown, and individual events.
-pub(super) struct Proof<'a> {
+pub(super) struct Evidence<'a> {
     /// The operations that demonstrate the anomaly.
     pub ops: &'a [OpId],
     /// The individual events that demonstrate the anomaly.
     pub events: &'a [Option<u32>],
 }
 
-impl<'a> Proof<'a> {
+impl<'a> Evidence<'a> {
     /// Creates a proof that consists only of operations.
-    pub(super) fn ops(ops: &'a [OpId]) -> Proof<'a> {
-        Proof { ops, events: &[] }
+    pub(super) fn ops(ops: &'a [OpId]) -> Evidence<'a> {
+        Evidence { ops, events: &[] }
     }
 
     /// Creates a proof that consists only of events.
-    pub(super) fn events(events: &'a [Option<u32>]) -> Proof<'a> {
-        Proof { ops: &[], events }
+    pub(super) fn events(events: &'a [Option<u32>]) -> Evidence<'a> {
+        Evidence { ops: &[], events }
     }
 }
 
-impl Found {
-    /// Counts an anomaly, and keeps its details if it is among the first `SHOWN_MAX` of its kind.
+impl Findings {
+    /// Counts an anomaly, and keeps its details if it is among the first `EXAMPLES_MAX` of its kind.
     pub(super) fn add(
         &mut self,
         index: &Index,
         name: Name,
         key: Option<Key>,
-        proof: &Proof<'_>,
-        what: impl FnOnce() -> String,
+        evidence: &Evidence<'_>,
+        describe: impl FnOnce() -> String,
     ) {
         let count = self.counts.entry(name).or_default();
         *count += 1;
-        if *count > SHOWN_MAX {
+        if *count > EXAMPLES_MAX {
             return;
         }
-        let mut events = index.events_of(proof.ops);
-        events.extend(proof.events.iter().flatten().map(|event| u64::from(*event)));
+        let mut events = index.events_of(evidence.ops);
+        events.extend(evidence.events.iter().flatten().map(|event| u64::from(*event)));
         events.sort_unstable();
         events.dedup();
-        self.shown.push(Anomaly { name, key, events, what: what() });
+        self.shown.push(Anomaly { name, key, events, what: describe() });
     }
 
     /// Adds the anomalies that another check found.
-    pub fn merge(&mut self, other: Found) {
+    pub fn merge(&mut self, other: Findings) {
         for (name, count) in other.counts {
             *self.counts.entry(name).or_default() += count;
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, Op, OpId};
 
@@ -13,70 +13,71 @@ struct CommittedOffsetOps {
     commits: Vec<(OpId, u64)>,
     /// Resets that may have taken effect. A reset is allowed to lower the offset.
     resets: Vec<OpId>,
-    answers: Vec<(OpId, u64)>,
+    fetches: Vec<(OpId, u64)>,
 }
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    for ((group, key), offset) in offsets(index) {
-        // Sort the commits by completion. `floor` holds the running maximum offset and the commit that set it.
-        let mut commits = offset.commits;
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
+    for ((group, key), offset_ops) in ops_by_offset(index) {
+        // Sort the commits by completion. `running_max` holds the running maximum offset and the commit that set it.
+        let mut commits = offset_ops.commits;
         commits.sort_unstable_by_key(|(op, _)| index.op(*op).completed);
-        let mut floor: Vec<(OpId, u64)> = Vec::with_capacity(commits.len());
+        let mut running_max: Vec<(OpId, u64)> = Vec::with_capacity(commits.len());
         for commit in &commits {
-            let greatest = floor.last().filter(|last| last.1 > commit.1);
-            floor.push(greatest.copied().unwrap_or(*commit));
+            let greatest = running_max.last().filter(|last| last.1 > commit.1);
+            running_max.push(greatest.copied().unwrap_or(*commit));
         }
-        for (asked, told) in offset.answers {
-            let question = index.op(asked);
-            let over = commits.partition_point(|(op, _)| index.op(*op).precedes(question));
-            let lost = if offset.resets.is_empty() {
-                over.checked_sub(1).and_then(|last| floor.get(last)).copied()
+        for (fetch_id, fetched) in offset_ops.fetches {
+            let fetch = index.op(fetch_id);
+            let completed = commits.partition_point(|(op, _)| index.op(*op).precedes(fetch));
+            let lost = if offset_ops.resets.is_empty() {
+                completed.checked_sub(1).and_then(|last| running_max.get(last)).copied()
             } else {
-                let before = commits.get(..over).unwrap_or_default().iter();
+                let preceding = commits.get(..completed).unwrap_or_default().iter();
                 let valid =
-                    before.filter(|(op, _)| !was_reset(index, &offset.resets, *op, question));
+                    preceding.filter(|(op, _)| !was_reset(index, &offset_ops.resets, *op, fetch));
                 valid.max_by_key(|(_, to)| *to).copied()
             };
-            if let Some((by, committed)) = lost.filter(|(_, committed)| *committed > told) {
-                let ops = [by, asked];
-                found.add(index, Name::CommitBack, Some(key), &Proof::ops(&ops), || {
+            if let Some((commit_id, committed)) = lost.filter(|(_, committed)| *committed > fetched)
+            {
+                let ops = [commit_id, fetch_id];
+                findings.add(index, Name::CommitBack, Some(key), &Evidence::ops(&ops), || {
                     let group = index.names.name(group);
-                    format!("{group} had committed {committed}, but a later offset fetch returned {told}")
+                    format!("{group} had committed {committed}, but a later offset fetch returned {fetched}")
                 });
             }
         }
     }
-    found
+    findings
 }
 
-/// Returns whether a reset may have taken effect between `commit` and the offset fetch `question`.
-fn was_reset(index: &Index, resets: &[OpId], commit: OpId, question: &Op) -> bool {
+/// Returns whether a reset may have taken effect between `commit` and the offset fetch `fetch`.
+fn was_reset(index: &Index, resets: &[OpId], commit: OpId, fetch: &Op) -> bool {
     resets.iter().map(|reset| index.op(*reset)).any(|reset| {
-        let over_before = reset.outcome == Outcome::Ok && reset.precedes(index.op(commit));
-        !over_before && !question.precedes(reset)
+        let completed_before = reset.outcome == Outcome::Ok && reset.precedes(index.op(commit));
+        !completed_before && !fetch.precedes(reset)
     })
 }
 
-fn offsets(index: &Index) -> BTreeMap<(u32, Key), CommittedOffsetOps> {
+fn ops_by_offset(index: &Index) -> BTreeMap<(u32, Key), CommittedOffsetOps> {
     let mut offsets: BTreeMap<(u32, Key), CommittedOffsetOps> = BTreeMap::new();
     for act in &index.groups {
         let outcome = index.op(act.op).outcome;
         match &act.body {
-            GroupBody::Commit { offsets: to, reset } => {
-                for (key, to) in to {
-                    let offset = offsets.entry((act.group, *key)).or_default();
+            GroupBody::Commit { offsets: committed, reset } => {
+                for (key, committed) in committed {
+                    let offset_ops = offsets.entry((act.group, *key)).or_default();
                     if *reset && outcome != Outcome::Fail {
-                        offset.resets.push(act.op);
+                        offset_ops.resets.push(act.op);
                     } else if outcome == Outcome::Ok {
-                        offset.commits.push((act.op, *to));
+                        offset_ops.commits.push((act.op, *committed));
                     }
                 }
             }
-            GroupBody::Committed { offsets: told } if outcome == Outcome::Ok => {
-                for (key, told) in told {
-                    let offset = offsets.entry((act.group, *key)).or_default();
-                    offset.answers.push((act.op, told.unwrap_or_default()));
+            GroupBody::Committed { offsets: fetched } if outcome == Outcome::Ok => {
+                for (key, fetched) in fetched {
+                    let offset_ops = offsets.entry((act.group, *key)).or_default();
+                    offset_ops.fetches.push((act.op, fetched.unwrap_or_default()));
                 }
             }
             GroupBody::Committed { .. }
@@ -102,11 +103,11 @@ mod tests {
     #[test]
     fn fetched_offset_may_not_be_below_the_committed_offset() {
         assert_eq!(
-            base().committed(1, &[(X, Some(5))]).found(check),
+            base().committed(1, &[(X, Some(5))]).run_check(check),
             ["commit-back 0: g had committed 9, but a later offset fetch returned 5"]
         );
-        assert_eq!(base().committed(1, &[(X, None)]).found(check).len(), 1);
-        assert!(base().committed(1, &[(X, Some(9))]).found(check).is_empty());
+        assert_eq!(base().committed(1, &[(X, None)]).run_check(check).len(), 1);
+        assert!(base().committed(1, &[(X, Some(9))]).run_check(check).is_empty());
     }
 
     #[test]
@@ -120,9 +121,9 @@ mod tests {
             };
             base().op(0, kind, Operation::Commit(commit))
         };
-        assert!(reset(Ok).committed(1, &[(X, Some(2))]).found(check).is_empty());
-        assert!(reset(Info).committed(1, &[(X, Some(2))]).found(check).is_empty());
+        assert!(reset(Ok).committed(1, &[(X, Some(2))]).run_check(check).is_empty());
+        assert!(reset(Info).committed(1, &[(X, Some(2))]).run_check(check).is_empty());
         let after = reset(Ok).commit(0, Ok, ("a", 1), &[(X, 4)]);
-        assert_eq!(after.committed(1, &[(X, Some(2))]).found(check).len(), 1);
+        assert_eq!(after.committed(1, &[(X, Some(2))]).run_check(check).len(), 1);
     }
 }

@@ -1,45 +1,51 @@
 //! Violations of the guarantees that a cluster makes during a fault. The code that injects a fault checks these
 //! guarantees and records any violation in the fault's event.
 
-use super::anomaly::{Found, Name, Proof};
-use crate::history::Promise;
+use super::anomaly::{Evidence, Findings, Name};
+use crate::history::Guarantee;
 use crate::index::Index;
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
     for (event, _, fault) in &index.faults {
-        for (promise, seen) in &fault.broken {
-            let proof = [Some(*event)];
-            found.add(index, name(*promise), None, &Proof::events(&proof), || seen.clone());
+        for (guarantee, description) in &fault.broken {
+            let evidence = [Some(*event)];
+            findings.add(
+                index,
+                anomaly_kind(*guarantee),
+                None,
+                &Evidence::events(&evidence),
+                || description.clone(),
+            );
         }
     }
-    found
+    findings
 }
 
-fn name(promise: Promise) -> Name {
-    match promise {
-        Promise::NoElectionAtRest => Name::NeedlessElection,
-        Promise::QuorumLossTold => Name::UntoldQuorumLoss,
-        Promise::RoomKept => Name::NoRoomKept,
-        Promise::ShortagePasses => Name::LastingShortage,
-        Promise::StrangersRefused => Name::StrangerObeyed,
-        Promise::RightsKept => Name::RightsExceeded,
-        Promise::QuotasApart => Name::QuotaShared,
-        Promise::CopiesAreTheSame => Name::CopyDiffers,
-        Promise::MovesBearFailures => Name::MoveUnsafe,
-        Promise::RemovedStayOut => Name::RemovedReturned,
+fn anomaly_kind(guarantee: Guarantee) -> Name {
+    match guarantee {
+        Guarantee::NoElectionAtRest => Name::NeedlessElection,
+        Guarantee::QuorumLossTold => Name::UntoldQuorumLoss,
+        Guarantee::RoomKept => Name::NoRoomKept,
+        Guarantee::ShortagePasses => Name::LastingShortage,
+        Guarantee::StrangersRefused => Name::StrangerObeyed,
+        Guarantee::RightsKept => Name::RightsExceeded,
+        Guarantee::QuotasApart => Name::QuotaShared,
+        Guarantee::CopiesAreTheSame => Name::CopyDiffers,
+        Guarantee::MovesBearFailures => Name::MoveUnsafe,
+        Guarantee::RemovedStayOut => Name::RemovedReturned,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::check;
-    use crate::history::{Fault, FaultStage, Operation, Process, Promise};
+    use crate::history::{Fault, FaultStage, Guarantee, Operation, Process};
     use crate::model::builder::HistoryBuilder;
 
     #[test]
     fn violated_fault_guarantee_is_an_anomaly() {
-        let seen = "7 elections among 400 idle partitions".to_owned();
+        let description = "7 elections among 400 idle partitions".to_owned();
         let fault = |broken| Fault {
             name: "rest".to_owned(),
             id: 1,
@@ -47,11 +53,13 @@ mod tests {
             broken,
             ..Fault::default()
         };
-        let told = |fault| {
-            HistoryBuilder::new().told(Process::Nemesis, Operation::Fault(fault)).found(check)
+        let anomalies = |fault| {
+            HistoryBuilder::new()
+                .info_event(Process::Nemesis, Operation::Fault(fault))
+                .run_check(check)
         };
-        assert!(told(fault([].into())).is_empty());
-        let broken = [(Promise::NoElectionAtRest, seen.clone())].into();
-        assert_eq!(told(fault(broken)), [format!("needless-election: {seen}")]);
+        assert!(anomalies(fault([].into())).is_empty());
+        let broken = [(Guarantee::NoElectionAtRest, description.clone())].into();
+        assert_eq!(anomalies(fault(broken)), [format!("needless-election: {description}")]);
     }
 }

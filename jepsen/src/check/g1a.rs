@@ -1,26 +1,27 @@
 //! `G1a`, aborted read: an `ok` poll returned a value whose send definitely failed.
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Outcome;
 use crate::index::Index;
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Fail) {
         for sent in index.sends(op) {
             let Some(log) = index.log(sent.key) else { continue };
-            let Some(note) = log.note(sent.value).filter(|note| note.aborted() && note.read_ok)
+            let Some(info) =
+                log.value_info(sent.value).filter(|info| info.aborted() && info.read_ok)
             else {
                 continue;
             };
-            let seen = note.at.and_then(|at| log.seen(at, sent.value));
-            let proof = Proof { ops: &[id], events: &[seen] };
-            found.add(index, Name::G1a, Some(sent.key), &proof, || {
+            let seen = info.at.and_then(|offset| log.first_read_event(offset, sent.value));
+            let evidence = Evidence { ops: &[id], events: &[seen] };
+            findings.add(index, Name::G1a, Some(sent.key), &evidence, || {
                 format!("value {} was read although its send failed", sent.value)
             });
         }
     }
-    found
+    findings
 }
 
 #[cfg(test)]
@@ -31,17 +32,18 @@ mod tests {
 
     #[test]
     fn a_failed_value_may_not_be_read() {
-        let tale = HistoryBuilder::new().send(0, Fail, &[(X, none(), 2), (Y, none(), 3)]).poll(
+        let history = HistoryBuilder::new().send(0, Fail, &[(X, none(), 2), (Y, none(), 3)]).poll(
             1,
             Ok,
             &[(X, 0, 2)],
         );
-        assert_eq!(tale.found(check), ["G1a 0: value 2 was read although its send failed"]);
+        assert_eq!(history.run_check(check), ["G1a 0: value 2 was read although its send failed"]);
     }
 
     #[test]
     fn a_value_of_unknown_outcome_may_be_read() {
-        let tale = HistoryBuilder::new().send(0, Info, &[(X, none(), 2)]).poll(1, Ok, &[(X, 0, 2)]);
-        assert!(tale.found(check).is_empty());
+        let history =
+            HistoryBuilder::new().send(0, Info, &[(X, none(), 2)]).poll(1, Ok, &[(X, 0, 2)]);
+        assert!(history.run_check(check).is_empty());
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Kind, Outcome, ProducerStamp};
-use crate::index::{Index, OpId, SendNote};
+use crate::index::{Index, OpId, SendDetail};
 
 /// A record's producer, epoch and sequence number in a partition, and an offset at which it was acknowledged or read.
 struct SequenceObservation {
@@ -17,46 +17,50 @@ struct SequenceObservation {
     op: OpId,
 }
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    let mut told = Vec::new();
-    for (id, note) in index.send_notes() {
-        if let Some(stamp) = note.stamp {
-            offsets(index, *id, note, stamp, &mut told);
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
+    let mut observations = Vec::new();
+    for (id, info) in index.send_details() {
+        if let Some(stamp) = info.stamp {
+            collect_observations(index, *id, info, stamp, &mut observations);
         }
     }
-    let number = |told: &SequenceObservation| (told.key, told.id, told.epoch, told.seq);
-    told.sort_unstable_by_key(|told| (number(told), told.offset, told.op));
-    for same in told.chunk_by(|one, other| number(one) == number(other)) {
-        let (Some(first), Some(last)) = (same.first(), same.last()) else { continue };
+    let sequence_key = |observations: &SequenceObservation| {
+        (observations.key, observations.id, observations.epoch, observations.seq)
+    };
+    observations.sort_unstable_by_key(|observations| {
+        (sequence_key(observations), observations.offset, observations.op)
+    });
+    for group in observations.chunk_by(|left, right| sequence_key(left) == sequence_key(right)) {
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
         if first.offset == last.offset {
             continue;
         }
-        let mut offsets: Vec<u64> = same.iter().map(|told| told.offset).collect();
+        let mut offsets: Vec<u64> = group.iter().map(|observations| observations.offset).collect();
         offsets.dedup();
         let ops = [first.op, last.op];
-        found.add(index, Name::IdempotenceBroken, Some(first.key), &Proof::ops(&ops), || {
+        findings.add(index, Name::IdempotenceBroken, Some(first.key), &Evidence::ops(&ops), || {
             let SequenceObservation { id, epoch, seq, .. } = first;
             format!("sequence {seq} of producer {id} in epoch {epoch} has the offsets {offsets:?}")
         });
     }
-    found
+    findings
 }
 
-fn offsets(
+fn collect_observations(
     index: &Index,
     id: OpId,
-    note: &SendNote,
+    info: &SendDetail,
     stamp: ProducerStamp,
-    told: &mut Vec<SequenceObservation>,
+    observations: &mut Vec<SequenceObservation>,
 ) {
     let op = index.op(id);
-    let mut nth: BTreeMap<Key, u64> = BTreeMap::new();
+    let mut counts: BTreeMap<Key, u64> = BTreeMap::new();
     for sent in index.sends(op) {
-        let place = nth.entry(sent.key).or_default();
-        let seq = stamp.seq + *place;
-        let mut tell = |offset: u64| {
-            told.push(SequenceObservation {
+        let position = counts.entry(sent.key).or_default();
+        let seq = stamp.seq + *position;
+        let mut observe = |offset: u64| {
+            observations.push(SequenceObservation {
                 key: sent.key,
                 id: stamp.id,
                 epoch: stamp.epoch,
@@ -65,16 +69,16 @@ fn offsets(
                 op: id,
             });
         };
-        sent.offset.filter(|_| op.outcome == Outcome::Ok).into_iter().for_each(&mut tell);
-        for attempt in note.attempts.iter().filter(|attempt| attempt.kind == Kind::Ok) {
-            attempt.bases.get(&sent.key).into_iter().for_each(|base| tell(base + *place));
+        sent.offset.filter(|_| op.outcome == Outcome::Ok).into_iter().for_each(&mut observe);
+        for attempt in info.attempts.iter().filter(|attempt| attempt.kind == Kind::Ok) {
+            attempt.bases.get(&sent.key).into_iter().for_each(|base| observe(base + *position));
         }
         if let Some(log) = index.log(sent.key) {
-            let one = log.note(sent.value).and_then(|note| note.at).map(|at| vec![at]);
+            let single = log.value_info(sent.value).and_then(|info| info.at).map(|at| vec![at]);
             let several = log.duplicate(sent.value).map(|duplicate| duplicate.offsets.clone());
-            several.or(one).unwrap_or_default().into_iter().for_each(&mut tell);
+            several.or(single).unwrap_or_default().into_iter().for_each(&mut observe);
         }
-        *place += 1;
+        *position += 1;
     }
 }
 
@@ -85,14 +89,14 @@ mod tests {
     use crate::history::{Attempt, ProducerStamp};
     use crate::model::builder::{HistoryBuilder, Row, X, none, send};
 
-    fn stamped(
-        tale: HistoryBuilder,
+    fn idempotent_send(
+        history: HistoryBuilder,
         process: u32,
         seq: u64,
         rows: &[Row],
         attempts: &[u64],
     ) -> HistoryBuilder {
-        tale.op_with(process, send(rows), |detail| {
+        history.op_with(process, send(rows), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch: 1, seq });
             detail.attempts = attempts
                 .iter()
@@ -103,33 +107,36 @@ mod tests {
 
     #[test]
     fn retry_appended_twice_violates_idempotence() {
-        let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[]);
-        let tale = stamped(tale, 1, 7, &[(X, 5, 1)], &[]);
+        let history = idempotent_send(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[]);
+        let history = idempotent_send(history, 1, 7, &[(X, 5, 1)], &[]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             ["idempotence-broken 0: sequence 7 of producer 4 in epoch 1 has the offsets [3, 5]"]
         );
     }
 
     #[test]
     fn retry_acked_at_a_different_offset_violates_idempotence() {
-        let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[3, 4]);
-        assert_eq!(tale.found(check).len(), 1);
+        let history = idempotent_send(HistoryBuilder::new(), 0, 7, &[(X, 3, 1)], &[3, 4]);
+        assert_eq!(history.run_check(check).len(), 1);
     }
 
     #[test]
     fn indeterminate_send_read_twice_violates_idempotence() {
-        let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
-        let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
+        let history = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
+        let history = history.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch: 1, seq: 7 });
         });
-        assert_eq!(tale.poll(1, Ok, &[(X, 0, 1), (X, 1, 1)]).found(check).len(), 1);
+        assert_eq!(history.poll(1, Ok, &[(X, 0, 1), (X, 1, 1)]).run_check(check).len(), 1);
     }
 
     #[test]
     fn retry_acked_at_the_original_offset_is_valid() {
-        let tale = stamped(HistoryBuilder::new(), 0, 7, &[(X, 3, 1), (X, 4, 2)], &[3, 3]);
-        let tale = stamped(tale, 0, 9, &[(X, 5, 3)], &[]);
-        assert!(tale.poll(1, Ok, &[(X, 3, 1), (X, 4, 2), (X, 5, 3)]).found(check).is_empty());
+        let history =
+            idempotent_send(HistoryBuilder::new(), 0, 7, &[(X, 3, 1), (X, 4, 2)], &[3, 3]);
+        let history = idempotent_send(history, 0, 9, &[(X, 5, 3)], &[]);
+        assert!(
+            history.poll(1, Ok, &[(X, 3, 1), (X, 4, 2), (X, 5, 3)]).run_check(check).is_empty()
+        );
     }
 }

@@ -1,21 +1,25 @@
 //! `int-nonmonotonic-poll`: within one operation, a polled record is at or before the previously polled record in the
 //! log.
 
-use super::anomaly::{Found, Name, Proof};
-use super::steps::inside_polls;
+use super::anomaly::{Evidence, Findings, Name};
+use super::steps::within_polls;
 use crate::index::Index;
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    inside_polls(index, |step| {
-        if step.goes_back() {
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
+    within_polls(index, |step| {
+        if step.is_backward() {
             let ops = [step.last_op, step.op];
-            found.add(index, Name::IntNonmonotonicPoll, Some(step.key), &Proof::ops(&ops), || {
-                step.back()
-            });
+            findings.add(
+                index,
+                Name::IntNonmonotonicPoll,
+                Some(step.key),
+                &Evidence::ops(&ops),
+                || step.describe_backward(),
+            );
         }
     });
-    found
+    findings
 }
 
 #[cfg(test)]
@@ -26,12 +30,12 @@ mod tests {
 
     #[test]
     fn poll_offsets_may_not_decrease_or_repeat_within_an_operation() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .send(1, Info, &[(X, none(), 11), (X, none(), 12), (X, none(), 13)])
             .poll(0, Ok, &[(X, 3, 13), (X, 1, 11)])
             .txn(0, Ok, vec![polled(&[(X, 2, 12), (X, 3, 13)]), polled(&[(X, 3, 13)])]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             [
                 "int-nonmonotonic-poll 0: value 11 follows value 13, but is 2 records earlier in the log",
                 "int-nonmonotonic-poll 0: value 13 follows value 13, but is 0 records earlier in the log",
@@ -41,7 +45,7 @@ mod tests {
 
     #[test]
     fn ascending_poll_offsets_are_valid() {
-        let tale = HistoryBuilder::new().poll(0, Ok, &[(X, 1, 11), (X, 2, 12), (X, 3, 13)]);
-        assert!(tale.found(check).is_empty());
+        let history = HistoryBuilder::new().poll(0, Ok, &[(X, 1, 11), (X, 2, 12), (X, 3, 13)]);
+        assert!(history.run_check(check).is_empty());
     }
 }

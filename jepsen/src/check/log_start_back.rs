@@ -1,13 +1,13 @@
 //! `log-start-back` (L10): a request must not return a lower log start offset than one that was returned, or set by an
 //! acknowledged trim, before the request began.
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind, MetadataBody};
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
     let mut floors = RunningMaxima::<Key>::new();
     let marks = || {
         index.marks.iter().filter(|mark| {
@@ -17,27 +17,27 @@ pub(super) fn check(index: &Index) -> Found {
     };
     for mark in marks() {
         if let Some(event) = index.op(mark.op).completed {
-            floors.tell(mark.key, event, mark.offset, mark.op);
+            floors.record(mark.key, event, mark.offset, mark.op);
         }
     }
     for act in index.metadata.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
         if let (MetadataBody::Trimmed { key, offset }, Some(event)) =
             (&act.body, index.op(act.op).completed)
         {
-            floors.tell(*key, event, *offset, act.op);
+            floors.record(*key, event, *offset, act.op);
         }
     }
-    let floors = floors.settle();
+    let floors = floors.finish();
     for mark in marks() {
-        let before = floors.before(&mark.key, index.op(mark.op).invoked);
-        if let Some((floor, by)) = before.filter(|(floor, _)| *floor > mark.offset) {
-            let ops = [by, mark.op];
-            found.add(index, Name::LogStartBack, Some(mark.key), &Proof::ops(&ops), || {
+        let previous = floors.max_before(&mark.key, index.op(mark.op).invoked);
+        if let Some((floor, earlier)) = previous.filter(|(floor, _)| *floor > mark.offset) {
+            let ops = [earlier, mark.op];
+            findings.add(index, Name::LogStartBack, Some(mark.key), &Evidence::ops(&ops), || {
                 format!("the log start offset was {floor}, then {}", mark.offset)
             });
         }
     }
-    found
+    findings
 }
 
 #[cfg(test)]
@@ -50,16 +50,16 @@ mod tests {
     #[test]
     fn log_start_offset_may_not_decrease() {
         assert_eq!(
-            HistoryBuilder::new().starts_at(4).starts_at(3).found(check),
+            HistoryBuilder::new().starts_at(4).starts_at(3).run_check(check),
             ["log-start-back 0: the log start offset was 4, then 3"]
         );
-        assert!(HistoryBuilder::new().starts_at(4).starts_at(4).found(check).is_empty());
+        assert!(HistoryBuilder::new().starts_at(4).starts_at(4).run_check(check).is_empty());
     }
 
     #[test]
     fn log_start_offset_may_not_stay_below_an_acknowledged_trim() {
-        let tale = HistoryBuilder::new().op(0, Ok, Operation::Trim([(X, 9)].into()));
-        assert_eq!(tale.clone().starts_at(3).found(check).len(), 1);
-        assert!(tale.starts_at(9).found(check).is_empty());
+        let history = HistoryBuilder::new().op(0, Ok, Operation::Trim([(X, 9)].into()));
+        assert_eq!(history.clone().starts_at(3).run_check(check).len(), 1);
+        assert!(history.starts_at(9).run_check(check).is_empty());
     }
 }

@@ -5,41 +5,41 @@
 //! therefore cause no false positives, and an unread suffix is reported as `unseen` instead. Trimmed records do not
 //! count as lost.
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Key;
 use crate::index::{Index, Log};
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
     for (key, log) in index.logs() {
-        if let Some((bound, read)) = bound(log) {
-            lost_below(index, key, log, bound, read, &mut found);
+        if let Some((bound, read)) = read_bound(log) {
+            check_lost_below(index, key, log, bound, read, &mut findings);
         }
     }
-    found
+    findings
 }
 
 /// Returns the first and last offsets of a duplicated value, or `offset` twice for any other value.
-fn places(log: &Log, value: u64, offset: u64) -> (u64, u64) {
+fn offset_range(log: &Log, value: u64, offset: u64) -> (u64, u64) {
     let duplicate = log.duplicate(value).map(|duplicate| duplicate.offsets.as_slice());
     let first = duplicate.and_then(<[u64]>::first).copied().unwrap_or(offset);
     (first, duplicate.and_then(<[u64]>::last).copied().unwrap_or(offset))
 }
 
 /// Returns the offset up to which every record must have been read, and the value read at that offset.
-fn bound(log: &Log) -> Option<(u64, u64)> {
+fn read_bound(log: &Log) -> Option<(u64, u64)> {
     let mut bound = None;
     for slot in log.slots() {
-        let several;
+        let conflicting;
         let values: &[u64] = if log.is_suspect(slot.offset, slot.offset) {
-            several = log.values(slot.offset);
-            &several
+            conflicting = log.values(slot.offset);
+            &conflicting
         } else {
             &[slot.value]
         };
         for value in values {
-            if log.note(*value).is_some_and(|note| note.read_ok) {
-                let (first, _) = places(log, *value, slot.offset);
+            if log.value_info(*value).is_some_and(|info| info.read_ok) {
+                let (first, _) = offset_range(log, *value, slot.offset);
                 bound = bound.max(Some((first, *value)));
             }
         }
@@ -47,25 +47,35 @@ fn bound(log: &Log) -> Option<(u64, u64)> {
     bound
 }
 
-fn lost_below(index: &Index, key: Key, log: &Log, bound: u64, bound_value: u64, found: &mut Found) {
+fn check_lost_below(
+    index: &Index,
+    key: Key,
+    log: &Log,
+    bound: u64,
+    bound_value: u64,
+    findings: &mut Findings,
+) {
     let start = index.trimmed_below(key);
-    let must_be = |offset: u64, value: u64| !index.may_be_gone(key, (offset, value), start);
+    let must_exist = |offset: u64, value: u64| !index.may_be_removed(key, (offset, value), start);
     for slot in log.slots().filter(|slot| slot.offset <= bound) {
         let values = if log.is_suspect(slot.offset, slot.offset) {
             log.values(slot.offset)
-        } else if log.seen(slot.offset, slot.value).is_some() {
+        } else if log.first_read_event(slot.offset, slot.value).is_some() {
             continue;
         } else {
             vec![slot.value]
         };
         for value in values {
-            let (_, last) = places(log, value, slot.offset);
-            let note = log.note(value).copied().unwrap_or_default();
-            let writer = note.writer.filter(|writer| index.must_have_committed(index.op(*writer)));
-            let is_missed = !note.read_ok && last == slot.offset && must_be(last, value);
-            if let (true, Some(writer)) = (is_missed, writer) {
-                let proof = Proof { ops: &[writer], events: &[log.seen(bound, bound_value)] };
-                found.add(index, Name::LostWrite, Some(key), &proof, || {
+            let (_, last) = offset_range(log, value, slot.offset);
+            let info = log.value_info(value).copied().unwrap_or_default();
+            let writer = info.writer.filter(|writer| index.must_have_committed(index.op(*writer)));
+            let is_unread = !info.read_ok && last == slot.offset && must_exist(last, value);
+            if let (true, Some(writer)) = (is_unread, writer) {
+                let evidence = Evidence {
+                    ops: &[writer],
+                    events: &[log.first_read_event(bound, bound_value)],
+                };
+                findings.add(index, Name::LostWrite, Some(key), &evidence, || {
                     format!("value {value} at offset {last} was never read, but offset {bound} was")
                 });
             }
@@ -81,13 +91,13 @@ mod tests {
 
     #[test]
     fn unread_write_below_a_read_offset_is_lost() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .send(0, Ok, &[(X, 0, 10)])
             .send(0, Ok, &[(X, 1, 11), (X, 3, 13)])
             .send(1, Info, &[(X, none(), 12)])
             .poll(0, Ok, &[(X, 2, 12)]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             [
                 "lost-write 0: value 10 at offset 0 was never read, but offset 2 was",
                 "lost-write 0: value 11 at offset 1 was never read, but offset 2 was",
@@ -97,12 +107,12 @@ mod tests {
 
     #[test]
     fn an_overwritten_value_is_lost_too() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .send(0, Ok, &[(X, 0, 10)])
             .send(0, Ok, &[(X, 0, 11), (X, 2, 12)])
             .poll(0, Ok, &[(X, 0, 11), (X, 2, 12)]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             ["lost-write 0: value 10 at offset 0 was never read, but offset 2 was"]
         );
     }
@@ -113,18 +123,18 @@ mod tests {
             .send(0, Info, &[(X, none(), 10), (Y, 0, 11)])
             .send(1, Info, &[(Y, none(), 12)])
             .poll(3, Ok, &[(Y, 1, 12)]);
-        assert!(unproved.clone().found(check).is_empty());
+        assert!(unproved.clone().run_check(check).is_empty());
         let proved = unproved.poll(2, Ok, &[(X, 0, 10)]);
         assert_eq!(
-            proved.found(check),
+            proved.run_check(check),
             ["lost-write 1: value 11 at offset 0 was never read, but offset 1 was"]
         );
     }
 
     #[test]
     fn an_unread_suffix_is_not_lost() {
-        let tale =
+        let history =
             HistoryBuilder::new().send(0, Ok, &[(X, 0, 10), (X, 1, 11)]).poll(1, Ok, &[(X, 0, 10)]);
-        assert!(tale.found(check).is_empty());
+        assert!(history.run_check(check).is_empty());
     }
 }

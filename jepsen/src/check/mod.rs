@@ -55,7 +55,7 @@ mod unseen;
 mod unstable_read;
 mod zombie_write;
 
-pub use anomaly::{Anomaly, Found, Name};
+pub use anomaly::{Anomaly, Findings, Name};
 pub use summary::{FaultCoverage, Summary, Verdict};
 
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ use std::collections::BTreeSet;
 use crate::index::Index;
 
 /// The checks that always reach a result, in the order in which they run.
-const CHECKS: &[fn(&Index) -> Found] = &[
+const CHECKS: &[fn(&Index) -> Findings] = &[
     inconsistent_offsets::check,
     duplicate::check,
     lost_write::check,
@@ -105,18 +105,23 @@ const CHECKS: &[fn(&Index) -> Found] = &[
 
 /// Runs all checks on a history and returns the summary with the verdict.
 pub fn check(index: &Index) -> Summary {
-    let mut found = Found::default();
+    let mut findings = Findings::default();
     for check in CHECKS {
-        found.merge(check(index));
+        findings.merge(check(index));
     }
     let mut undecided = Vec::new();
-    found.merge(nonlinear_commit::check(index, &mut undecided));
-    found.merge(nonlinear_register::check(index, &mut undecided));
-    Summary::of(index, found, &undecided)
+    findings.merge(nonlinear_commit::check(index, &mut undecided));
+    findings.merge(nonlinear_register::check(index, &mut undecided));
+    Summary::new(index, findings, &undecided)
 }
 
 /// Formats the possible states of a register as a comma-separated list.
-fn words(states: &BTreeSet<Option<u64>>) -> String {
-    let word = |state: &Option<u64>| state.map_or("nothing".to_owned(), |state| state.to_string());
-    states.iter().map(word).collect::<Vec<_>>().join(", ")
+fn format_states(states: &BTreeSet<Option<u64>>) -> String {
+    let format_state =
+        |state: &Option<u64>| state.map_or("nothing".to_owned(), |state| state.to_string());
+    states.iter().map(format_state).collect::<Vec<_>>().join(", ")
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::Findings as Found;

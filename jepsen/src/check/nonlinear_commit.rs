@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::anomaly::{Found, Name, Proof};
-use super::register::{Access, LinearizationResult, RegisterOperation, order};
+use super::anomaly::{Evidence, Findings, Name};
+use super::register::{Access, LinearizationResult, RegisterOperation, linearize};
 use crate::history::Key;
 use crate::index::{GroupBody, Index};
 
 /// Adds a description of each register that could not be decided to `undecided`.
-pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Findings {
+    let mut findings = Findings::default();
     let mut registers: BTreeMap<(u32, Key), Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.groups {
         let mut access = |key: Key, access| {
@@ -33,22 +33,22 @@ pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Found {
             GroupBody::Hold { .. } | GroupBody::Leave | GroupBody::View { .. } => {}
         }
     }
-    for ((group, key), operated) in registers {
-        let result = order(index, &[None], operated);
-        if result == LinearizationResult::Open {
+    for ((group, key), operations) in registers {
+        let result = linearize(index, &[None], operations);
+        if result == LinearizationResult::Inconclusive {
             undecided.push(format!("the commits of {} to key {key}", index.names.name(group)));
         }
-        if let LinearizationResult::None { op, states } = result {
-            found.add(index, Name::NonlinearCommit, Some(key), &Proof::ops(&[op]), || {
+        if let LinearizationResult::NotLinearizable { op, states } = result {
+            findings.add(index, Name::NonlinearCommit, Some(key), &Evidence::ops(&[op]), || {
                 let group = index.names.name(group);
                 format!(
                     "no order of {group}'s commits explains this response; possible offsets: {}",
-                    super::words(&states)
+                    super::format_states(&states)
                 )
             });
         }
     }
-    found
+    findings
 }
 
 #[cfg(test)]
@@ -57,20 +57,20 @@ mod tests {
     use crate::history::{Committed, Operation};
     use crate::model::builder::{HistoryBuilder, X};
 
-    fn check(index: &crate::index::Index) -> super::Found {
+    fn check(index: &crate::index::Index) -> super::Findings {
         super::check(index, &mut Vec::new())
     }
 
-    fn question(offset: Option<u64>) -> Operation {
+    fn offset_fetch(offset: Option<u64>) -> Operation {
         Operation::Committed(Committed { group: "g".into(), offsets: [(X, offset)].into() })
     }
 
     #[test]
     fn commit_invisible_to_later_reads_is_lost() {
-        let tale =
+        let history =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, None)]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             [
                 "nonlinear-commit 0: no order of g's commits explains this response; possible offsets: 5"
             ]
@@ -79,25 +79,25 @@ mod tests {
 
     #[test]
     fn offset_that_was_never_committed_is_reported_as_invented() {
-        let tale =
+        let history =
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, Some(6))]);
-        assert_eq!(tale.found(check).len(), 1);
+        assert_eq!(history.run_check(check).len(), 1);
     }
 
     #[test]
     fn indeterminate_commit_may_take_effect_at_any_time_but_only_once() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .commit(1, Info, ("a", 1), &[(X, 7)])
             .committed(2, &[(X, Some(5))])
             .committed(2, &[(X, Some(7))]);
-        assert!(tale.clone().found(check).is_empty());
-        assert_eq!(tale.committed(2, &[(X, Some(5))]).found(check).len(), 1);
+        assert!(history.clone().run_check(check).is_empty());
+        assert_eq!(history.committed(2, &[(X, Some(5))]).run_check(check).len(), 1);
     }
 
     #[test]
     fn offset_fetches_during_a_commit_must_agree_on_an_order() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .commit(0, Ok, ("a", 1), &[(X, 5)])
             .begin(
                 0,
@@ -108,16 +108,16 @@ mod tests {
                 }),
             )
             .committed(1, &[(X, Some(6))]);
-        assert!(tale.clone().found(check).is_empty());
-        assert_eq!(tale.committed(2, &[(X, Some(5))]).found(check).len(), 1);
+        assert!(history.clone().run_check(check).is_empty());
+        assert_eq!(history.committed(2, &[(X, Some(5))]).run_check(check).len(), 1);
     }
 
     #[test]
     fn offset_fetch_during_a_commit_may_see_the_old_or_new_offset() {
-        let tale = HistoryBuilder::new()
-            .begin(1, question(None))
+        let history = HistoryBuilder::new()
+            .begin(1, offset_fetch(None))
             .commit(0, Ok, ("a", 1), &[(X, 5)])
-            .end(1, Ok, question(None));
-        assert!(tale.committed(1, &[(X, Some(5))]).found(check).is_empty());
+            .end(1, Ok, offset_fetch(None));
+        assert!(history.committed(1, &[(X, Some(5))]).run_check(check).is_empty());
     }
 }

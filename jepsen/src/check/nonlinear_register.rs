@@ -4,55 +4,59 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::anomaly::{Found, Name, Proof};
-use super::register::{Access, LinearizationResult, RegisterOperation, State, order};
+use super::anomaly::{Evidence, Findings, Name};
+use super::register::{Access, LinearizationResult, RegisterOperation, State, linearize};
 use crate::history::Outcome;
-use crate::index::{Index, MetadataAct, MetadataBody};
+use crate::index::{Index, MetadataBody, MetadataOp};
 
 const PRESENT: State = Some(1);
 
 /// Adds a description of each register that could not be decided to `undecided`.
-pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index, undecided: &mut Vec<String>) -> Findings {
+    let mut findings = Findings::default();
     let mut registers: BTreeMap<u32, Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.metadata {
-        if let Some((name, access)) = access(index, act) {
+        if let Some((name, access)) = register_access(index, act) {
             registers.entry(name).or_default().push(RegisterOperation { op: act.op, access });
         }
     }
-    for (name, operated) in registers {
+    for (name, operations) in registers {
         // The state before the run is unknown, so any state that an operation expects may be the initial one.
-        let mut initial: BTreeSet<State> = operated.iter().filter_map(expects).collect();
+        let mut initial: BTreeSet<State> = operations.iter().filter_map(expected_state).collect();
         initial.insert(None);
         let initial: Vec<State> = initial.into_iter().collect();
-        let result = order(index, &initial, operated);
-        if result == LinearizationResult::Open {
+        let result = linearize(index, &initial, operations);
+        if result == LinearizationResult::Inconclusive {
             undecided.push(format!("the operations on {}", index.names.name(name)));
         }
-        if let LinearizationResult::None { op, states } = result {
-            found.add(index, Name::NonlinearRegister, None, &Proof::ops(&[op]), || {
+        if let LinearizationResult::NotLinearizable { op, states } = result {
+            findings.add(index, Name::NonlinearRegister, None, &Evidence::ops(&[op]), || {
                 let name = index.names.name(name);
                 format!(
                     "no order of the operations on {name} explains this result; possible states: {}",
-                    super::words(&states)
+                    super::format_states(&states)
                 )
             });
         }
     }
-    found
+    findings
 }
 
-fn expects(operated: &RegisterOperation) -> Option<State> {
-    match operated.access {
-        Access::Read(state) | Access::Exchange(state, _) => Some(state),
+fn expected_state(operation: &RegisterOperation) -> Option<State> {
+    match operation.access {
+        Access::Read(state) | Access::CompareAndSet(state, _) => Some(state),
         Access::Write(_) => None,
     }
 }
 
-fn access(index: &Index, act: &MetadataAct) -> Option<(u32, Access)> {
+fn register_access(index: &Index, act: &MetadataOp) -> Option<(u32, Access)> {
     Some(match act.body {
-        MetadataBody::Exists { topic, exists: true } => (topic, Access::Exchange(None, PRESENT)),
-        MetadataBody::Exists { topic, exists: false } => (topic, Access::Exchange(PRESENT, None)),
+        MetadataBody::Exists { topic, exists: true } => {
+            (topic, Access::CompareAndSet(None, PRESENT))
+        }
+        MetadataBody::Exists { topic, exists: false } => {
+            (topic, Access::CompareAndSet(PRESENT, None))
+        }
         MetadataBody::Described { topic, exists } => {
             let known = exists.filter(|_| index.op(act.op).outcome == Outcome::Ok)?;
             (topic, Access::Read(if known { PRESENT } else { None }))
@@ -69,7 +73,7 @@ mod tests {
     use crate::history::{Operation, Setting, Topic};
     use crate::model::builder::HistoryBuilder;
 
-    fn check(index: &crate::index::Index) -> super::Found {
+    fn check(index: &crate::index::Index) -> super::Findings {
         super::check(index, &mut Vec::new())
     }
 
@@ -91,13 +95,13 @@ mod tests {
 
     #[test]
     fn a_topic_cannot_be_created_twice() {
-        let tale = HistoryBuilder::new().op(0, Ok, Operation::CreateTopic(topic(None))).op(
+        let history = HistoryBuilder::new().op(0, Ok, Operation::CreateTopic(topic(None))).op(
             0,
             Ok,
             Operation::CreateTopic(topic(None)),
         );
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             [
                 "nonlinear-register: no order of the operations on t explains this result; possible states: 1"
             ]
@@ -105,27 +109,27 @@ mod tests {
     }
 
     #[test]
-    fn a_created_topic_is_there_until_it_is_deleted() {
-        let tale = HistoryBuilder::new()
+    fn a_created_topic_exists_until_it_is_deleted() {
+        let history = HistoryBuilder::new()
             .op(0, Ok, Operation::CreateTopic(topic(None)))
             .op(1, Ok, Operation::DescribeTopic(topic(Some(true))))
             .op(0, Info, Operation::DeleteTopic(topic(None)))
             .op(1, Ok, Operation::DescribeTopic(topic(Some(false))));
-        assert!(tale.clone().found(check).is_empty());
+        assert!(history.clone().run_check(check).is_empty());
         assert_eq!(
-            tale.op(1, Ok, Operation::DescribeTopic(topic(Some(true)))).found(check).len(),
+            history.op(1, Ok, Operation::DescribeTopic(topic(Some(true)))).run_check(check).len(),
             1
         );
     }
 
     #[test]
     fn config_read_returns_the_last_written_value() {
-        let tale = HistoryBuilder::new().op(0, Ok, Operation::SetConfig(setting(5))).op(
+        let history = HistoryBuilder::new().op(0, Ok, Operation::SetConfig(setting(5))).op(
             1,
             Ok,
             Operation::GetConfig(setting(5)),
         );
-        assert!(tale.clone().found(check).is_empty());
-        assert_eq!(tale.op(1, Ok, Operation::GetConfig(setting(4))).found(check).len(), 1);
+        assert!(history.clone().run_check(check).is_empty());
+        assert_eq!(history.op(1, Ok, Operation::GetConfig(setting(4))).run_check(check).len(), 1);
     }
 }

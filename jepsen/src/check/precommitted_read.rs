@@ -1,22 +1,26 @@
 //! `precommitted-read`: a transaction polled a value that it sent itself.
 
-use super::anomaly::{Found, Name, Proof};
-use crate::index::{Index, Op, Reading, SentAt};
+use super::anomaly::{Evidence, Findings, Name};
+use crate::index::{Index, IndexedSend, Op, Reading};
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut findings = Findings::default();
     for (id, op) in index.numbered() {
-        let own = index.sends(op).iter().find(|sent| reads(index, op, sent));
+        let own = index.sends(op).iter().find(|sent| reads_own_send(index, op, sent));
         if let Some(sent) = own {
-            found.add(index, Name::PrecommittedRead, Some(sent.key), &Proof::ops(&[id]), || {
-                format!("value {} was read by the operation that sent it", sent.value)
-            });
+            findings.add(
+                index,
+                Name::PrecommittedRead,
+                Some(sent.key),
+                &Evidence::ops(&[id]),
+                || format!("value {} was read by the operation that sent it", sent.value),
+            );
         }
     }
-    found
+    findings
 }
 
-fn reads(index: &Index, op: &Op, sent: &SentAt) -> bool {
+fn reads_own_send(index: &Index, op: &Op, sent: &IndexedSend) -> bool {
     index.readings(op).iter().filter(|reading| reading.key() == sent.key).any(|reading| {
         match *reading {
             Reading::Odd { value, .. } => value == sent.value,
@@ -34,16 +38,16 @@ mod tests {
 
     #[test]
     fn transaction_may_not_read_its_own_sends() {
-        let tale = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 0, 7), polled(&[(X, 0, 7)])]);
+        let history = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 0, 7), polled(&[(X, 0, 7)])]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             ["precommitted-read 0: value 7 was read by the operation that sent it"]
         );
     }
 
     #[test]
     fn transaction_may_read_sends_of_other_transactions() {
-        let tale = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 1, 8), polled(&[(X, 0, 7)])]);
-        assert!(tale.found(check).is_empty());
+        let history = HistoryBuilder::new().txn(0, Ok, vec![sent(X, 1, 8), polled(&[(X, 0, 7)])]);
+        assert!(history.run_check(check).is_empty());
     }
 }

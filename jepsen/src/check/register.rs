@@ -27,7 +27,7 @@ pub(super) enum Access {
     Write(State),
     Read(State),
     /// A compare-and-set from the first state to the second.
-    Exchange(State, State),
+    CompareAndSet(State, State),
 }
 
 /// An operation and its access to the register.
@@ -40,27 +40,27 @@ pub(super) struct RegisterOperation {
 /// The result of the search for a linearization.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LinearizationResult {
-    Exists,
+    Linearizable,
     /// No linearization includes `op`. `states` are the states that the operation could have observed.
-    None {
+    NotLinearizable {
         op: OpId,
         states: BTreeSet<State>,
     },
     /// The search was abandoned because it reached too many configurations.
-    Open,
+    Inconclusive,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Configuration {
     state: State,
     /// The operations that are linearized but have not returned, in ascending order.
-    placed: Vec<usize>,
+    linearized: Vec<usize>,
 }
 
 struct Search<'a> {
-    operated: &'a [RegisterOperation],
+    operations: &'a [RegisterOperation],
     /// Operations that have begun and not returned.
-    open: Vec<usize>,
+    pending: Vec<usize>,
     configurations: BTreeSet<Configuration>,
 }
 
@@ -69,121 +69,126 @@ impl Access {
         match self {
             Access::Write(to) => Some(to),
             Access::Read(value) => (value == state).then_some(state),
-            Access::Exchange(from, to) => (from == state).then_some(to),
+            Access::CompareAndSet(from, to) => (from == state).then_some(to),
         }
     }
 }
 
 /// Searches for a linearization that starts from one of the states in `initial`.
-pub(super) fn order(
+pub(super) fn linearize(
     index: &Index,
     initial: &[State],
-    operated: Vec<RegisterOperation>,
+    operations: Vec<RegisterOperation>,
 ) -> LinearizationResult {
-    let operated = relevant(index, operated);
-    let mut line = Vec::new();
-    for (place, one) in operated.iter().enumerate() {
-        let op = index.op(one.op);
-        line.push((op.invoked, 0, place));
+    let operations = retain_relevant(index, operations);
+    let mut timeline = Vec::new();
+    for (position, item) in operations.iter().enumerate() {
+        let op = index.op(item.op);
+        timeline.push((op.invoked, 0, position));
         if let (Some(completed), Outcome::Ok) = (op.completed, op.outcome) {
-            line.push((completed, 1, place));
+            timeline.push((completed, 1, position));
         }
     }
-    line.sort_unstable();
-    let configurations =
-        initial.iter().map(|state| Configuration { state: *state, placed: Vec::new() }).collect();
-    let mut search = Search { operated: &operated, open: Vec::new(), configurations };
-    for (_, returns, place) in line {
-        if returns == 0 {
-            search.begins(place);
+    timeline.sort_unstable();
+    let configurations = initial
+        .iter()
+        .map(|state| Configuration { state: *state, linearized: Vec::new() })
+        .collect();
+    let mut search = Search { operations: &operations, pending: Vec::new(), configurations };
+    for (_, is_return, position) in timeline {
+        if is_return == 0 {
+            search.on_invoke(position);
             continue;
         }
-        let states = search.configurations.iter().map(|one| one.state).collect();
-        match search.returns(place) {
+        let states = search.configurations.iter().map(|item| item.state).collect();
+        match search.on_return(position) {
             Ok(()) if !search.configurations.is_empty() => {}
             Ok(()) => {
-                let op = operated.get(place).map_or(OpId(0), |one| one.op);
-                return LinearizationResult::None { op, states };
+                let op = operations.get(position).map_or(OpId(0), |item| item.op);
+                return LinearizationResult::NotLinearizable { op, states };
             }
-            Err(SearchLimitExceeded) => return LinearizationResult::Open,
+            Err(SearchLimitExceeded) => return LinearizationResult::Inconclusive,
         }
     }
-    LinearizationResult::Exists
+    LinearizationResult::Linearizable
 }
 
 struct SearchLimitExceeded;
 
 /// Drops the operations that cannot affect the result.
-fn relevant(index: &Index, operated: Vec<RegisterOperation>) -> Vec<RegisterOperation> {
-    let outcome = |one: &RegisterOperation| index.op(one.op).outcome;
-    let wanted: BTreeSet<State> = operated
+fn retain_relevant(index: &Index, operations: Vec<RegisterOperation>) -> Vec<RegisterOperation> {
+    let outcome = |operation: &RegisterOperation| index.op(operation.op).outcome;
+    let observed: BTreeSet<State> = operations
         .iter()
-        .filter_map(|one| match one.access {
-            Access::Read(value) if outcome(one) == Outcome::Ok => Some(value),
-            Access::Exchange(from, _) => Some(from),
+        .filter_map(|operation| match operation.access {
+            Access::Read(value) if outcome(operation) == Outcome::Ok => Some(value),
+            Access::CompareAndSet(from, _) => Some(from),
             Access::Read(_) | Access::Write(_) => None,
         })
         .collect();
-    let keep = |one: &RegisterOperation| match (outcome(one), one.access) {
-        (Outcome::Ok, _) | (Outcome::Info, Access::Exchange(..)) => true,
-        (Outcome::Info, Access::Write(value)) => wanted.contains(&value),
+    let keep = |operation: &RegisterOperation| match (outcome(operation), operation.access) {
+        (Outcome::Ok, _) | (Outcome::Info, Access::CompareAndSet(..)) => true,
+        (Outcome::Info, Access::Write(value)) => observed.contains(&value),
         (Outcome::Info, Access::Read(_)) | (Outcome::Fail, _) => false,
     };
-    operated.into_iter().filter(keep).collect()
+    operations.into_iter().filter(keep).collect()
 }
 
 impl Search<'_> {
-    fn access(&self, place: usize) -> Access {
-        self.operated.get(place).map_or(Access::Read(None), |one| one.access)
+    fn access(&self, position: usize) -> Access {
+        self.operations.get(position).map_or(Access::Read(None), |operation| operation.access)
     }
 
     /// Linearizes every pending read whose value equals the current state.
     fn with_reads(&self, mut configuration: Configuration) -> Configuration {
-        for place in &self.open {
-            let answered = self.access(*place) == Access::Read(configuration.state);
-            if let (true, Err(at)) = (answered, configuration.placed.binary_search(place)) {
-                configuration.placed.insert(at, *place);
+        for position in &self.pending {
+            let matches_state = self.access(*position) == Access::Read(configuration.state);
+            if let (true, Err(slot)) =
+                (matches_state, configuration.linearized.binary_search(position))
+            {
+                configuration.linearized.insert(slot, *position);
             }
         }
         configuration
     }
 
-    fn begins(&mut self, place: usize) {
-        self.open.push(place);
-        if matches!(self.access(place), Access::Read(_)) {
-            let before = std::mem::take(&mut self.configurations);
-            self.configurations = before.into_iter().map(|one| self.with_reads(one)).collect();
+    fn on_invoke(&mut self, position: usize) {
+        self.pending.push(position);
+        if matches!(self.access(position), Access::Read(_)) {
+            let previous = std::mem::take(&mut self.configurations);
+            self.configurations =
+                previous.into_iter().map(|configuration| self.with_reads(configuration)).collect();
         }
     }
 
-    fn returns(&mut self, place: usize) -> Result<(), SearchLimitExceeded> {
-        let before = std::mem::take(&mut self.configurations);
-        let mut after = BTreeSet::new();
+    fn on_return(&mut self, position: usize) -> Result<(), SearchLimitExceeded> {
+        let previous = std::mem::take(&mut self.configurations);
+        let mut survivors = BTreeSet::new();
         let mut seen: BTreeSet<Configuration> = BTreeSet::new();
-        let mut stack: Vec<Configuration> = before.into_iter().collect();
-        while let Some(mut one) = stack.pop() {
-            if let Ok(at) = one.placed.binary_search(&place) {
-                one.placed.remove(at);
-                after.insert(one);
+        let mut stack: Vec<Configuration> = previous.into_iter().collect();
+        while let Some(mut configuration) = stack.pop() {
+            if let Ok(slot) = configuration.linearized.binary_search(&position) {
+                configuration.linearized.remove(slot);
+                survivors.insert(configuration);
                 continue;
             }
-            for next in &self.open {
-                let Err(at) = one.placed.binary_search(next) else { continue };
-                if let Some(state) = self.access(*next).apply(one.state) {
-                    let mut placed = one.placed.clone();
-                    placed.insert(at, *next);
-                    let moved = self.with_reads(Configuration { state, placed });
-                    if seen.insert(moved.clone()) {
-                        stack.push(moved);
+            for next in &self.pending {
+                let Err(slot) = configuration.linearized.binary_search(next) else { continue };
+                if let Some(state) = self.access(*next).apply(configuration.state) {
+                    let mut linearized = configuration.linearized.clone();
+                    linearized.insert(slot, *next);
+                    let successor = self.with_reads(Configuration { state, linearized });
+                    if seen.insert(successor.clone()) {
+                        stack.push(successor);
                     }
                 }
             }
-            if seen.len() + after.len() > CONFIGURATIONS_MAX {
+            if seen.len() + survivors.len() > CONFIGURATIONS_MAX {
                 return Err(SearchLimitExceeded);
             }
         }
-        self.open.retain(|open| *open != place);
-        self.configurations = after;
+        self.pending.retain(|other| *other != position);
+        self.configurations = survivors;
         Ok(())
     }
 }

@@ -9,27 +9,27 @@ type FloorObservation = (u32, u64, OpId);
 
 /// Observations of numbers, with a separate running maximum for each key.
 pub(super) struct RunningMaxima<K> {
-    told: BTreeMap<K, Vec<FloorObservation>>,
+    observations: BTreeMap<K, Vec<FloorObservation>>,
 }
 
 impl<K: Ord> RunningMaxima<K> {
     pub(super) fn new() -> RunningMaxima<K> {
-        RunningMaxima { told: BTreeMap::new() }
+        RunningMaxima { observations: BTreeMap::new() }
     }
 
-    /// Records that operation `by` observed `number` for the key `what` at `event`.
-    pub(super) fn tell(&mut self, what: K, event: u32, number: u64, by: OpId) {
-        self.told.entry(what).or_default().push((event, number, by));
+    /// Records that operation `op` observed `number` for the key `key` at `event`.
+    pub(super) fn record(&mut self, key: K, event: u32, number: u64, op: OpId) {
+        self.observations.entry(key).or_default().push((event, number, op));
     }
 
     /// Sorts the observations by event and keeps only those that raise the maximum.
-    pub(super) fn settle(mut self) -> RunningMaxima<K> {
-        for told in self.told.values_mut() {
-            told.sort_unstable();
-            let mut floor = None;
-            told.retain(|(_, number, _)| {
-                let raises = Some(*number) > floor;
-                floor = floor.max(Some(*number));
+    pub(super) fn finish(mut self) -> RunningMaxima<K> {
+        for observations in self.observations.values_mut() {
+            observations.sort_unstable();
+            let mut max = None;
+            observations.retain(|(_, number, _)| {
+                let raises = Some(*number) > max;
+                max = max.max(Some(*number));
                 raises
             });
         }
@@ -37,9 +37,9 @@ impl<K: Ord> RunningMaxima<K> {
     }
 
     /// Returns the highest number observed before `event`, and the operation that observed it.
-    pub(super) fn before(&self, what: &K, event: u32) -> Option<(u64, OpId)> {
-        let told = self.told.get(what)?;
-        let after = told.partition_point(|(at, _, _)| *at < event);
-        told.get(after.checked_sub(1)?).map(|(_, number, by)| (*number, *by))
+    pub(super) fn max_before(&self, key: &K, event: u32) -> Option<(u64, OpId)> {
+        let observations = self.observations.get(key)?;
+        let count = observations.partition_point(|(observed_at, _, _)| *observed_at < event);
+        observations.get(count.checked_sub(1)?).map(|(_, number, op)| (*number, *op))
     }
 }

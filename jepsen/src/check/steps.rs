@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::history::{Key, Outcome};
-use crate::index::{Act, Index, Log, OpId, Reading};
+use crate::index::{Index, Log, OpId, OpKind, Reading};
 
 /// A step to any record other than the next one in the log.
 pub(super) struct OffsetJump {
@@ -22,7 +22,7 @@ pub(super) struct OffsetJump {
 }
 
 impl OffsetJump {
-    pub(super) fn skips(&self) -> bool {
+    pub(super) fn is_skip(&self) -> bool {
         self.ranks.1 > self.ranks.0 + 1
     }
 
@@ -34,12 +34,12 @@ impl OffsetJump {
                 .all(|slot| index.is_superseded(self.key, slot.offset, slot.value))
     }
 
-    pub(super) fn goes_back(&self) -> bool {
+    pub(super) fn is_backward(&self) -> bool {
         self.ranks.1 <= self.ranks.0
     }
 
     /// Describes the records that this step skipped.
-    pub(super) fn skipped(&self, index: &Index) -> String {
+    pub(super) fn describe_skip(&self, index: &Index) -> String {
         const SHOWN_MAX: u64 = 8;
         let (from, to) = (self.ranks.0 + 1, self.ranks.1);
         let log = index.log(self.key);
@@ -54,14 +54,16 @@ impl OffsetJump {
     }
 
     /// Describes how far this step goes backwards.
-    pub(super) fn back(&self) -> String {
+    pub(super) fn describe_backward(&self) -> String {
         let (before, after) = self.values;
-        let by = self.ranks.0 - self.ranks.1;
-        format!("value {after} follows value {before}, but is {by} records earlier in the log")
+        let distance = self.ranks.0 - self.ranks.1;
+        format!(
+            "value {after} follows value {before}, but is {distance} records earlier in the log"
+        )
     }
 }
 
-fn step(
+fn find_jump(
     index: &Index,
     log: &Log,
     key: Key,
@@ -70,12 +72,13 @@ fn step(
 ) -> Option<OffsetJump> {
     let after = log.position(values.1)?;
     // Records that may have been trimmed do not count as skipped.
-    let kept = log.rank(index.trimmed_below(key)).min(after);
+    let first_retained = log.rank(index.trimmed_below(key)).min(after);
     let before = log.position(values.0)?;
-    let ranks = (if before < after { before.max(kept.saturating_sub(1)) } else { before }, after);
-    let step = OffsetJump { key, last_op: ops.0, op: ops.1, values, ranks };
-    let skips = step.skips() && !step.is_compacted(index, log);
-    (skips || step.goes_back()).then_some(step)
+    let ranks =
+        (if before < after { before.max(first_retained.saturating_sub(1)) } else { before }, after);
+    let jump = OffsetJump { key, last_op: ops.0, op: ops.1, values, ranks };
+    let skips = jump.is_skip() && !jump.is_compacted(index, log);
+    (skips || jump.is_backward()).then_some(jump)
 }
 
 /// The first and last value that an operation read, or sent, in each partition.
@@ -111,64 +114,65 @@ fn send_edges(index: &Index, id: OpId) -> FirstAndLastValues {
 
 /// Visits the steps between consecutive operations of each process. An assignment or subscription that may have taken
 /// effect clears the positions of the partitions that it omits.
-fn between(
+fn jumps_between_ops(
     index: &Index,
-    wanted: impl Fn(Outcome) -> bool,
-    moves: impl Fn(Outcome) -> bool,
+    is_checked: impl Fn(Outcome) -> bool,
+    advances: impl Fn(Outcome) -> bool,
     edges: impl Fn(&Index, OpId) -> FirstAndLastValues,
-    mut each: impl FnMut(OffsetJump),
+    mut visit: impl FnMut(OffsetJump),
 ) {
-    let mut last: HashMap<u32, BTreeMap<Key, (OpId, u64)>> = HashMap::new();
+    let mut positions: HashMap<u32, BTreeMap<Key, (OpId, u64)>> = HashMap::new();
     for (id, op) in index.numbered() {
         match op.act {
-            Act::Assign | Act::Subscribe if op.outcome != Outcome::Fail => {
-                if let Some(keys) = last.get_mut(&op.process) {
+            OpKind::Assign | OpKind::Subscribe if op.outcome != Outcome::Fail => {
+                if let Some(keys) = positions.get_mut(&op.process) {
                     keys.retain(|key, _| index.keys_of(id).contains(key));
                 }
             }
-            act if act.is_micro() && wanted(op.outcome) => {
+            act if act.is_micro() && is_checked(op.outcome) => {
                 let edges = edges(index, id);
-                let keys = last.entry(op.process).or_default();
+                let keys = positions.entry(op.process).or_default();
                 for (key, (first, latest)) in edges {
                     if let (Some((last_op, before)), Some(log)) = (keys.get(&key), index.log(key)) {
-                        step(index, log, key, (*last_op, id), (*before, first)).map(&mut each);
+                        find_jump(index, log, key, (*last_op, id), (*before, first))
+                            .map(&mut visit);
                     }
-                    if moves(op.outcome) {
+                    if advances(op.outcome) {
                         keys.insert(key, (id, latest));
                     }
                 }
             }
-            Act::Assign
-            | Act::Subscribe
-            | Act::Send
-            | Act::Poll
-            | Act::Txn
-            | Act::Latest
-            | Act::Group
-            | Act::Metadata
-            | Act::Other => {}
+            OpKind::Assign
+            | OpKind::Subscribe
+            | OpKind::Send
+            | OpKind::Poll
+            | OpKind::Txn
+            | OpKind::Latest
+            | OpKind::Group
+            | OpKind::Metadata
+            | OpKind::Other => {}
         }
     }
 }
 
 /// Visits the steps between consecutive polls. Only an `ok` poll advances the position, but every poll is compared with
 /// it.
-pub(super) fn between_polls(index: &Index, each: impl FnMut(OffsetJump)) {
-    between(index, |_| true, |outcome| outcome == Outcome::Ok, read_edges, each);
+pub(super) fn between_polls(index: &Index, visit: impl FnMut(OffsetJump)) {
+    jumps_between_ops(index, |_| true, |outcome| outcome == Outcome::Ok, read_edges, visit);
 }
 
 /// Visits the steps between consecutive sends that may have taken effect.
-pub(super) fn between_sends(index: &Index, each: impl FnMut(OffsetJump)) {
-    let happened = |outcome| outcome != Outcome::Fail;
-    between(index, happened, happened, send_edges, each);
+pub(super) fn between_sends(index: &Index, visit: impl FnMut(OffsetJump)) {
+    let may_have_applied = |outcome| outcome != Outcome::Fail;
+    jumps_between_ops(index, may_have_applied, may_have_applied, send_edges, visit);
 }
 
 /// Visits the steps between the records within each poll, whatever its outcome. Partitions that were rebalanced during
 /// the poll are exempt.
-pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(OffsetJump)) {
-    let mut last: BTreeMap<Key, u64> = BTreeMap::new();
+pub(super) fn within_polls(index: &Index, mut visit: impl FnMut(OffsetJump)) {
+    let mut positions: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
-        last.clear();
+        positions.clear();
         let rebalanced = index.keys_of(id);
         for reading in index.readings(op) {
             let key = reading.key();
@@ -176,24 +180,24 @@ pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(OffsetJump)) {
             if rebalanced.contains(&key) {
                 continue;
             }
-            let mut to = |value: u64| {
-                if let Some(before) = last.insert(key, value) {
-                    step(index, log, key, (id, id), (before, value)).map(&mut each);
+            let mut advance = |value: u64| {
+                if let Some(before) = positions.insert(key, value) {
+                    find_jump(index, log, key, (id, id), (before, value)).map(&mut visit);
                 }
             };
             match *reading {
-                Reading::Odd { value, .. } => to(value),
+                Reading::Odd { value, .. } => advance(value),
                 // Consecutive offsets that are all occupied and free of conflicts have consecutive ranks.
                 Reading::Run { .. } if !log.is_suspect(reading.first(), reading.last()) => {
-                    log.primary(reading.first()).into_iter().for_each(&mut to);
+                    log.primary(reading.first()).into_iter().for_each(&mut advance);
                     if let Some(latest) = log.primary(reading.last()) {
-                        last.insert(key, latest);
+                        positions.insert(key, latest);
                     }
                 }
                 Reading::Run { .. } => {
                     (reading.first()..=reading.last())
                         .filter_map(|offset| log.primary(offset))
-                        .for_each(&mut to);
+                        .for_each(&mut advance);
                 }
             }
         }
@@ -201,14 +205,14 @@ pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(OffsetJump)) {
 }
 
 /// Visits the steps between the records within each send, whatever its outcome.
-pub(super) fn inside_sends(index: &Index, mut each: impl FnMut(OffsetJump)) {
-    let mut last: BTreeMap<Key, u64> = BTreeMap::new();
+pub(super) fn within_sends(index: &Index, mut visit: impl FnMut(OffsetJump)) {
+    let mut positions: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
-        last.clear();
+        positions.clear();
         for sent in index.sends(op) {
-            let before = last.insert(sent.key, sent.value);
+            let before = positions.insert(sent.key, sent.value);
             if let (Some(before), Some(log)) = (before, index.log(sent.key)) {
-                step(index, log, sent.key, (id, id), (before, sent.value)).map(&mut each);
+                find_jump(index, log, sent.key, (id, id), (before, sent.value)).map(&mut visit);
             }
         }
     }

@@ -11,10 +11,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::anomaly::{Anomaly, Found, Name};
-use super::zombie_write::fenced;
+use super::anomaly::{Anomaly, Findings, Name};
+use super::zombie_write::count_fenced;
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
-use crate::index::{Act, FINAL_PROCESS_FIRST, Index, Source};
+use crate::index::{FINAL_PROCESS_FIRST, Index, OpKind, Source};
 
 /// The verdict on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,13 +103,13 @@ pub struct Summary {
 impl Summary {
     /// Builds the summary and decides the verdict from the anomalies in `found`. `undecided` describes the registers
     /// whose linearizability search was abandoned.
-    pub(super) fn of(index: &Index, found: Found, undecided: &[String]) -> Summary {
+    pub(super) fn new(index: &Index, found: Findings, undecided: &[String]) -> Summary {
         let header = &index.header;
         let (allowed, anomalies): (BTreeMap<_, _>, BTreeMap<_, _>) =
             found.counts.into_iter().partition(|(name, _)| name.is_allowed(header));
         let faults = coverage(index);
         let acknowledged = acknowledged(index);
-        let mut reasons = doubts(index, &faults, acknowledged);
+        let mut reasons = inconclusive_reasons(index, &faults, acknowledged);
         reasons.extend(
             undecided
                 .iter()
@@ -135,7 +135,7 @@ impl Summary {
             seconds: std::time::Duration::from_nanos(index.ended).as_secs_f64(),
             operations: operations(index),
             acknowledged,
-            fenced: fenced(index),
+            fenced: count_fenced(index),
             compacted_away: compacted_away(index),
             faults,
         }
@@ -150,7 +150,7 @@ impl Summary {
     /// does not detect are omitted.
     pub fn original_names(&self) -> BTreeSet<&'static str> {
         let found = self.anomalies.keys().chain(self.allowed.keys());
-        found.filter_map(|name| name.original()).collect()
+        found.filter_map(|name| name.jepsen_name()).collect()
     }
 }
 
@@ -158,15 +158,15 @@ fn operations(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     let mut operations: BTreeMap<&'static str, Outcomes> = BTreeMap::new();
     for op in index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST) {
         let name = match op.act {
-            Act::Send => "send",
-            Act::Poll => "poll",
-            Act::Txn => "txn",
-            Act::Assign => "assign",
-            Act::Subscribe => "subscribe",
-            Act::Latest => "latest",
-            Act::Group => "group",
-            Act::Metadata => "metadata",
-            Act::Other => continue,
+            OpKind::Send => "send",
+            OpKind::Poll => "poll",
+            OpKind::Txn => "txn",
+            OpKind::Assign => "assign",
+            OpKind::Subscribe => "subscribe",
+            OpKind::Latest => "latest",
+            OpKind::Group => "group",
+            OpKind::Metadata => "metadata",
+            OpKind::Other => continue,
         };
         let outcomes = operations.entry(name).or_default();
         match op.outcome {
@@ -179,8 +179,8 @@ fn operations(index: &Index) -> BTreeMap<&'static str, Outcomes> {
 }
 
 fn acknowledged(index: &Index) -> u64 {
-    let ok = index.ops.iter().filter(|op| op.outcome == Outcome::Ok);
-    let records: usize = ok.map(|op| index.sends(op).len()).sum();
+    let succeeded = index.ops.iter().filter(|op| op.outcome == Outcome::Ok);
+    let records: usize = succeeded.map(|op| index.sends(op).len()).sum();
     u64::try_from(records).unwrap_or(u64::MAX)
 }
 
@@ -189,11 +189,11 @@ fn compacted_away(index: &Index) -> u64 {
     if index.header.compacted.is_none() {
         return 0;
     }
-    let gone = index.logs().filter_map(|(key, log)| {
-        let last = index.final_copy(key)?;
-        Some(log.slots().filter(|slot| last.value_at(log, slot.offset).is_none()).count())
+    let removed = index.logs().filter_map(|(key, log)| {
+        let final_log = index.final_copy(key)?;
+        Some(log.slots().filter(|slot| final_log.value_at(log, slot.offset).is_none()).count())
     });
-    u64::try_from(gone.sum::<usize>()).unwrap_or(u64::MAX)
+    u64::try_from(removed.sum::<usize>()).unwrap_or(u64::MAX)
 }
 
 fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
@@ -210,8 +210,10 @@ fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
         if !fault.why.is_empty() {
             coverage.reasons.insert(fault.why.clone());
         }
-        let acts = fault.effect.values().any(|amount| *amount > 0);
-        if acts && (fault.stage == FaultStage::Once || effective.insert((&fault.name, fault.id))) {
+        let has_effect = fault.effect.values().any(|amount| *amount > 0);
+        if has_effect
+            && (fault.stage == FaultStage::Once || effective.insert((&fault.name, fault.id)))
+        {
             coverage.effective += 1;
         }
         for (name, amount) in &fault.effect {
@@ -222,39 +224,39 @@ fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
 }
 
 /// Returns the reasons why the run is inconclusive.
-fn doubts(
+fn inconclusive_reasons(
     index: &Index,
     faults: &BTreeMap<String, FaultCoverage>,
     acknowledged: u64,
 ) -> Vec<String> {
-    let mut doubts = Vec::new();
+    let mut reasons = Vec::new();
     if let Tail::Torn { bytes } = index.tail {
-        doubts.push(format!("the history ends with {bytes} bytes of an incomplete line"));
+        reasons.push(format!("the history ends with {bytes} bytes of an incomplete line"));
     }
     if acknowledged == 0 {
-        doubts.push("nothing was acknowledged".to_owned());
+        reasons.push("nothing was acknowledged".to_owned());
     }
     for (name, coverage) in faults {
         if coverage.injected > 0 && coverage.effective == 0 {
             let injected = coverage.injected;
-            doubts.push(format!("{name} was injected {injected} times and never had an effect"));
+            reasons.push(format!("{name} was injected {injected} times and never had an effect"));
         }
     }
     let header = &index.header;
     if header.compacted.is_some() && header.final_replicas > 0 && compacted_away(index) == 0 {
-        doubts.push("compaction removed no records".to_owned());
+        reasons.push("compaction removed no records".to_owned());
     }
     for name in &header.required_faults {
         if faults.get(name).is_none_or(|coverage| coverage.injected == 0) {
-            doubts.push(format!("{name} was required and never injected"));
+            reasons.push(format!("{name} was required and never injected"));
         }
     }
-    doubts.extend(unread(index, header));
-    doubts
+    reasons.extend(missing_final_reads(index, header));
+    reasons
 }
 
 /// Returns a reason for each partition that had fewer final reads than planned.
-fn unread(index: &Index, header: &Header) -> Vec<String> {
+fn missing_final_reads(index: &Index, header: &Header) -> Vec<String> {
     if header.final_replicas == 0 {
         return Vec::new();
     }
@@ -266,8 +268,8 @@ fn unread(index: &Index, header: &Header) -> Vec<String> {
         copies.entry(copy.key).or_default().insert(copy.node);
     }
     let planned = usize::try_from(header.final_replicas).unwrap_or(usize::MAX);
-    let short = copies.into_iter().filter(|(_, nodes)| nodes.len() < planned);
-    short
+    let incomplete = copies.into_iter().filter(|(_, nodes)| nodes.len() < planned);
+    incomplete
         .map(|(key, nodes)| {
             let name = header.name_of(key);
             format!("{name}: {} of {planned} replicas were read at the end", nodes.len())
@@ -279,24 +281,24 @@ fn unread(index: &Index, header: &Header) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::history::Kind::{Info, Ok};
-    use crate::history::{Fault, Operation, Process, Replica, Seen};
+    use crate::history::{Fault, Operation, Process, ReadRecord, Replica};
     use crate::model::builder::{HistoryBuilder, X, none};
 
-    fn clean() -> HistoryBuilder {
+    fn clean_history() -> HistoryBuilder {
         HistoryBuilder::new().send(0, Ok, &[(X, 0, 1)]).poll(1, Ok, &[(X, 0, 1)])
     }
 
-    fn fault(tale: HistoryBuilder, stage: FaultStage, effect: u64) -> HistoryBuilder {
+    fn with_fault(history: HistoryBuilder, stage: FaultStage, effect: u64) -> HistoryBuilder {
         let effect = [("terms_advanced".to_owned(), effect)].into_iter().collect();
         let name = "kill-leader".to_owned();
         let fault = Fault { name, id: 1, stage, effect, ..Fault::default() };
-        tale.told(Process::Nemesis, Operation::Fault(fault))
+        history.info_event(Process::Nemesis, Operation::Fault(fault))
     }
 
     #[test]
     fn a_run_without_anomalies_is_valid() {
-        assert_eq!(clean().summary().verdict, Verdict::Valid);
-        assert_eq!(clean().summary().acknowledged, 1);
+        assert_eq!(clean_history().summary().verdict, Verdict::Valid);
+        assert_eq!(clean_history().summary().acknowledged, 1);
     }
 
     #[test]
@@ -313,16 +315,20 @@ mod tests {
 
     #[test]
     fn a_fault_without_effect_makes_a_run_unknown() {
-        let summary = fault(clean(), FaultStage::Once, 0).summary();
+        let summary = with_fault(clean_history(), FaultStage::Once, 0).summary();
         assert_eq!(summary.reasons, ["kill-leader was injected 1 times and never had an effect"]);
         assert_eq!(summary.verdict, Verdict::Unknown);
-        assert_eq!(fault(clean(), FaultStage::Once, 1).summary().verdict, Verdict::Valid);
+        assert_eq!(
+            with_fault(clean_history(), FaultStage::Once, 1).summary().verdict,
+            Verdict::Valid
+        );
     }
 
     #[test]
     fn fault_effect_may_be_reported_when_the_fault_heals() {
-        let tale = fault(fault(clean(), FaultStage::Inject, 0), FaultStage::Heal, 3);
-        let summary = tale.summary();
+        let history =
+            with_fault(with_fault(clean_history(), FaultStage::Inject, 0), FaultStage::Heal, 3);
+        let summary = history.summary();
         assert_eq!(summary.verdict, Verdict::Valid);
         let coverage = summary.faults.get("kill-leader").unwrap();
         assert_eq!((coverage.injected, coverage.effective), (1, 1));
@@ -330,30 +336,36 @@ mod tests {
 
     #[test]
     fn required_fault_never_injected_makes_a_run_unknown() {
-        let mut tale = clean();
-        tale.header.required_faults.push("power-cut".into());
-        assert_eq!(tale.summary().reasons, ["power-cut was required and never injected"]);
+        let mut history = clean_history();
+        history.header.required_faults.push("power-cut".into());
+        assert_eq!(history.summary().reasons, ["power-cut was required and never injected"]);
     }
 
     #[test]
     fn a_planned_final_read_that_is_missing_makes_a_run_unknown() {
-        let mut tale = clean();
-        tale.header.final_replicas = 1;
-        assert_eq!(tale.summary().reasons, ["partition 0: 0 of 1 replicas were read at the end"]);
-        let copy = Replica {
+        let mut history = clean_history();
+        history.header.final_replicas = 1;
+        assert_eq!(
+            history.summary().reasons,
+            ["partition 0: 0 of 1 replicas were read at the end"]
+        );
+        let replica = Replica {
             node: "n1".into(),
             key: X,
             high_watermark: 1,
-            records: vec![Seen { offset: 0, value: 1, crc: None }],
+            records: vec![ReadRecord { offset: 0, value: 1, crc: None }],
             complete: true,
             ..Replica::default()
         };
-        assert_eq!(tale.op(9, Ok, Operation::FinalRead(copy)).summary().verdict, Verdict::Valid);
+        assert_eq!(
+            history.op(9, Ok, Operation::FinalRead(replica)).summary().verdict,
+            Verdict::Valid
+        );
     }
 
     #[test]
     fn any_anomaly_makes_a_run_invalid() {
-        let tale = fault(clean().send(2, Ok, &[(X, 0, 2)]), FaultStage::Once, 0);
-        assert_eq!(tale.summary().verdict, Verdict::Invalid);
+        let history = with_fault(clean_history().send(2, Ok, &[(X, 0, 2)]), FaultStage::Once, 0);
+        assert_eq!(history.summary().verdict, Verdict::Invalid);
     }
 }

@@ -3,30 +3,32 @@
 
 use std::collections::BTreeMap;
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
 /// The last committed offset of each group and partition, with the operation that read it.
 type FinalCommittedOffsets = BTreeMap<(u32, Key), (OpId, u64)>;
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    let mut given: BTreeMap<(u32, Key), Vec<(u64, u64)>> = BTreeMap::new();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut found = Findings::default();
+    let mut delivered: BTreeMap<(u32, Key), Vec<(u64, u64)>> = BTreeMap::new();
     for (id, group, _) in index.group_polls() {
         let op = index.op(*id);
         for reading in index.readings(op).iter().filter(|_| op.outcome == Outcome::Ok) {
-            let spans = given.entry((*group, reading.key())).or_default();
+            let spans = delivered.entry((*group, reading.key())).or_default();
             spans.push((reading.first(), reading.last() + 1));
         }
     }
-    for ((group, key), (by, end)) in ends(index) {
-        let (Some(last), Some(log)) = (index.final_copy(key), index.log(key)) else { continue };
-        let spans = given.remove(&(group, key)).unwrap_or_default();
-        for (from, to) in gaps(spans, last.log_start, end) {
-            let missed = (from..to).find(|offset| last.value_at(log, *offset).is_some());
+    for ((group, key), (witness, end)) in final_committed_offsets(index) {
+        let (Some(final_log), Some(log)) = (index.final_copy(key), index.log(key)) else {
+            continue;
+        };
+        let spans = delivered.remove(&(group, key)).unwrap_or_default();
+        for (from, to) in gaps(spans, final_log.log_start, end) {
+            let missed = (from..to).find(|offset| final_log.value_at(log, *offset).is_some());
             if let Some(offset) = missed {
-                found.add(index, Name::Undelivered, Some(key), &Proof::ops(&[by]), || {
+                found.add(index, Name::Undelivered, Some(key), &Evidence::ops(&[witness]), || {
                     let group = index.names.name(group);
                     format!(
                         "{group} has committed {end}, but no member received offsets {offset}..{to}"
@@ -38,13 +40,13 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn ends(index: &Index) -> FinalCommittedOffsets {
-    let mut ends = FinalCommittedOffsets::new();
+fn final_committed_offsets(index: &Index) -> FinalCommittedOffsets {
+    let mut committed = FinalCommittedOffsets::new();
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
         if let GroupBody::Committed { offsets } = &act.body {
-            for (key, told) in offsets {
-                if let Some(told) = told {
-                    ends.insert((act.group, *key), (act.op, *told));
+            for (key, offset) in offsets {
+                if let Some(offset) = offset {
+                    committed.insert((act.group, *key), (act.op, *offset));
                 }
             }
         }
@@ -52,11 +54,11 @@ fn ends(index: &Index) -> FinalCommittedOffsets {
     for act in &index.groups {
         if let GroupBody::Commit { offsets, reset: true } = &act.body {
             for (key, _) in offsets {
-                ends.remove(&(act.group, *key));
+                committed.remove(&(act.group, *key));
             }
         }
     }
-    ends
+    committed
 }
 
 /// Returns the ranges within `from..to` that `spans` do not cover.
@@ -82,9 +84,9 @@ mod tests {
     use crate::history::Operation;
     use crate::model::builder::{HistoryBuilder, X, final_read};
 
-    fn ending(tale: HistoryBuilder, committed: u64) -> HistoryBuilder {
+    fn with_final_commit(history: HistoryBuilder, committed: u64) -> HistoryBuilder {
         let rows: Vec<(u64, u64)> = (0..6).map(|offset| (offset, offset + 10)).collect();
-        tale.committed(1, &[(X, Some(committed))]).op(
+        history.committed(1, &[(X, Some(committed))]).op(
             9,
             Ok,
             Operation::FinalRead(final_read("n1", X, &rows)),
@@ -93,20 +95,20 @@ mod tests {
 
     #[test]
     fn records_below_the_committed_offset_must_have_been_delivered() {
-        let tale = HistoryBuilder::new()
+        let history = HistoryBuilder::new()
             .group_poll(0, Ok, "a", &[(X, 0, 10), (X, 1, 11)])
             .group_poll(1, Ok, "b", &[(X, 2, 12)]);
-        assert!(ending(tale.clone(), 3).found(check).is_empty());
+        assert!(with_final_commit(history.clone(), 3).run_check(check).is_empty());
         assert_eq!(
-            ending(tale, 5).found(check),
+            with_final_commit(history, 5).run_check(check),
             ["undelivered 0: g has committed 5, but no member received offsets 3..5"]
         );
     }
 
     #[test]
     fn lost_response_does_not_count_as_delivery() {
-        let tale = HistoryBuilder::new().group_poll(0, Info, "a", &[(X, 0, 10)]);
-        assert_eq!(ending(tale, 1).found(check).len(), 1);
+        let history = HistoryBuilder::new().group_poll(0, Info, "a", &[(X, 0, 10)]);
+        assert_eq!(with_final_commit(history, 1).run_check(check).len(), 1);
     }
 
     #[test]

@@ -6,16 +6,16 @@
 //! | eager | any member had received a newer generation |
 //! | cooperative | another member held, in a newer generation, a partition that the request commits |
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
 use crate::history::{GroupProtocol, Key, Outcome};
-use crate::index::{GroupAct, GroupBody, Index, OpId};
+use crate::index::{GroupBody, GroupOp, Index, OpId};
 
 struct ObservedGenerations {
     /// By group and member: the generation the member has acknowledged.
     acknowledged: RunningMaxima<(u32, u32)>,
     /// By group: the highest generation that any member has received.
-    heard: RunningMaxima<u32>,
+    received: RunningMaxima<u32>,
     /// By group, partition and member: the generation in which the member held the partition.
     held: RunningMaxima<(u32, Key, u32)>,
     /// By group and member: 1 once the member has left.
@@ -23,22 +23,22 @@ struct ObservedGenerations {
     members: Vec<u32>,
 }
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    let known = known(index);
+pub(super) fn check(index: &Index) -> Findings {
+    let mut found = Findings::default();
+    let observed = observed_generations(index);
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
-        if let Some((by, what)) = fenced(index, &known, act) {
-            let ops = [by, act.op];
-            found.add(index, Name::Unfenced, None, &Proof::ops(&ops), || what);
+        if let Some((witness, description)) = fencing_violation(index, &observed, act) {
+            let ops = [witness, act.op];
+            found.add(index, Name::Unfenced, None, &Evidence::ops(&ops), || description);
         }
     }
     found
 }
 
-fn known(index: &Index) -> ObservedGenerations {
-    let mut known = ObservedGenerations {
+fn observed_generations(index: &Index) -> ObservedGenerations {
+    let mut observed = ObservedGenerations {
         acknowledged: RunningMaxima::new(),
-        heard: RunningMaxima::new(),
+        received: RunningMaxima::new(),
         held: RunningMaxima::new(),
         left: RunningMaxima::new(),
         members: Vec::new(),
@@ -47,79 +47,87 @@ fn known(index: &Index) -> ObservedGenerations {
         let (Some(event), Some(member)) = (index.op(act.op).completed, act.member) else {
             continue;
         };
-        known.members.push(member);
-        let own = (act.group, member);
-        if let Some(said) = act.said.filter(|_| matches!(act.body, GroupBody::Hold { .. })) {
+        observed.members.push(member);
+        let member_key = (act.group, member);
+        if let Some(claimed) = act.said.filter(|_| matches!(act.body, GroupBody::Hold { .. })) {
             // A heartbeat acknowledges the generation that it specifies.
-            known.acknowledged.tell(own, event, said, act.op);
+            observed.acknowledged.record(member_key, event, claimed, act.op);
         }
         match &act.body {
             GroupBody::Hold { generation: Some(generation), assigned } => {
-                known.heard.tell(act.group, event, *generation, act.op);
+                observed.received.record(act.group, event, *generation, act.op);
                 for key in assigned {
-                    known.held.tell((act.group, *key, member), event, *generation, act.op);
+                    observed.held.record((act.group, *key, member), event, *generation, act.op);
                 }
             }
-            GroupBody::Leave => known.left.tell(own, event, 1, act.op),
+            GroupBody::Leave => observed.left.record(member_key, event, 1, act.op),
             GroupBody::Hold { .. }
             | GroupBody::View { .. }
             | GroupBody::Commit { .. }
             | GroupBody::Committed { .. } => {}
         }
     }
-    known.members.sort_unstable();
-    known.members.dedup();
+    observed.members.sort_unstable();
+    observed.members.dedup();
     ObservedGenerations {
-        acknowledged: known.acknowledged.settle(),
-        heard: known.heard.settle(),
-        held: known.held.settle(),
-        left: known.left.settle(),
-        members: known.members,
+        acknowledged: observed.acknowledged.finish(),
+        received: observed.received.finish(),
+        held: observed.held.finish(),
+        left: observed.left.finish(),
+        members: observed.members,
     }
 }
 
 /// If `act` should have been rejected, returns the operation that proves it and a description.
-fn fenced(index: &Index, known: &ObservedGenerations, act: &GroupAct) -> Option<(OpId, String)> {
+fn fencing_violation(
+    index: &Index,
+    observed: &ObservedGenerations,
+    act: &GroupOp,
+) -> Option<(OpId, String)> {
     let member = act.member?;
-    let began = index.op(act.op).invoked;
-    let name = |number| index.names.name(number);
-    let word = match act.body {
+    let invoked = index.op(act.op).invoked;
+    let name = |id| index.names.name(id);
+    let kind = match act.body {
         GroupBody::Commit { .. } => "commit",
         GroupBody::Hold { .. } => "heartbeat",
         GroupBody::Leave | GroupBody::View { .. } | GroupBody::Committed { .. } => return None,
     };
-    let who = format!("{}'s {word}", name(member));
+    let request = format!("{}'s {kind}", name(member));
     // A join specifies no generation, and is allowed for a member that has left.
-    let said = act.said?;
-    if let Some((_, by)) = known.left.before(&(act.group, member), began) {
-        return Some((by, format!("{who} was accepted after the member had left")));
+    let claimed = act.said?;
+    if let Some((_, witness)) = observed.left.max_before(&(act.group, member), invoked) {
+        return Some((witness, format!("{request} was accepted after the member had left")));
     }
-    let newer = |floor: Option<(u64, OpId)>| floor.filter(|(generation, _)| *generation > said);
-    if let Some((newest, by)) = newer(known.acknowledged.before(&(act.group, member), began)) {
+    let newer =
+        |highest: Option<(u64, OpId)>| highest.filter(|(generation, _)| *generation > claimed);
+    if let Some((newest, witness)) =
+        newer(observed.acknowledged.max_before(&(act.group, member), invoked))
+    {
         return Some((
-            by,
+            witness,
             format!(
-                "{who} in generation {said} was accepted after the member had acknowledged {newest}"
+                "{request} in generation {claimed} was accepted after the member had acknowledged {newest}"
             ),
         ));
     }
     if index.header.protocol_of(name(act.group)) == GroupProtocol::Eager {
-        let (newest, by) = newer(known.heard.before(&act.group, began))?;
+        let (newest, witness) = newer(observed.received.max_before(&act.group, invoked))?;
         return Some((
-            by,
-            format!("{who} in generation {said} was accepted in generation {newest}"),
+            witness,
+            format!("{request} in generation {claimed} was accepted in generation {newest}"),
         ));
     }
     let GroupBody::Commit { offsets, .. } = &act.body else { return None };
     for (key, _) in offsets {
-        for other in known.members.iter().filter(|other| **other != member) {
-            if let Some((newest, by)) = newer(known.held.before(&(act.group, *key, *other), began))
+        for other in observed.members.iter().filter(|other| **other != member) {
+            if let Some((newest, witness)) =
+                newer(observed.held.max_before(&(act.group, *key, *other), invoked))
             {
                 let other = name(*other);
-                let what = format!(
-                    "{who} of partition {key} in generation {said} was accepted after {other} held it in {newest}"
+                let description = format!(
+                    "{request} of partition {key} in generation {claimed} was accepted after {other} held it in {newest}"
                 );
-                return Some((by, what));
+                return Some((witness, description));
             }
         }
     }
@@ -136,28 +144,28 @@ mod tests {
 
     #[test]
     fn commit_for_a_reassigned_partition_must_be_fenced() {
-        let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]);
+        let history = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]);
         assert_eq!(
-            tale.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
+            history.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check),
             [
                 "unfenced: a's commit of partition 0 in generation 3 was accepted after b held it in 4"
             ]
         );
-        assert!(tale.clone().commit(0, Fail, ("a", 3), &[(X, 7)]).found(check).is_empty());
-        assert!(tale.commit(0, Ok, ("a", 3), &[(Y, 7)]).found(check).is_empty());
+        assert!(history.clone().commit(0, Fail, ("a", 3), &[(X, 7)]).run_check(check).is_empty());
+        assert!(history.commit(0, Ok, ("a", 3), &[(Y, 7)]).run_check(check).is_empty());
     }
 
     #[test]
-    fn an_eager_group_refuses_every_old_generation() {
-        let mut tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[Y]);
-        tale.header.eager_groups = ["another".to_owned()].into();
-        assert!(tale.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).found(check).is_empty());
-        let mut named = tale.clone();
+    fn eager_group_rejects_every_old_generation() {
+        let mut history = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[Y]);
+        history.header.eager_groups = ["another".to_owned()].into();
+        assert!(history.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check).is_empty());
+        let mut named = history.clone();
         named.header.eager_groups = ["g".to_owned()].into();
-        tale.header.group_protocol = GroupProtocol::Eager;
-        for tale in [tale, named] {
+        history.header.group_protocol = GroupProtocol::Eager;
+        for history in [history, named] {
             assert_eq!(
-                tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
+                history.commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check),
                 ["unfenced: a's commit in generation 3 was accepted in generation 4"]
             );
         }
@@ -165,23 +173,23 @@ mod tests {
 
     #[test]
     fn member_may_not_commit_below_its_acknowledged_generation() {
-        let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(0, "a", 4, &[X]);
-        assert_eq!(tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check).len(), 1);
+        let history = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(0, "a", 4, &[X]);
+        assert_eq!(history.commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check).len(), 1);
     }
 
     #[test]
     fn member_that_left_must_be_fenced() {
         let left = Membership { group: "g".into(), member: "a".into(), ..Membership::default() };
-        let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).op(0, Ok, Operation::Leave(left));
+        let history = HistoryBuilder::new().hold(0, "a", 3, &[X]).op(0, Ok, Operation::Leave(left));
         assert_eq!(
-            tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
+            history.commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check),
             ["unfenced: a's commit was accepted after the member had left"]
         );
     }
 
     #[test]
     fn previous_owner_may_commit_until_the_partition_is_reassigned() {
-        let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[Y]);
-        assert!(tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check).is_empty());
+        let history = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[Y]);
+        assert!(history.commit(0, Ok, ("a", 3), &[(X, 7)]).run_check(check).is_empty());
     }
 }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index};
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut found = Findings::default();
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
         let GroupBody::View { stable: true, members, subscribed, .. } = &act.body else { continue };
         if members.is_empty() {
@@ -16,7 +16,7 @@ pub(super) fn check(index: &Index) -> Found {
         }
         let owned: BTreeSet<Key> = members.iter().flat_map(|(_, keys)| keys).copied().collect();
         for key in subscribed.iter().filter(|key| !owned.contains(key)) {
-            found.add(index, Name::UnownedPartition, Some(*key), &Proof::ops(&[act.op]), || {
+            found.add(index, Name::UnownedPartition, Some(*key), &Evidence::ops(&[act.op]), || {
                 format!(
                     "{} is stable, but the partition is unassigned",
                     index.names.name(act.group)
@@ -34,20 +34,20 @@ mod tests {
 
     #[test]
     fn stable_group_may_not_have_unassigned_partitions() {
-        let tale = HistoryBuilder::new().view(3, &[("a", &[X])], &[X, Y]);
+        let history = HistoryBuilder::new().view(3, &[("a", &[X])], &[X, Y]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             ["unowned-partition 1: g is stable, but the partition is unassigned"]
         );
     }
 
     #[test]
     fn empty_group_may_have_unassigned_partitions() {
-        assert!(HistoryBuilder::new().view(3, &[], &[X, Y]).found(check).is_empty());
+        assert!(HistoryBuilder::new().view(3, &[], &[X, Y]).run_check(check).is_empty());
         assert!(
             HistoryBuilder::new()
                 .view(3, &[("a", &[X]), ("b", &[Y])], &[X, Y])
-                .found(check)
+                .run_check(check)
                 .is_empty()
         );
     }

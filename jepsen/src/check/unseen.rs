@@ -2,23 +2,23 @@
 //! partition whose planned final read is missing, because the run ended too early to read everything. The verdict is
 //! then at best unknown.
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use crate::history::Outcome;
 use crate::index::Index;
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
-    let cut_short = |key| index.header.final_replicas > 0 && index.final_copy(key).is_none();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut found = Findings::default();
+    let lacks_final_read = |key| index.header.final_replicas > 0 && index.final_copy(key).is_none();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
         for sent in index.sends(op) {
-            let note = index.log(sent.key).and_then(|log| log.note(sent.value));
-            let at = sent.offset.or_else(|| note?.at);
-            let trimmed = at.is_some_and(|at| {
-                index.may_be_gone(sent.key, (at, sent.value), index.trimmed_below(sent.key))
+            let info = index.log(sent.key).and_then(|log| log.value_info(sent.value));
+            let offset = sent.offset.or_else(|| info?.at);
+            let trimmed = offset.is_some_and(|offset| {
+                index.may_be_removed(sent.key, (offset, sent.value), index.trimmed_below(sent.key))
             });
-            let judged = !trimmed && !cut_short(sent.key);
-            if judged && !note.is_some_and(|note| note.read_ok) {
-                found.add(index, Name::Unseen, Some(sent.key), &Proof::ops(&[id]), || {
+            let is_checked = !trimmed && !lacks_final_read(sent.key);
+            if is_checked && !info.is_some_and(|info| info.read_ok) {
+                found.add(index, Name::Unseen, Some(sent.key), &Evidence::ops(&[id]), || {
                     format!("value {} was acknowledged and never read", sent.value)
                 });
             }
@@ -35,30 +35,33 @@ mod tests {
 
     #[test]
     fn acknowledged_value_never_polled_is_unseen() {
-        let tale =
+        let history =
             HistoryBuilder::new().send(0, Ok, &[(X, 0, 10), (X, 1, 11)]).poll(1, Ok, &[(X, 0, 10)]);
-        assert_eq!(tale.found(check), ["unseen 0: value 11 was acknowledged and never read"]);
+        assert_eq!(
+            history.run_check(check),
+            ["unseen 0: value 11 was acknowledged and never read"]
+        );
     }
 
     #[test]
     fn indeterminate_poll_does_not_mark_a_value_as_seen() {
-        let tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]).poll(1, Info, &[(X, 0, 10)]);
-        assert_eq!(tale.found(check).len(), 1);
+        let history = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]).poll(1, Info, &[(X, 0, 10)]);
+        assert_eq!(history.run_check(check).len(), 1);
     }
 
     #[test]
     fn aborted_run_does_not_report_unseen_values() {
-        let mut tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]);
-        tale.header.final_replicas = 3;
-        assert!(tale.found(check).is_empty());
+        let mut history = HistoryBuilder::new().send(0, Ok, &[(X, 0, 10)]);
+        history.header.final_replicas = 3;
+        assert!(history.run_check(check).is_empty());
     }
 
     #[test]
-    fn a_value_that_is_polled_in_the_end_is_seen() {
-        let tale = HistoryBuilder::new()
+    fn eventually_polled_value_is_seen() {
+        let history = HistoryBuilder::new()
             .send(0, Ok, &[(X, 0, 10), (X, none(), 11)])
             .poll(1, Ok, &[(X, 0, 10)])
             .poll(1, Ok, &[(X, 1, 11)]);
-        assert!(tale.found(check).is_empty());
+        assert!(history.run_check(check).is_empty());
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use super::anomaly::{Found, Name, Proof};
+use super::anomaly::{Evidence, Findings, Name};
 use super::running_maxima::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, OpId};
@@ -21,33 +21,33 @@ struct WrittenPosition {
     op: OpId,
 }
 
-pub(super) fn check(index: &Index) -> Found {
-    let mut found = Found::default();
+pub(super) fn check(index: &Index) -> Findings {
+    let mut found = Findings::default();
     let mut written = Vec::new();
-    for (id, note) in index.send_notes() {
-        let Some(stamp) = note.stamp else { continue };
+    for (id, detail) in index.send_details() {
+        let Some(stamp) = detail.stamp else { continue };
         let op = index.op(*id);
         for sent in index.sends(op) {
-            let told = sent.offset.filter(|_| op.outcome == Outcome::Ok);
-            let seen = || index.log(sent.key)?.note(sent.value)?.at;
-            if let Some(offset) = told.or_else(seen) {
+            let acked = sent.offset.filter(|_| op.outcome == Outcome::Ok);
+            let observed = || index.log(sent.key)?.value_info(sent.value)?.at;
+            if let Some(offset) = acked.or_else(observed) {
                 let (producer, epoch) = (stamp.id, stamp.epoch);
                 written.push(WrittenPosition { key: sent.key, offset, producer, epoch, op: *id });
             }
         }
     }
-    written.sort_unstable_by_key(|one| (one.key, one.offset, one.op));
+    written.sort_unstable_by_key(|record| (record.key, record.offset, record.op));
     let mut newest: HashMap<(Key, u64), &WrittenPosition> = HashMap::new();
-    let mut last = None;
-    for one in &written {
-        let newest = newest.entry((one.key, one.producer)).or_insert(one);
-        if one.epoch >= newest.epoch {
-            *newest = one;
-        } else if last.replace(one.op) != Some(one.op) {
+    let mut last_reported = None;
+    for record in &written {
+        let newest = newest.entry((record.key, record.producer)).or_insert(record);
+        if record.epoch >= newest.epoch {
+            *newest = record;
+        } else if last_reported.replace(record.op) != Some(record.op) {
             // Report a batch once, however many records it has.
-            let ops = [newest.op, one.op];
-            found.add(index, Name::ZombieWrite, Some(one.key), &Proof::ops(&ops), || {
-                let WrittenPosition { offset, producer, epoch, .. } = one;
+            let ops = [newest.op, record.op];
+            found.add(index, Name::ZombieWrite, Some(record.key), &Evidence::ops(&ops), || {
+                let WrittenPosition { offset, producer, epoch, .. } = record;
                 format!(
                     "epoch {epoch} of producer {producer} wrote at offset {offset}, after epoch {} at {}",
                     newest.epoch, newest.offset
@@ -59,81 +59,92 @@ pub(super) fn check(index: &Index) -> Found {
 }
 
 /// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had been acknowledged.
-pub(super) fn fenced(index: &Index) -> u64 {
+pub(super) fn count_fenced(index: &Index) -> u64 {
     let mut acknowledged: RunningMaxima<(Key, u64)> = RunningMaxima::new();
     let mut failed = Vec::new();
-    for (id, note) in index.send_notes() {
-        let (op, Some(stamp)) = (index.op(*id), note.stamp) else { continue };
+    for (id, detail) in index.send_details() {
+        let (op, Some(stamp)) = (index.op(*id), detail.stamp) else { continue };
         let Some(key) = index.sends(op).first().map(|sent| sent.key) else { continue };
-        let (of, epoch) = ((key, stamp.id), u64::from(stamp.epoch));
+        let (producer_key, epoch) = ((key, stamp.id), u64::from(stamp.epoch));
         match (op.outcome, op.completed) {
-            (Outcome::Ok, Some(completed)) => acknowledged.tell(of, completed, epoch, *id),
-            (Outcome::Fail, _) => failed.push((of, op.invoked, epoch)),
+            (Outcome::Ok, Some(completed)) => {
+                acknowledged.record(producer_key, completed, epoch, *id);
+            }
+            (Outcome::Fail, _) => failed.push((producer_key, op.invoked, epoch)),
             (Outcome::Ok | Outcome::Info, _) => {}
         }
     }
-    let acknowledged = acknowledged.settle();
-    let is_fenced = |(of, invoked, epoch): &((Key, u64), u32, u64)| {
-        acknowledged.before(of, *invoked).is_some_and(|(newest, _)| newest > *epoch)
+    let acknowledged = acknowledged.finish();
+    let is_fenced = |(producer_key, invoked, epoch): &((Key, u64), u32, u64)| {
+        acknowledged.max_before(producer_key, *invoked).is_some_and(|(newest, _)| newest > *epoch)
     };
-    let count = failed.iter().filter(|one| is_fenced(one)).count();
+    let count = failed.iter().filter(|write| is_fenced(write)).count();
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{check, fenced};
+    use super::{check, count_fenced};
     use crate::history::Kind::{Fail, Info, Ok};
     use crate::history::{Kind, ProducerStamp};
     use crate::model::builder::{HistoryBuilder, Row, X, Y, none, send};
 
-    fn stamped(tale: HistoryBuilder, kind: Kind, epoch: u32, rows: &[Row]) -> HistoryBuilder {
-        tale.begin(epoch, send(rows)).end_with(epoch, kind, send(rows), |detail| {
+    fn send_with_epoch(
+        history: HistoryBuilder,
+        kind: Kind,
+        epoch: u32,
+        rows: &[Row],
+    ) -> HistoryBuilder {
+        history.begin(epoch, send(rows)).end_with(epoch, kind, send(rows), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch, seq: 0 });
         })
     }
 
     #[test]
     fn old_epoch_write_acked_after_a_newer_epoch_is_a_zombie() {
-        let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1), (X, 4, 2)]);
-        let tale = stamped(tale, Ok, 0, &[(X, 5, 3), (X, 6, 4)]);
+        let history = send_with_epoch(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1), (X, 4, 2)]);
+        let history = send_with_epoch(history, Ok, 0, &[(X, 5, 3), (X, 6, 4)]);
         assert_eq!(
-            tale.found(check),
+            history.run_check(check),
             ["zombie-write 0: epoch 0 of producer 4 wrote at offset 5, after epoch 1 at 4"]
         );
     }
 
     #[test]
     fn indeterminate_old_epoch_write_that_is_read_is_a_zombie() {
-        let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
-        let tale = stamped(tale, Info, 0, &[(X, none(), 2)]);
-        assert!(tale.clone().found(check).is_empty());
-        assert_eq!(tale.poll(9, Ok, &[(X, 3, 1), (X, 4, 2)]).found(check).len(), 1);
+        let history = send_with_epoch(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
+        let history = send_with_epoch(history, Info, 0, &[(X, none(), 2)]);
+        assert!(history.clone().run_check(check).is_empty());
+        assert_eq!(history.poll(9, Ok, &[(X, 3, 1), (X, 4, 2)]).run_check(check).len(), 1);
     }
 
     #[test]
     fn in_flight_old_epoch_write_may_precede_the_newer_epoch() {
-        let tale = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
-        let tale = stamped(tale, Ok, 1, &[(X, 4, 2)]);
-        let tale = tale.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
+        let history = HistoryBuilder::new().begin(0, send(&[(X, none(), 1)]));
+        let history = send_with_epoch(history, Ok, 1, &[(X, 4, 2)]);
+        let history = history.end_with(0, Info, send(&[(X, none(), 1)]), |detail| {
             detail.producer = Some(ProducerStamp { id: 4, epoch: 0, seq: 0 });
         });
-        assert!(tale.poll(9, Ok, &[(X, 3, 1), (X, 4, 2)]).found(check).is_empty());
+        assert!(history.poll(9, Ok, &[(X, 3, 1), (X, 4, 2)]).run_check(check).is_empty());
     }
 
     #[test]
     fn rejected_old_epoch_write_is_not_a_zombie() {
-        let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
-        let tale = stamped(tale, Fail, 1, &[(X, none(), 3)]);
-        assert_eq!(fenced(&tale.clone().index()), 0, "the failed write has the current epoch");
-        let tale = stamped(tale, Fail, 0, &[(X, none(), 2)]);
-        assert_eq!(fenced(&tale.clone().index()), 1);
-        assert!(tale.found(check).is_empty());
+        let history = send_with_epoch(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
+        let history = send_with_epoch(history, Fail, 1, &[(X, none(), 3)]);
+        assert_eq!(
+            count_fenced(&history.clone().index()),
+            0,
+            "the failed write has the current epoch"
+        );
+        let history = send_with_epoch(history, Fail, 0, &[(X, none(), 2)]);
+        assert_eq!(count_fenced(&history.clone().index()), 1);
+        assert!(history.run_check(check).is_empty());
     }
 
     #[test]
     fn producer_epochs_are_fenced_per_partition() {
-        let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
-        assert!(stamped(tale, Ok, 0, &[(Y, 5, 2)]).found(check).is_empty());
+        let history = send_with_epoch(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
+        assert!(send_with_epoch(history, Ok, 0, &[(Y, 5, 2)]).run_check(check).is_empty());
     }
 }

@@ -9,13 +9,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::http::PendingRequest;
-use super::{Client, Failure, as_read, refused, unsent};
-use crate::cluster::words;
+use super::{Client, Failure, classify_no_response, classify_response, into_definite};
+use crate::cluster::error_chain;
 use crate::history::{GroupView, Key};
 
 /// A member's generation and assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct MemberAssignment {
     /// The group's newest generation.
     pub generation: u64,
     /// The partitions assigned to the member.
@@ -29,7 +29,7 @@ struct TopicPartitionBody {
 }
 
 #[derive(Deserialize)]
-struct ShareBody {
+struct AssignmentBody {
     generation: u64,
     assigned: Vec<TopicPartitionBody>,
 }
@@ -60,22 +60,22 @@ struct MemberBody {
 }
 
 impl Client {
-    fn keys_of(&self, places: Vec<TopicPartitionBody>) -> Vec<Key> {
-        let ours = places.into_iter().filter(|place| place.topic == self.topic);
-        ours.map(|place| Key(place.partition)).collect()
+    fn keys_of(&self, partitions: Vec<TopicPartitionBody>) -> Vec<Key> {
+        let ours = partitions.into_iter().filter(|entry| entry.topic == self.topic);
+        ours.map(|entry| Key(entry.partition)).collect()
     }
 
-    fn share(&self, body: ShareBody) -> Share {
-        Share { generation: body.generation, assigned: self.keys_of(body.assigned) }
+    fn assignment(&self, body: AssignmentBody) -> MemberAssignment {
+        MemberAssignment { generation: body.generation, assigned: self.keys_of(body.assigned) }
     }
 
-    pub(super) fn timed(&self, path: &str) -> String {
-        format!("{path}?timeout_ms={}", self.deadline.as_millis())
+    pub(super) fn with_timeout(&self, path: &str) -> String {
+        format!("{path}?timeout_ms={}", self.timeout.as_millis())
     }
 
     /// Returns the group's coordinator, if this client uses the Kafka protocol and has discovered it.
     pub fn coordinator(&self) -> Option<u8> {
-        self.kafka.as_ref().and_then(|kafka| kafka.known_coordinator())
+        self.kafka.as_ref().and_then(|kafka| kafka.cached_coordinator())
     }
 
     /// Joins a group as a member that fetches its own records. Returns the member ID and the assignment.
@@ -88,23 +88,24 @@ impl Client {
         group: &str,
         member: &str,
         timeout: Duration,
-    ) -> Result<(String, Share), Failure> {
+    ) -> Result<(String, MemberAssignment), Failure> {
         if let Some(kafka) = &self.kafka {
             return kafka.join(node, group, member, timeout).await;
         }
-        let ms = timeout.as_millis();
-        let wish = json!({
+        let timeout_ms = timeout.as_millis();
+        let payload = json!({
             "topics": [self.topic],
             "member_id": member,
             "delivery": "client",
             "auto_commit": false,
-            "session_timeout_ms": ms,
-            "rebalance_timeout_ms": ms,
+            "session_timeout_ms": timeout_ms,
+            "rebalance_timeout_ms": timeout_ms,
         });
-        let path = self.timed(&format!("groups/{group}/members"));
-        let request = self.at(Method::POST, node, &path).json(&wish);
-        let body: ShareBody = told(said(request, StatusCode::CREATED).await?).await?;
-        Ok((member.to_owned(), self.share(body)))
+        let path = self.with_timeout(&format!("groups/{group}/members"));
+        let request = self.request_to(Method::POST, node, &path).json(&payload);
+        let body: AssignmentBody =
+            parse_json(send_expecting(request, StatusCode::CREATED).await?).await?;
+        Ok((member.to_owned(), self.assignment(body)))
     }
 
     /// Sends a heartbeat that acknowledges `generation`, and returns the current assignment. With the Kafka protocol,
@@ -115,14 +116,16 @@ impl Client {
         group: &str,
         member: &str,
         generation: u64,
-    ) -> Result<Option<Share>, Failure> {
+    ) -> Result<Option<MemberAssignment>, Failure> {
         if let Some(kafka) = &self.kafka {
             return kafka.heartbeat(node, group, member, generation).await.map(|()| None);
         }
-        let path = self.timed(&format!("groups/{group}/members/{member}/heartbeat"));
-        let request = self.at(Method::POST, node, &path).json(&json!({"generation": generation}));
-        let body: ShareBody = told(said(request, StatusCode::OK).await?).await?;
-        Ok(Some(self.share(body)))
+        let path = self.with_timeout(&format!("groups/{group}/members/{member}/heartbeat"));
+        let request =
+            self.request_to(Method::POST, node, &path).json(&json!({"generation": generation}));
+        let body: AssignmentBody =
+            parse_json(send_expecting(request, StatusCode::OK).await?).await?;
+        Ok(Some(self.assignment(body)))
     }
 
     /// Removes a member from its group.
@@ -130,8 +133,10 @@ impl Client {
         if let Some(kafka) = &self.kafka {
             return kafka.leave(node, group, member).await;
         }
-        let path = self.timed(&format!("groups/{group}/members/{member}"));
-        said(self.at(Method::DELETE, node, &path), StatusCode::NO_CONTENT).await.map(drop)
+        let path = self.with_timeout(&format!("groups/{group}/members/{member}"));
+        send_expecting(self.request_to(Method::DELETE, node, &path), StatusCode::NO_CONTENT)
+            .await
+            .map(drop)
     }
 
     /// Commits offsets as a member, in a generation that the member has acknowledged.
@@ -148,9 +153,9 @@ impl Client {
         let row = |(key, offset): (&Key, &u64)| json!({"topic": self.topic, "partition": key.0, "offset": offset});
         let rows: Vec<Value> = offsets.iter().map(row).collect();
         let commit = json!({"offsets": rows, "member_id": member, "generation": generation});
-        let path = self.timed(&format!("groups/{group}/offsets"));
-        let request = self.at(Method::PUT, node, &path).json(&commit);
-        said(request, StatusCode::NO_CONTENT).await.map(drop)
+        let path = self.with_timeout(&format!("groups/{group}/offsets"));
+        let request = self.request_to(Method::PUT, node, &path).json(&commit);
+        send_expecting(request, StatusCode::NO_CONTENT).await.map(drop)
     }
 
     /// Fetches a group's committed offsets for the partitions in `keys`.
@@ -163,16 +168,16 @@ impl Client {
         if let Some(kafka) = &self.kafka {
             return kafka.committed(node, group, keys).await;
         }
-        let which: Vec<String> =
+        let partitions: Vec<String> =
             keys.iter().map(|key| format!("{}:{}", self.topic, key.0)).collect();
-        let path = self.timed(&format!("groups/{group}/offsets"));
-        let path = format!("{path}&partitions={}", which.join(","));
-        let answer = self.at(Method::GET, node, &path).send().await;
-        let answer = answer.map_err(|error| Failure::Fail(words(&error)))?;
-        if answer.status() != StatusCode::OK {
-            return Err(as_read(refused(answer).await));
+        let path = self.with_timeout(&format!("groups/{group}/offsets"));
+        let path = format!("{path}&partitions={}", partitions.join(","));
+        let response = self.request_to(Method::GET, node, &path).send().await;
+        let response = response.map_err(|error| Failure::Fail(error_chain(&error)))?;
+        if response.status() != StatusCode::OK {
+            return Err(into_definite(classify_response(response).await));
         }
-        let body: CommittedBody = told(answer).await.map_err(as_read)?;
+        let body: CommittedBody = parse_json(response).await.map_err(into_definite)?;
         let ours = body.offsets.into_iter().filter(|row| row.topic == self.topic);
         Ok(ours.map(|row| (Key(row.partition), row.offset)).collect())
     }
@@ -184,12 +189,12 @@ impl Client {
         group: &str,
         keys: &[Key],
     ) -> Result<GroupView, Failure> {
-        let answer = self.at(Method::GET, node, &format!("groups/{group}")).send().await;
-        let answer = answer.map_err(|error| Failure::Fail(words(&error)))?;
-        if answer.status() != StatusCode::OK {
-            return Err(as_read(refused(answer).await));
+        let response = self.request_to(Method::GET, node, &format!("groups/{group}")).send().await;
+        let response = response.map_err(|error| Failure::Fail(error_chain(&error)))?;
+        if response.status() != StatusCode::OK {
+            return Err(into_definite(classify_response(response).await));
         }
-        let body: GroupBody = told(answer).await.map_err(as_read)?;
+        let body: GroupBody = parse_json(response).await.map_err(into_definite)?;
         let members = body.members.into_iter();
         let stable = body.state == "stable";
         // In a classic group, a generation exists only in the coordinator's memory until the members have completed the
@@ -199,18 +204,27 @@ impl Client {
             group: group.to_owned(),
             generation: Some(body.generation).filter(|_| is_settled),
             stable,
-            members: members.map(|one| (one.member_id, self.keys_of(one.target))).collect(),
+            members: members
+                .map(|member| (member.member_id, self.keys_of(member.target)))
+                .collect(),
             subscribed: keys.to_vec(),
         })
     }
 }
 
-/// Sends a request that changes the group, and fails unless the response status is `good`.
-async fn said(request: PendingRequest, good: StatusCode) -> Result<Response, Failure> {
-    let answer = request.send().await.map_err(|error| unsent(&error))?;
-    if answer.status() == good { Ok(answer) } else { Err(refused(answer).await) }
+/// Sends a request that changes the group, and fails unless the response status is `expected`.
+async fn send_expecting(
+    request: PendingRequest,
+    expected: StatusCode,
+) -> Result<Response, Failure> {
+    let response = request.send().await.map_err(|error| classify_no_response(&error))?;
+    if response.status() == expected {
+        Ok(response)
+    } else {
+        Err(classify_response(response).await)
+    }
 }
 
-async fn told<T: DeserializeOwned>(answer: Response) -> Result<T, Failure> {
-    answer.json().await.map_err(|error| Failure::Info(words(&error)))
+async fn parse_json<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
+    response.json().await.map_err(|error| Failure::Info(error_chain(&error)))
 }

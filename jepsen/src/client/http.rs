@@ -18,8 +18,8 @@ use reqwest::{Body, Method, Response};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::CONNECT_PATIENCE;
-use crate::cluster::words;
+use super::CONNECT_TIMEOUT;
+use crate::cluster::error_chain;
 
 /// The HTTP connections of one client.
 #[derive(Clone, Debug)]
@@ -35,9 +35,9 @@ pub(super) struct SimulatedConnections {
     builder: reqwest::Client,
     network: Arc<dyn Network>,
     /// The timeout for a response.
-    patience: Duration,
+    timeout: Duration,
     /// The idle connections, at most one per node.
-    open: Mutex<BTreeMap<SocketAddr, SendRequest<Body>>>,
+    idle: Mutex<BTreeMap<SocketAddr, SendRequest<Body>>>,
 }
 
 /// A request that is being built.
@@ -50,13 +50,13 @@ pub(super) struct PendingRequest {
 #[derive(Debug)]
 pub(super) struct NoResponseError {
     /// Whether the request may have arrived.
-    pub(super) may_have_left: bool,
-    why: String,
+    pub(super) may_have_arrived: bool,
+    reason: String,
 }
 
 impl fmt::Display for NoResponseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
+        f.write_str(&self.reason)
     }
 }
 
@@ -67,10 +67,10 @@ impl Http {
     pub(super) fn simulated(
         builder: reqwest::Client,
         network: Arc<dyn Network>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
-        let open = Mutex::default();
-        Self::Simulated(Arc::new(SimulatedConnections { builder, network, patience, open }))
+        let idle = Mutex::default();
+        Self::Simulated(Arc::new(SimulatedConnections { builder, network, timeout, idle }))
     }
 
     /// Returns the simulated network, or `None` for TCP.
@@ -82,10 +82,10 @@ impl Http {
     }
 
     /// Returns a copy of a simulated transport with its own connections, or `None` for TCP.
-    pub(super) fn fresh(&self) -> Option<Self> {
+    pub(super) fn with_new_connections(&self) -> Option<Self> {
         let Self::Simulated(simulated) = self else { return None };
-        let SimulatedConnections { builder, network, patience, .. } = &**simulated;
-        Some(Self::simulated(builder.clone(), Arc::clone(network), *patience))
+        let SimulatedConnections { builder, network, timeout, .. } = &**simulated;
+        Some(Self::simulated(builder.clone(), Arc::clone(network), *timeout))
     }
 
     /// Starts building a request.
@@ -114,8 +114,8 @@ impl PendingRequest {
     pub(super) async fn send(self) -> Result<Response, NoResponseError> {
         match self.http {
             Http::Tcp(_) => self.request.send().await.map_err(|error| NoResponseError {
-                may_have_left: !error.is_connect(),
-                why: words(&error),
+                may_have_arrived: !error.is_connect(),
+                reason: error_chain(&error),
             }),
             Http::Simulated(simulated) => simulated.exchange(self.request).await,
         }
@@ -128,39 +128,40 @@ impl SimulatedConnections {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<Response, NoResponseError> {
-        let unsent = |why: String| NoResponseError { may_have_left: false, why };
-        let mut request = request.build().map_err(|error| unsent(words(&error)))?;
+        let unsent = |reason: String| NoResponseError { may_have_arrived: false, reason };
+        let mut request = request.build().map_err(|error| unsent(error_chain(&error)))?;
         let authority = request.url().authority().to_owned();
-        let host = HeaderValue::from_str(&authority).map_err(|error| unsent(words(&error)))?;
+        let host =
+            HeaderValue::from_str(&authority).map_err(|error| unsent(error_chain(&error)))?;
         request.headers_mut().insert(HOST, host);
         let address: SocketAddr = authority
             .parse()
             .map_err(|_name| unsent(format!("{authority} is not a socket address")))?;
         let mut request: hyper::Request<Body> =
-            request.try_into().map_err(|error: reqwest::Error| unsent(words(&error)))?;
+            request.try_into().map_err(|error: reqwest::Error| unsent(error_chain(&error)))?;
         let path = request.uri().path_and_query().map(|path| path.as_str().parse());
         if let Some(Ok(path)) = path {
             *request.uri_mut() = path;
         }
-        let resting = self.open.lock().remove(&address).filter(SendRequest::is_ready);
-        let mut connection = match resting {
+        let pooled = self.idle.lock().remove(&address).filter(SendRequest::is_ready);
+        let mut connection = match pooled {
             Some(connection) => connection,
-            None => match timeout(CONNECT_PATIENCE, self.connect(address)).await {
-                Ok(connected) => connected.map_err(|error| unsent(words(&error)))?,
+            None => match timeout(CONNECT_TIMEOUT, self.connect(address)).await {
+                Ok(connected) => connected.map_err(|error| unsent(error_chain(&error)))?,
                 Err(elapsed) => return Err(unsent(format!("cannot connect: {elapsed}"))),
             },
         };
-        let answered = async {
-            let (head, body) = connection.send_request(request).await?.into_parts();
+        let round_trip = async {
+            let (parts, body) = connection.send_request(request).await?.into_parts();
             let body = Response::from(hyper::Response::new(Body::wrap(body))).bytes().await?;
-            Ok(Response::from(hyper::Response::from_parts(head, body)))
+            Ok(Response::from(hyper::Response::from_parts(parts, body)))
         };
-        let unanswered = |why: String| NoResponseError { may_have_left: true, why };
-        let answer: Result<Response, Box<dyn Error + Send + Sync>> =
-            timeout(self.patience, answered).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let answer = answer.map_err(|error| unanswered(words(&*error)))?;
-        self.open.lock().insert(address, connection);
-        Ok(answer)
+        let no_response = |reason: String| NoResponseError { may_have_arrived: true, reason };
+        let response: Result<Response, Box<dyn Error + Send + Sync>> =
+            timeout(self.timeout, round_trip).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let response = response.map_err(|error| no_response(error_chain(&*error)))?;
+        self.idle.lock().insert(address, connection);
+        Ok(response)
     }
 
     #[expect(clippy::disallowed_methods, reason = "the task ends when its connection closes")]

@@ -28,22 +28,22 @@ use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cluster::{scheme, words};
+use crate::cluster::{error_chain, scheme};
 use crate::history::{Key, Kind, ProducerStamp, ReadMode};
-use crate::timeouts::stretched;
+use crate::timeouts::scaled_by_load;
 
 use ::client::Security;
-pub use group::Share;
+pub use group::MemberAssignment;
 use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
-pub use topic::Done;
+pub use topic::AdminOutcome;
 
 /// How long the client waits for a response after the broker's deadline.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 /// The connection timeout. A network partition drops connection attempts without a response.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The error codes for an unknown member, a stale generation, and a member that another has replaced.
-const GONE_CODES: [u64; 3] = [40403, 40905, 40906];
+const FENCED_CODES: [u64; 3] = [40403, 40905, 40906];
 
 /// The outcome of an unsuccessful request, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,11 +77,23 @@ impl Failure {
     }
 
     /// Returns the error message.
-    pub fn into_words(self) -> String {
+    pub fn into_message(self) -> String {
         match self {
-            Self::Fail(why) | Self::Gone(why) | Self::JoinAnew(why) | Self::Info(why) => why,
+            Self::Fail(reason)
+            | Self::Gone(reason)
+            | Self::JoinAnew(reason)
+            | Self::Info(reason) => reason,
             Self::OutOfRange { .. } => "out of range".to_owned(),
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Failure {
+    #[deprecated(note = "renamed to `into_message`")]
+    pub fn into_words(self) -> String {
+        self.into_message()
     }
 }
 
@@ -91,12 +103,12 @@ pub struct Appended {
     /// The offset of each record.
     pub offsets: Vec<u64>,
     /// The partition state reported in the response.
-    pub told: Told,
+    pub told: ReportedState,
 }
 
 /// The partition state that a response reports in addition to its payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct ReportedState {
     /// The leader that responded.
     pub leader: Option<u8>,
     /// The term of the leader.
@@ -109,18 +121,18 @@ pub struct Told {
 
 /// The response to a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct FetchedPage {
     /// The offset and value of each record. A value that is not a string is given as JSON text.
     pub records: Vec<(u64, String)>,
     /// The offset for the next fetch.
     pub next: u64,
     /// The partition state reported in the response.
-    pub told: Told,
+    pub told: ReportedState,
 }
 
 /// The parameters of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct FetchOptions {
     /// The first offset to fetch.
     pub from: u64,
     /// The maximum number of records.
@@ -132,7 +144,7 @@ pub struct Wanted {
 }
 
 #[derive(Deserialize)]
-struct Offsets {
+struct AppendBody {
     offsets: Vec<OffsetOrError>,
 }
 
@@ -142,7 +154,7 @@ struct OffsetOrError {
 }
 
 #[derive(Deserialize)]
-struct Records {
+struct FetchBody {
     records: Vec<Record>,
     next_offset: u64,
 }
@@ -161,9 +173,9 @@ pub struct Client {
     addresses: Vec<(u8, SocketAddr)>,
     topic: String,
     /// The broker-side request timeout on an idle machine.
-    patience: Duration,
+    base_timeout: Duration,
     /// The broker-side request timeout, extended for the load on this machine.
-    deadline: Duration,
+    timeout: Duration,
     /// The number of distinct record keys, or `None` for records without keys.
     keys: Option<u64>,
     /// If set, the client uses the Kafka protocol for appends, reads and group membership.
@@ -173,14 +185,14 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client whose broker-side request timeout is `patience`, extended if the machine is busy.
+    /// Creates a client whose broker-side request timeout is `base_timeout`, extended if the machine is busy.
     pub fn new(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
         source: Option<IpAddr>,
-        patience: Duration,
+        base_timeout: Duration,
     ) -> io::Result<Self> {
-        Self::secured(addresses, topic, source, patience, Security::default())
+        Self::secured(addresses, topic, source, base_timeout, Security::default())
     }
 
     /// Creates a client that uses the credentials and CA certificate in `security`, if it has any.
@@ -188,38 +200,38 @@ impl Client {
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
         source: Option<IpAddr>,
-        patience: Duration,
+        base_timeout: Duration,
         security: Security,
     ) -> io::Result<Self> {
-        let deadline = stretched(patience);
+        let timeout = scaled_by_load(base_timeout);
         let builder =
             security.apply(reqwest::Client::builder(), false).map_err(io::Error::other)?;
         let http = builder
             .local_address(source)
-            .connect_timeout(CONNECT_PATIENCE)
-            .timeout(deadline + stretched(ANSWER_PATIENCE))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(timeout + scaled_by_load(RESPONSE_GRACE))
             .retry(reqwest::retry::never())
             .no_proxy()
             .build()
             .map_err(io::Error::other)?;
         let (http, topic) = (Http::Tcp(http), topic.to_owned());
         let (keys, kafka) = (None, None);
-        Ok(Self { http, addresses, topic, patience, deadline, keys, kafka, security })
+        Ok(Self { http, addresses, topic, base_timeout, timeout, keys, kafka, security })
     }
 
-    /// Creates a client in a simulated network, with `patience` as the broker-side request timeout.
+    /// Creates a client in a simulated network, with `base_timeout` as the broker-side request timeout.
     pub fn simulated(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
         network: Arc<dyn Network>,
-        patience: Duration,
+        base_timeout: Duration,
     ) -> io::Result<Self> {
         let security = Security::default();
         let builder = security.apply(reqwest::Client::builder(), false);
         let builder = builder.map_err(io::Error::other)?.build().map_err(io::Error::other)?;
-        let http = Http::simulated(builder, network, patience + ANSWER_PATIENCE);
-        let (keys, kafka, topic, deadline) = (None, None, topic.to_owned(), patience);
-        Ok(Self { http, addresses, topic, patience, deadline, keys, kafka, security })
+        let http = Http::simulated(builder, network, base_timeout + RESPONSE_GRACE);
+        let (keys, kafka, topic, timeout) = (None, None, topic.to_owned(), base_timeout);
+        Ok(Self { http, addresses, topic, base_timeout, timeout, keys, kafka, security })
     }
 
     /// Sets the number of distinct record keys.
@@ -231,27 +243,27 @@ impl Client {
     pub fn with_kafka(self, addresses: Vec<(u8, SocketAddr)>) -> Self {
         let network = self.http.network();
         let connections =
-            Connections::new(addresses, (None, network), self.security.clone(), self.deadline);
+            Connections::new(addresses, (None, network), self.security.clone(), self.timeout);
         let kafka = KafkaClient::new(connections, &self.topic);
         Self { kafka: Some(Arc::new(kafka)), ..self }
     }
 
     /// Returns a copy of this client with its own connections.
-    pub fn fresh(&self, source: Option<IpAddr>) -> io::Result<Self> {
+    pub fn with_new_connections(&self, source: Option<IpAddr>) -> io::Result<Self> {
         let (addresses, security) = (self.addresses.clone(), self.security.clone());
-        let fresh = match self.http.fresh() {
+        let client = match self.http.with_new_connections() {
             Some(http) => Self { http, ..self.clone() },
-            None => Self::secured(addresses, &self.topic, source, self.patience, security)?,
+            None => Self::secured(addresses, &self.topic, source, self.base_timeout, security)?,
         };
         let kafka = self.kafka.as_ref();
-        let kafka = kafka.map(|kafka| Arc::new(kafka.fresh(source, fresh.deadline)));
-        Ok(Self { kafka, ..fresh.with_keys(self.keys) })
+        let kafka = kafka.map(|kafka| Arc::new(kafka.with_new_connections(source, client.timeout)));
+        Ok(Self { kafka, ..client.with_keys(self.keys) })
     }
 
-    /// Returns the consistency level that this client provides for a read that requests `asked`.
-    pub fn mode(&self, asked: ReadMode) -> ReadMode {
+    /// Returns the consistency level that this client provides for a read in the `requested` mode.
+    pub fn mode(&self, requested: ReadMode) -> ReadMode {
         // A Kafka protocol fetch does not confirm leadership.
-        if self.kafka.is_some() { ReadMode::Local } else { asked }
+        if self.kafka.is_some() { ReadMode::Local } else { requested }
     }
 
     /// Returns the IDs of the nodes that this client can contact.
@@ -259,16 +271,22 @@ impl Client {
         self.addresses.iter().map(|(id, _)| *id).collect()
     }
 
-    fn at(&self, method: Method, node: u8, path: &str) -> PendingRequest {
+    fn request_to(&self, method: Method, node: u8, path: &str) -> PendingRequest {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let address = address.map_or_else(String::new, |(_, address)| address.to_string());
         let scheme = scheme(&self.security);
         self.http.request(method, format!("{scheme}://{address}/v1/{path}"))
     }
 
-    fn request(&self, method: Method, node: u8, key: Key, rest: &str) -> PendingRequest {
+    fn partition_request(
+        &self,
+        method: Method,
+        node: u8,
+        key: Key,
+        suffix: &str,
+    ) -> PendingRequest {
         let (topic, partition) = (&self.topic, key.0);
-        self.at(method, node, &format!("topics/{topic}/partitions/{partition}{rest}"))
+        self.request_to(method, node, &format!("topics/{topic}/partitions/{partition}{suffix}"))
     }
 
     /// Appends one batch through `node`. With a `stamp` the append is idempotent, so resending it creates no
@@ -277,108 +295,141 @@ impl Client {
         &self,
         node: u8,
         key: Key,
-        texts: &[String],
+        payloads: &[String],
         stamp: Option<ProducerStamp>,
     ) -> Result<Appended, Failure> {
         if let Some(kafka) = &self.kafka {
-            return kafka.append(node, key, texts, stamp).await;
+            return kafka.append(node, key, payloads, stamp).await;
         }
         let record = |text: &String| match self.keys.and_then(|n| payload::record_key(text, n)) {
             Some(key) => json!({"key": key, "value": text}),
             None => json!({"value": text}),
         };
-        let records: Vec<Value> = texts.iter().map(record).collect();
-        let rest = format!("/records?timeout_ms={}", self.deadline.as_millis());
-        let mut request = self.request(Method::POST, node, key, &rest);
+        let records: Vec<Value> = payloads.iter().map(record).collect();
+        let suffix = format!("/records?timeout_ms={}", self.timeout.as_millis());
+        let mut request = self.partition_request(Method::POST, node, key, &suffix);
         if let Some(ProducerStamp { id, epoch, seq }) = stamp {
             request = request.header("producer-id", format!("jepsen-{id}"));
             request = request.header("producer-epoch", epoch);
             request = request.header("producer-seq", seq);
         }
-        let answer = request.json(&json!({"records": records})).send().await;
-        let answer = answer.map_err(|error| unsent(&error))?;
-        let told = Told::read(answer.headers());
-        if answer.status() != StatusCode::OK {
-            return Err(refused(answer).await);
+        let response = request.json(&json!({"records": records})).send().await;
+        let response = response.map_err(|error| classify_no_response(&error))?;
+        let state = ReportedState::from_headers(response.headers());
+        if response.status() != StatusCode::OK {
+            return Err(classify_response(response).await);
         }
-        let offsets: Offsets = answer.json().await.map_err(|error| Failure::Info(words(&error)))?;
-        let offsets: Option<Vec<u64>> = offsets.offsets.iter().map(|one| one.offset).collect();
+        let offsets: AppendBody =
+            response.json().await.map_err(|error| Failure::Info(error_chain(&error)))?;
+        let offsets: Option<Vec<u64>> = offsets.offsets.iter().map(|entry| entry.offset).collect();
         match offsets {
-            Some(offsets) if offsets.len() == texts.len() => Ok(Appended { offsets, told }),
+            Some(offsets) if offsets.len() == payloads.len() => {
+                Ok(Appended { offsets, told: state })
+            }
             _ => Err(Failure::Info(format!(
                 "the 200 response does not contain {} offsets",
-                texts.len()
+                payloads.len()
             ))),
         }
     }
 
     /// Appends each record in its own pipelined request, which must preserve their order. Over HTTP the records are
     /// sent as one batch instead.
-    pub async fn append_in_a_row(
+    pub async fn append_pipelined(
         &self,
         node: u8,
         key: Key,
-        texts: &[String],
+        payloads: &[String],
     ) -> Result<Appended, Failure> {
         match &self.kafka {
-            Some(kafka) => kafka.append_in_a_row(node, key, texts).await,
-            None => self.append(node, key, texts, None).await,
+            Some(kafka) => kafka.append_pipelined(node, key, payloads).await,
+            None => self.append(node, key, payloads, None).await,
         }
     }
 
     /// Returns whether the client uses the Kafka protocol, and so can have several requests in flight on one
     /// connection.
-    pub fn is_of_kafka(&self) -> bool {
+    pub fn uses_kafka(&self) -> bool {
         self.kafka.is_some()
     }
 
     /// Fetches a page of records through `node`.
-    pub async fn fetch(&self, node: u8, key: Key, wanted: Wanted) -> Result<Page, Failure> {
+    pub async fn fetch(
+        &self,
+        node: u8,
+        key: Key,
+        options: FetchOptions,
+    ) -> Result<FetchedPage, Failure> {
         if let Some(kafka) = &self.kafka {
-            return kafka.fetch(node, key, wanted).await;
+            return kafka.fetch(node, key, options).await;
         }
-        let Wanted { from, records_max, wait, mode } = wanted;
+        let FetchOptions { from, records_max, wait, mode } = options;
         let mode = match mode {
             ReadMode::Linearizable => "linearizable",
             ReadMode::Local => "leader",
         };
         let wait = wait.as_millis();
-        let rest =
+        let suffix =
             format!("/records?offset={from}&max_records={records_max}&wait_ms={wait}&read={mode}");
-        let answer = self.request(Method::GET, node, key, &rest).send().await;
-        let answer = answer.map_err(|error| Failure::Fail(words(&error)))?;
-        let told = Told::read(answer.headers());
-        match answer.status() {
+        let response = self.partition_request(Method::GET, node, key, &suffix).send().await;
+        let response = response.map_err(|error| Failure::Fail(error_chain(&error)))?;
+        let state = ReportedState::from_headers(response.headers());
+        match response.status() {
             StatusCode::OK => {}
             StatusCode::RANGE_NOT_SATISFIABLE => {
-                let Told { log_start, high_watermark, .. } = told;
+                let ReportedState { log_start, high_watermark, .. } = state;
                 return Err(Failure::OutOfRange { log_start, high_watermark });
             }
-            _ => return Err(as_read(refused(answer).await)),
+            _ => return Err(into_definite(classify_response(response).await)),
         }
-        let page: Records = answer.json().await.map_err(|error| Failure::Fail(words(&error)))?;
+        let page: FetchBody =
+            response.json().await.map_err(|error| Failure::Fail(error_chain(&error)))?;
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let records = page.records.into_iter().map(|record| (record.offset, text(record.value)));
-        Ok(Page { records: records.collect(), next: page.next_offset, told })
+        Ok(FetchedPage { records: records.collect(), next: page.next_offset, told: state })
     }
 
     /// Returns the end offset of a partition, using a read that confirms leadership.
-    pub async fn latest(&self, node: u8, key: Key) -> Result<Told, Failure> {
+    pub async fn latest(&self, node: u8, key: Key) -> Result<ReportedState, Failure> {
         if let Some(kafka) = &self.kafka {
-            return kafka.latest(node, key).await;
+            return kafka.end_offset(node, key).await;
         }
-        let request = self.request(Method::HEAD, node, key, "?read=linearizable");
-        let answer = request.send().await.map_err(|error| Failure::Fail(words(&error)))?;
-        let status = answer.status();
+        let request = self.partition_request(Method::HEAD, node, key, "?read=linearizable");
+        let response = request.send().await.map_err(|error| Failure::Fail(error_chain(&error)))?;
+        let status = response.status();
         if status != StatusCode::OK {
             return Err(Failure::Fail(status.to_string()));
         }
-        Ok(Told::read(answer.headers()))
+        Ok(ReportedState::from_headers(response.headers()))
     }
 }
 
-impl Told {
-    fn read(headers: &HeaderMap) -> Self {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Client {
+    #[deprecated(note = "renamed to `with_new_connections`")]
+    pub fn fresh(&self, source: Option<IpAddr>) -> io::Result<Self> {
+        self.with_new_connections(source)
+    }
+
+    #[deprecated(note = "renamed to `append_pipelined`")]
+    pub async fn append_in_a_row(
+        &self,
+        node: u8,
+        key: Key,
+        payloads: &[String],
+    ) -> Result<Appended, Failure> {
+        self.append_pipelined(node, key, payloads).await
+    }
+
+    #[deprecated(note = "renamed to `uses_kafka`")]
+    pub fn is_of_kafka(&self) -> bool {
+        self.uses_kafka()
+    }
+}
+
+impl ReportedState {
+    fn from_headers(headers: &HeaderMap) -> Self {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name| text(name).and_then(|text| text.parse().ok());
         let leader =
@@ -393,37 +444,48 @@ impl Told {
 }
 
 /// Classifies a write that received no response.
-fn unsent(error: &NoResponseError) -> Failure {
-    if error.may_have_left { Failure::Info(words(error)) } else { Failure::Fail(words(error)) }
+fn classify_no_response(error: &NoResponseError) -> Failure {
+    if error.may_have_arrived {
+        Failure::Info(error_chain(error))
+    } else {
+        Failure::Fail(error_chain(error))
+    }
 }
 
 /// Classifies a write that received an error response.
-async fn refused(answer: Response) -> Failure {
-    let status = answer.status();
-    let Ok(text) = answer.text().await else {
+async fn classify_response(response: Response) -> Failure {
+    let status = response.status();
+    let Ok(text) = response.text().await else {
         return Failure::Info(format!("{status} with an incomplete response body"));
     };
     let body: Option<Value> = serde_json::from_str(&text).ok();
     let outcome = body.as_ref().and_then(|body| body.get("outcome")).and_then(Value::as_str);
     let message = body.as_ref().and_then(|body| body.get("message")).and_then(Value::as_str);
     let code = body.as_ref().and_then(|body| body.get("error_code")).and_then(Value::as_u64);
-    let why = format!("{status}: {}", message.unwrap_or(&text));
+    let reason = format!("{status}: {}", message.unwrap_or(&text));
     match (outcome, code) {
-        (Some("not_appended"), Some(code)) if GONE_CODES.contains(&code) => Failure::Gone(why),
-        (Some("not_appended"), _) => Failure::Fail(why),
-        _ => Failure::Info(why),
+        (Some("not_appended"), Some(code)) if FENCED_CODES.contains(&code) => Failure::Gone(reason),
+        (Some("not_appended"), _) => Failure::Fail(reason),
+        _ => Failure::Info(reason),
     }
 }
 
-fn as_read(failure: Failure) -> Failure {
+fn into_definite(failure: Failure) -> Failure {
     match failure {
-        Failure::Info(why) => Failure::Fail(why),
+        Failure::Info(reason) => Failure::Fail(reason),
         definite @ (Failure::Fail(_)
         | Failure::Gone(_)
         | Failure::JoinAnew(_)
         | Failure::OutOfRange { .. }) => definite,
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AdminOutcome as Done, FetchOptions as Wanted, FetchedPage as Page, MemberAssignment as Share,
+    ReportedState as Told,
+};
 
 #[cfg(test)]
 mod tests {
@@ -433,42 +495,42 @@ mod tests {
 
     /// Returns the result of an append to a server that responds with the given status and body. With `None`, the
     /// server closes the connection without responding.
-    async fn append_answered(answer: Option<(&str, &str)>) -> Result<Appended, Failure> {
+    async fn append_with_response(response: Option<(&str, &str)>) -> Result<Appended, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let patience = Duration::from_mins(1);
-        let client = Client::new(vec![(1, address)], "t", None, patience).unwrap();
-        let serving = async {
+        let timeout = Duration::from_mins(1);
+        let client = Client::new(vec![(1, address)], "t", None, timeout).unwrap();
+        let server = async {
             let (mut socket, _) = listener.accept().await.unwrap();
             let mut buffer = [0; 4096];
             assert!(socket.read(&mut buffer).await.unwrap() > 0);
-            if let Some((status, body)) = answer {
+            if let Some((status, body)) = response {
                 let length = body.len();
-                let head = "content-type: application/json\r\nconnection: close\r\n";
+                let headers = "content-type: application/json\r\nconnection: close\r\n";
                 let text =
-                    format!("HTTP/1.1 {status}\r\n{head}content-length: {length}\r\n\r\n{body}");
+                    format!("HTTP/1.1 {status}\r\n{headers}content-length: {length}\r\n\r\n{body}");
                 socket.write_all(text.as_bytes()).await.unwrap();
             }
         };
         let texts = ["a".to_owned()];
-        tokio::join!(client.append(1, Key(0), &texts, None), serving).0
+        tokio::join!(client.append(1, Key(0), &texts, None), server).0
     }
 
     #[tokio::test]
     async fn write_failure_is_definite_only_if_the_broker_reports_it() {
-        let answer = append_answered(Some(("200 OK", r#"{"offsets":[{"offset":7}]}"#))).await;
-        assert_eq!(answer.unwrap().offsets, [7]);
-        let no = r#"{"message":"no leader","outcome":"not_appended"}"#;
-        let failure = append_answered(Some(("503 X", no))).await.unwrap_err();
-        assert!(matches!(failure, Failure::Fail(why) if why.ends_with("no leader")));
-        for unclear in [
+        let result = append_with_response(Some(("200 OK", r#"{"offsets":[{"offset":7}]}"#))).await;
+        assert_eq!(result.unwrap().offsets, [7]);
+        let rejection = r#"{"message":"no leader","outcome":"not_appended"}"#;
+        let failure = append_with_response(Some(("503 X", rejection))).await.unwrap_err();
+        assert!(matches!(failure, Failure::Fail(reason) if reason.ends_with("no leader")));
+        for ambiguous in [
             Some(("504 X", r#"{"message":"m","outcome":"unknown"}"#)),
             Some(("500 X", "what?")),
             Some(("200 OK", r#"{"offsets":[]}"#)),
             None,
         ] {
-            let failure = append_answered(unclear).await.unwrap_err();
-            assert!(matches!(failure, Failure::Info(_)), "{unclear:?}: {failure:?}");
+            let failure = append_with_response(ambiguous).await.unwrap_err();
+            assert!(matches!(failure, Failure::Info(_)), "{ambiguous:?}: {failure:?}");
         }
     }
 

@@ -9,13 +9,13 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
-/// Returns a client configuration builder that trusts only the PEM-encoded CA certificate `authority`.
-pub(crate) fn trusting(
-    authority: &[u8],
+/// Returns a client configuration builder that trusts only the PEM-encoded CA certificate `ca`.
+pub(crate) fn builder_with_ca(
+    ca: &[u8],
 ) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
     let mut roots = RootCertStore::empty();
-    let authority = CertificateDer::from_pem_slice(authority).map_err(io::Error::other)?;
-    roots.add(authority).map_err(io::Error::other)?;
+    let ca = CertificateDer::from_pem_slice(ca).map_err(io::Error::other)?;
+    roots.add(ca).map_err(io::Error::other)?;
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots))

@@ -82,49 +82,58 @@ impl Tally {
                 let state = self.producers.entry(producer.clone()).or_default();
                 state.unacknowledged.remove(&sequence);
                 if let Some(offset) = offset {
-                    self.locate((producer, sequence), partition, offset);
+                    self.record_position((producer, sequence), partition, offset);
                 }
             }
             Event::SendFailed { producer, sequence, error } => {
-                self.violation(format!("{producer} failed to send record {sequence}: {error}"));
+                self.add_violation(format!("{producer} failed to send record {sequence}: {error}"));
             }
             Event::Stopped { producer } => {
                 self.producers.entry(producer).or_default().has_stopped = true;
             }
             Event::Read { consumer, partition, offset, value } => {
-                if self.read(&consumer, partition, offset, &value).is_none() {
-                    self.violation(format!("{consumer} read the unknown record {value:?}"));
+                if self.record_read(&consumer, partition, offset, &value).is_none() {
+                    self.add_violation(format!("{consumer} read the unknown record {value:?}"));
                 }
             }
             Event::Recoverable { source, error } => {
                 *self.recoverable.entry((source, error)).or_default() += 1;
             }
-            Event::Fatal { source, error } => self.violation(format!("{source} failed: {error}")),
+            Event::Fatal { source, error } => {
+                self.add_violation(format!("{source} failed: {error}"));
+            }
         }
     }
 
     /// Returns `None` if the consumer was not announced or the value is not that of a record.
-    fn read(&mut self, consumer: &str, partition: u32, offset: u64, value: &str) -> Option<()> {
+    fn record_read(
+        &mut self,
+        consumer: &str,
+        partition: u32,
+        offset: u64,
+        value: &str,
+    ) -> Option<()> {
         let (producer, sequence) = value.rsplit_once(':')?;
         let (producer, sequence) = (producer.to_owned(), sequence.parse::<u64>().ok()?);
         let consumer = self.consumers.get_mut(consumer)?;
         let latest = consumer.latest.entry(producer.clone()).or_default();
         *latest = sequence.max(*latest);
         self.groups.get_mut(&consumer.group)?.insert((producer.clone(), sequence));
-        self.locate((producer, sequence), partition, offset);
+        self.record_position((producer, sequence), partition, offset);
         Some(())
     }
 
     /// Checks the position of a record against those that are known.
-    fn locate(&mut self, record: RecordId, partition: u32, offset: u64) {
+    fn record_position(&mut self, record: RecordId, partition: u32, offset: u64) {
         let (name, sequence) = record.clone();
-        let at = format_args!("offset {offset} of partition {partition}");
+        let position = format_args!("offset {offset} of partition {partition}");
         match self.log.insert((partition, offset), record) {
             None => {}
-            Some((other, number)) if other == name && number == sequence => return,
-            Some((other, number)) => {
-                return self
-                    .violation(format!("{at} holds {other}:{number} and {name}:{sequence}"));
+            Some((other, other_sequence)) if other == name && other_sequence == sequence => return,
+            Some((other, other_sequence)) => {
+                return self.add_violation(format!(
+                    "{position} holds {other}:{other_sequence} and {name}:{sequence}"
+                ));
             }
         }
         let producer = self.producers.entry(name.clone()).or_default();
@@ -133,17 +142,20 @@ impl Tally {
         }
         let offsets = producer.offsets.entry(partition).or_default();
         let duplicate = offsets.insert(sequence, offset);
-        let before = offsets.range(..sequence).next_back().is_none_or(|(_, it)| *it < offset);
-        let after = offsets.range(sequence + 1..).next().is_none_or(|(_, it)| *it > offset);
+        let follows_previous =
+            offsets.range(..sequence).next_back().is_none_or(|(_, it)| *it < offset);
+        let precedes_next = offsets.range(sequence + 1..).next().is_none_or(|(_, it)| *it > offset);
         if let Some(first) = duplicate {
-            self.violation(format!("{name}:{sequence} is at offset {first} and again at {at}"));
-        } else if !before || !after {
-            self.violation(format!("{name}:{sequence} is out of order at {at}"));
+            self.add_violation(format!(
+                "{name}:{sequence} is at offset {first} and again at {position}"
+            ));
+        } else if !follows_previous || !precedes_next {
+            self.add_violation(format!("{name}:{sequence} is out of order at {position}"));
         }
     }
 
     /// Records a violation.
-    pub(super) fn violation(&mut self, violation: String) {
+    pub(super) fn add_violation(&mut self, violation: String) {
         self.violation_count += 1;
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(violation);
@@ -163,7 +175,7 @@ impl Tally {
     }
 
     /// Returns how many records each producer has sent.
-    pub(super) fn mark(&self) -> SentCountsSnapshot {
+    pub(super) fn snapshot(&self) -> SentCountsSnapshot {
         SentCountsSnapshot(
             self.producers.iter().map(|(name, it)| (name.clone(), it.sent)).collect(),
         )
@@ -211,8 +223,8 @@ impl Tally {
     /// Returns a line for each producer, each group and each recoverable error.
     pub(super) fn summary(&self) -> Vec<String> {
         let producers = self.producers.iter().map(|(name, producer)| {
-            let (sent, open) = (producer.sent, producer.unacknowledged.len());
-            format!("producer {name}: {sent} records sent, {open} not acknowledged")
+            let (sent, pending) = (producer.sent, producer.unacknowledged.len());
+            format!("producer {name}: {sent} records sent, {pending} not acknowledged")
         });
         let groups = self
             .groups
@@ -230,7 +242,7 @@ mod tests {
     use super::*;
 
     /// Returns the tally of an idempotent producer `p` that has sent three records, and of a consumer `c`.
-    fn started() -> Tally {
+    fn started_tally() -> Tally {
         let mut tally = Tally::new(1);
         tally.record(Event::Producer { producer: "p".into(), idempotent: true });
         tally.record(Event::Consumer { consumer: "c".into(), group: "g".into() });
@@ -251,12 +263,12 @@ mod tests {
 
     #[test]
     fn a_run_is_drained_when_every_record_is_acknowledged_and_read() {
-        let mut tally = started();
+        let mut tally = started_tally();
         tally.record(Event::Stopped { producer: "p".into() });
         assert_eq!(tally.check_drained().unwrap_err(), "record 0 of p is not acknowledged");
-        (0..3).for_each(|at| tally.record(acknowledged(at, at)));
-        for at in [0, 2, 2] {
-            tally.record(read(at, at));
+        (0..3).for_each(|offset| tally.record(acknowledged(offset, offset)));
+        for offset in [0, 2, 2] {
+            tally.record(read(offset, offset));
         }
         assert_eq!(tally.check_drained().unwrap_err(), "group g has not read p:1");
         tally.record(read(1, 1));
@@ -265,10 +277,10 @@ mod tests {
 
     #[test]
     fn a_consumer_that_has_stopped_reading_never_catches_up() {
-        let mut tally = started();
-        let mark = tally.mark();
+        let mut tally = started_tally();
+        let mark = tally.snapshot();
         tally.record(Event::Sent { producer: "p".into(), sequence: 3 });
-        (0..3).for_each(|at| tally.record(acknowledged(at, at)));
+        (0..3).for_each(|offset| tally.record(acknowledged(offset, offset)));
         assert_eq!(tally.check_caught_up(&mark).unwrap_err(), "record 3 of p is not acknowledged");
         tally.record(acknowledged(3, 3));
         tally.record(read(2, 2));
@@ -288,7 +300,7 @@ mod tests {
             (Event::Fatal { source: "c".into(), error: error() }, "c failed: boom"),
             (Event::SendFailed { producer: "p".into(), sequence: 2, error: error() }, "record 2"),
         ] {
-            let mut tally = started();
+            let mut tally = started_tally();
             tally.record(acknowledged(1, 5));
             assert!(tally.is_valid());
             tally.record(event);

@@ -23,11 +23,11 @@ pub use program::ClientProgram;
 
 use crate::cluster::Cluster;
 use crate::environment::Environment;
-use crate::fault::{Budget, FaultContext, Strike, Trouble};
+use crate::fault::{Budget, FaultContext, FaultInjection, InjectionError};
 use crate::recorder::Recorder;
-use crate::run::{Settings, header, in_environment, product, say, strike};
-use crate::timeouts::Patience;
-use crate::workload::dice;
+use crate::run::{Settings, header, in_environment, inject, print_progress, server_under_test};
+use crate::timeouts::ScaledDeadline;
+use crate::workload::seeded_rng;
 use checker::Tally;
 use program::RunningClient;
 
@@ -65,8 +65,8 @@ async fn run_in(
     programs: &[ClientProgram],
 ) -> io::Result<Report> {
     let _listeners = environment.open_listeners()?;
-    let cluster = Arc::new(Cluster::prepare(&mut environment, product(settings))?);
-    cluster.found(STARTUP_TIMEOUT).await?;
+    let cluster = Arc::new(Cluster::prepare(&mut environment, server_under_test(settings))?);
+    cluster.bootstrap(STARTUP_TIMEOUT).await?;
     let header = header(settings, &environment, &cluster);
     let recorder = Arc::new(Recorder::begin(&settings.dir.join("faults.ndjson"), &header)?);
 
@@ -74,7 +74,7 @@ async fn run_in(
     let start = |program| RunningClient::start(program, &cluster, &settings.dir, &tally);
     let mut clients = programs.iter().map(start).collect::<io::Result<Vec<_>>>()?;
     let context = Arc::new(FaultContext {
-        budget: Budget::of(cluster.minority()),
+        budget: Budget::new(cluster.minority()),
         cluster,
         recorder: Arc::clone(&recorder),
         dir: settings.dir.clone(),
@@ -87,23 +87,26 @@ async fn run_in(
         let Some((planned, attempt)) = faults.pop_front().filter(|_| is_valid) else { break };
         let hold = Duration::from_millis(planned.hold_ms);
         let name = format!("fault {id} ({}, {} ms)", planned.kind, planned.hold_ms);
-        let random = dice(planned.seed, attempt);
-        let fault = Strike::new(Arc::clone(&context), id, planned.kind, hold, random);
-        match strike(planned.kind, fault).await.outcome {
+        let rng = seeded_rng(planned.seed, attempt);
+        let fault = FaultInjection::new(Arc::clone(&context), id, planned.kind, hold, rng);
+        match inject(planned.kind, fault).await.outcome {
             Ok(true) => {}
-            Ok(false) | Err(Trouble::Skipped(_)) if attempt < ATTEMPTS_MAX => {
+            Ok(false) | Err(InjectionError::Skipped(_)) if attempt < ATTEMPTS_MAX => {
                 faults.push_back((planned, attempt + 1));
             }
-            Ok(false) | Err(Trouble::Skipped(_) | Trouble::Impossible(_)) => {
+            Ok(false) | Err(InjectionError::Skipped(_) | InjectionError::Impossible(_)) => {
                 ineffective.push(name.clone());
             }
-            Err(Trouble::Lasting(why)) => tally.lock().violation(why),
-            Err(Trouble::Harness(error)) => return Err(error),
+            Err(InjectionError::Lasting(reason)) => tally.lock().add_violation(reason),
+            Err(InjectionError::Harness(error)) => return Err(error),
         }
         let healed = Instant::now();
         is_valid = catch_up(&tally, &name).await;
         let seconds = healed.elapsed().as_secs_f32();
-        say(&recorder, format_args!("waited {seconds:.1} s for the clients after {name}"));
+        print_progress(
+            &recorder,
+            format_args!("waited {seconds:.1} s for the clients after {name}"),
+        );
     }
     if is_valid {
         for client in &mut clients {
@@ -122,7 +125,7 @@ async fn run_in(
 /// Waits until every record sent so far is acknowledged and every consumer has read a later one. Returns whether the run is
 /// still valid.
 async fn catch_up(tally: &Mutex<Tally>, after: &str) -> bool {
-    let mark = tally.lock().mark();
+    let mark = tally.lock().snapshot();
     wait_until(tally, after, |tally| tally.check_caught_up(&mark)).await
 }
 
@@ -132,13 +135,13 @@ async fn wait_until(
     after: &str,
     check: impl Fn(&Tally) -> Result<(), String>,
 ) -> bool {
-    let mut timeout = Patience::of(CATCH_UP_TIMEOUT);
-    let waited = timeout.until(async || {
+    let mut deadline = ScaledDeadline::after(CATCH_UP_TIMEOUT);
+    let wait = deadline.until(async || {
         let tally = tally.lock();
         if tally.is_valid() { check(&tally) } else { Ok(()) }
     });
-    if let Err(why) = waited.await {
-        tally.lock().violation(format!("after {after}: {why}"));
+    if let Err(reason) = wait.await {
+        tally.lock().add_violation(format!("after {after}: {reason}"));
     }
     tally.lock().is_valid()
 }

@@ -4,13 +4,13 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use crate::fault::Kind;
-use crate::run::schedule::Planned;
+use crate::run::schedule::PlannedFault;
 use crate::run::{Profile, Schedule};
-use crate::workload::dice;
+use crate::workload::seeded_rng;
 
 /// The faults of the short run, with their durations in milliseconds. A pause of about 2.5 s outlasts a leader's lease, and
 /// one of 7 s also outlasts the timeout of the coordinator's writes.
-const SHORT: &[(Kind, u64)] = &[
+const SHORT_RUN_FAULTS: &[(Kind, u64)] = &[
     (Kind::PauseMajority, 2_600),
     (Kind::PauseMajority, 7_000),
     (Kind::StallLeader, 1_500),
@@ -23,10 +23,10 @@ const SHORT: &[(Kind, u64)] = &[
 
 /// The durations of the pauses in the long run, in milliseconds.
 const PAUSES_MS: &[u64] = &[500, 1_000, 1_500, 2_200, 2_600, 4_000, 7_000, 10_000];
-const PAUSES: &[Kind] = &[Kind::PauseMajority, Kind::PauseMajority, Kind::StallLeader];
+const PAUSE_FAULTS: &[Kind] = &[Kind::PauseMajority, Kind::PauseMajority, Kind::StallLeader];
 
-/// The other faults of the long run, each of which comes once with each of [`OTHERS_MS`].
-const OTHERS: &[Kind] = &[
+/// The other faults of the long run, each of which comes once with each of [`OTHER_FAULTS_MS`].
+const OTHER_FAULTS: &[Kind] = &[
     Kind::PauseFollower,
     Kind::IsolateLeader,
     Kind::Halves,
@@ -43,20 +43,22 @@ const OTHERS: &[Kind] = &[
     Kind::RollingRestart,
     Kind::Move,
 ];
-const OTHERS_MS: &[u64] = &[1_000, 8_000];
+const OTHER_FAULTS_MS: &[u64] = &[1_000, 8_000];
 
 /// Returns the faults of `profile` that are among `possible`, in an order that follows from `seed`.
 pub fn schedule(profile: Profile, seed: u64, possible: &[Kind]) -> Schedule {
-    let each = |kinds: &'static [Kind], durations: &'static [u64]| {
+    let combinations = |kinds: &'static [Kind], durations: &'static [u64]| {
         kinds.iter().flat_map(move |kind| durations.iter().map(|ms| (*kind, *ms)))
     };
     let mut faults: Vec<(Kind, u64)> = match profile {
-        Profile::Ci => SHORT.to_vec(),
-        Profile::Nightly => each(PAUSES, PAUSES_MS).chain(each(OTHERS, OTHERS_MS)).collect(),
+        Profile::Ci => SHORT_RUN_FAULTS.to_vec(),
+        Profile::Nightly => combinations(PAUSE_FAULTS, PAUSES_MS)
+            .chain(combinations(OTHER_FAULTS, OTHER_FAULTS_MS))
+            .collect(),
     };
     faults.retain(|(kind, _)| possible.contains(kind));
-    let mut random = dice(seed, 0);
-    faults.shuffle(&mut random);
-    let plan = |(kind, hold_ms)| Planned { at_ms: 0, kind, hold_ms, seed: random.random() };
+    let mut rng = seeded_rng(seed, 0);
+    faults.shuffle(&mut rng);
+    let plan = |(kind, hold_ms)| PlannedFault { at_ms: 0, kind, hold_ms, seed: rng.random() };
     Schedule { strikes: faults.into_iter().map(plan).collect(), one_by_one: true }
 }

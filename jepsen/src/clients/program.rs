@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 
 use super::checker::Tally;
 use crate::cluster::Cluster;
-use crate::environment::janitor::began;
-use crate::environment::{Janitor, Made};
-use crate::timeouts::Patience;
+use crate::environment::janitor::process_start_time;
+use crate::environment::{Janitor, Resource};
+use crate::timeouts::ScaledDeadline;
 
 /// The time limit for a program to close its clients and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -62,7 +62,7 @@ pub(super) struct RunningClient {
     reader: JoinSet<()>,
     tally: Arc<Mutex<Tally>>,
     janitor: Arc<Janitor>,
-    process: Made,
+    process: Resource,
 }
 
 impl RunningClient {
@@ -90,8 +90,8 @@ impl RunningClient {
         else {
             return Err(io::Error::other(format!("{name} has no process")));
         };
-        let process = Made::Process(id, began(id).unwrap_or_default());
-        cluster.janitor.made(process.clone())?;
+        let process = Resource::Process(id, process_start_time(id).unwrap_or_default());
+        cluster.janitor.register(process.clone())?;
         let is_closing = Arc::new(AtomicBool::new(false));
         let mut reader = JoinSet::new();
         reader.spawn(read_events(name.clone(), stdout, Arc::clone(tally), Arc::clone(&is_closing)));
@@ -104,7 +104,7 @@ impl RunningClient {
         match self.stdin.write_all(b"stop\n").await {
             // The reader reports that the program has exited.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            written => written,
+            result => result,
         }
     }
 
@@ -113,17 +113,17 @@ impl RunningClient {
         self.is_closing.store(true, Ordering::Relaxed);
         drop(self.stdin);
         if self.tally.lock().is_valid() {
-            match Patience::of(EXIT_TIMEOUT).within(self.child.wait()).await.transpose()? {
+            match ScaledDeadline::after(EXIT_TIMEOUT).within(self.child.wait()).await.transpose()? {
                 Some(status) if status.success() => {}
-                Some(status) => self.tally.lock().violation(format!("{}: {status}", self.name)),
-                None => self.tally.lock().violation(format!("{} did not exit", self.name)),
+                Some(status) => self.tally.lock().add_violation(format!("{}: {status}", self.name)),
+                None => self.tally.lock().add_violation(format!("{} did not exit", self.name)),
             }
         }
         if self.child.try_wait()?.is_none() {
             self.child.kill().await?;
         }
         self.reader.join_next().await;
-        self.janitor.gone(self.process)
+        self.janitor.unregister(self.process)
     }
 }
 
@@ -137,10 +137,12 @@ async fn read_events(
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line) {
             Ok(event) => tally.lock().record(event),
-            Err(error) => tally.lock().violation(format!("{name} printed {line:?}: {error}")),
+            Err(error) => tally.lock().add_violation(format!("{name} printed {line:?}: {error}")),
         }
     }
     if !is_closing.load(Ordering::Relaxed) {
-        tally.lock().violation(format!("{name} exited before the end of the run; see {name}.log"));
+        tally
+            .lock()
+            .add_violation(format!("{name} exited before the end of the run; see {name}.log"));
     }
 }

@@ -14,17 +14,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::history::Key;
-use crate::timeouts::stretched;
+use crate::timeouts::scaled_by_load;
 use ::client::Security;
 
 /// The timeout for connecting and for read requests.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for requests that change the cluster. It is long because topics may have hundreds of partitions.
-const ORDER_PATIENCE: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one broker tries to append a record before the caller can try another broker.
 const APPEND_TIMEOUT_MS: u64 = 3000;
 /// How long to wait for the remaining nodes once the first node has responded.
-const OTHERS_PATIENCE: Duration = Duration::from_millis(300);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The state of a partition, as reported by a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -100,7 +100,7 @@ impl Admin {
         let builder = security.apply(Client::builder(), false).map_err(io::Error::other)?;
         let http = builder
             .local_address(source)
-            .connect_timeout(PATIENCE)
+            .connect_timeout(READ_TIMEOUT)
             .no_proxy()
             .build()
             .map_err(io::Error::other)?;
@@ -108,20 +108,21 @@ impl Admin {
     }
 
     /// Returns a client for the same nodes that uses the credentials in `security`.
-    pub(super) fn with(&self, security: &Security) -> io::Result<Self> {
+    pub(super) fn with_security(&self, security: &Security) -> io::Result<Self> {
         Self::new(self.addresses.clone(), self.source, security)
     }
 
     /// Sends an admin request to each node in turn until one accepts it.
-    pub async fn order(
+    pub async fn execute(
         &self,
         method: Method,
         path: &str,
         body: &serde_json::Value,
     ) -> Result<(), String> {
-        self.by_any(async |id| {
-            let answer = self.ask(method.clone(), id, path).json(body).send().await;
-            accepted(answer, &[StatusCode::OK, StatusCode::CREATED, StatusCode::NO_CONTENT]).await
+        self.try_each_node(async |id| {
+            let response = self.request(method.clone(), id, path).json(body).send().await;
+            expect_status(response, &[StatusCode::OK, StatusCode::CREATED, StatusCode::NO_CONTENT])
+                .await
         })
         .await
     }
@@ -134,17 +135,17 @@ impl Admin {
         path: &str,
         body: &serde_json::Value,
     ) -> Result<StatusCode, String> {
-        let asked = self.ask(method.clone(), id, path);
-        let asked = if method == Method::GET { asked } else { asked.json(body) };
-        let answer = asked.send().await.map_err(|error| words(&error))?;
-        Ok(answer.status())
+        let request = self.request(method.clone(), id, path);
+        let request = if method == Method::GET { request } else { request.json(body) };
+        let response = request.send().await.map_err(|error| error_chain(&error))?;
+        Ok(response.status())
     }
 
     /// Opens a server-sent event stream of a partition's new records.
     pub async fn follow(&self, id: u8, path: &str) -> Result<reqwest::Response, String> {
-        let asked = self.http.get(self.url(id, path)).header("accept", "text/event-stream");
-        let answer = asked.send().await.and_then(reqwest::Response::error_for_status);
-        answer.map_err(|error| words(&error))
+        let request = self.http.get(self.url(id, path)).header("accept", "text/event-stream");
+        let response = request.send().await.and_then(reqwest::Response::error_for_status);
+        response.map_err(|error| error_chain(&error))
     }
 
     fn url(&self, id: u8, path: &str) -> String {
@@ -154,16 +155,16 @@ impl Admin {
     }
 
     /// Builds a request to node `id`, with a timeout that scales with the machine's load.
-    fn ask(&self, method: Method, id: u8, path: &str) -> RequestBuilder {
-        let patience = if method == Method::GET { PATIENCE } else { ORDER_PATIENCE };
-        self.http.request(method, self.url(id, path)).timeout(stretched(patience))
+    fn request(&self, method: Method, id: u8, path: &str) -> RequestBuilder {
+        let timeout = if method == Method::GET { READ_TIMEOUT } else { WRITE_TIMEOUT };
+        self.http.request(method, self.url(id, path)).timeout(scaled_by_load(timeout))
     }
 
     async fn get<T: DeserializeOwned>(&self, id: u8, path: &str) -> Result<T, String> {
-        let answer = self.ask(Method::GET, id, path).send().await;
-        let answer = answer.and_then(reqwest::Response::error_for_status);
-        let answer = answer.map_err(|error| words(&error))?;
-        answer.json().await.map_err(|error| words(&error))
+        let response = self.request(Method::GET, id, path).send().await;
+        let response = response.and_then(reqwest::Response::error_for_status);
+        let response = response.map_err(|error| error_chain(&error))?;
+        response.json().await.map_err(|error| error_chain(&error))
     }
 
     /// Checks whether node `id` reports the cluster as healthy. The error lists the reasons.
@@ -173,19 +174,19 @@ impl Admin {
     }
 
     /// Returns the stopped replicas that node `id` reports, each as `topic-partition on node id: why`.
-    pub async fn broken(&self, id: u8) -> Vec<String> {
+    pub async fn stopped_replicas(&self, id: u8) -> Vec<String> {
         let health: Result<HealthView, String> = self.get(id, "/v1/cluster/health").await;
         health.map_or_else(|_| Vec::new(), |health| health.broken)
     }
 
     /// Checks whether node `id` reports that it is ready.
     pub async fn ready(&self, id: u8) -> Result<(), String> {
-        let answer = self.ask(Method::GET, id, "/readyz").send().await;
-        let answer = answer.map_err(|error| words(&error))?;
-        if answer.status().is_success() {
+        let response = self.request(Method::GET, id, "/readyz").send().await;
+        let response = response.map_err(|error| error_chain(&error))?;
+        if response.status().is_success() {
             return Ok(());
         }
-        Err(answer.text().await.unwrap_or_default())
+        Err(response.text().await.unwrap_or_default())
     }
 
     /// Returns the controller, as reported by the first node that knows it.
@@ -213,9 +214,9 @@ impl Admin {
 
     /// Returns a node's wall-clock time, taken from the `Date` header of its response.
     pub async fn date(&self, id: u8) -> Result<String, String> {
-        let answer = self.ask(Method::GET, id, "/livez").send().await;
-        let answer = answer.map_err(|error| words(&error))?;
-        let date = answer.headers().get("date").and_then(|date| date.to_str().ok());
+        let response = self.request(Method::GET, id, "/livez").send().await;
+        let response = response.map_err(|error| error_chain(&error))?;
+        let date = response.headers().get("date").and_then(|date| date.to_str().ok());
         date.map(str::to_owned).ok_or_else(|| "the response has no Date header".to_owned())
     }
 
@@ -228,9 +229,9 @@ impl Admin {
     ) -> Result<(), String> {
         let body = json!({"partitions": partitions, "replication_factor": replicas});
         let path = format!("/v1/topics/{topic}");
-        self.by_any(async |id| {
-            let answer = self.ask(Method::PUT, id, &path).json(&body).send().await;
-            accepted(answer, &[StatusCode::CREATED, StatusCode::OK]).await
+        self.try_each_node(async |id| {
+            let response = self.request(Method::PUT, id, &path).json(&body).send().await;
+            expect_status(response, &[StatusCode::CREATED, StatusCode::OK]).await
         })
         .await
     }
@@ -238,10 +239,10 @@ impl Admin {
     /// Increases a topic's partition count through the first node that accepts the request.
     pub async fn add_partitions(&self, topic: &str, partitions: u32) -> Result<(), String> {
         let path = format!("/v1/topics/{topic}");
-        self.by_any(async |id| {
-            let order = self.ask(Method::PATCH, id, &path);
-            let answer = order.json(&json!({"partitions": partitions})).send().await;
-            accepted(answer, &[StatusCode::OK]).await
+        self.try_each_node(async |id| {
+            let request = self.request(Method::PATCH, id, &path);
+            let response = request.json(&json!({"partitions": partitions})).send().await;
+            expect_status(response, &[StatusCode::OK]).await
         })
         .await
     }
@@ -253,7 +254,7 @@ impl Admin {
         partition: u32,
         replicas: &[u8],
     ) -> Result<(), String> {
-        self.order_moves(&json!({"partitions": [{
+        self.request_moves(&json!({"partitions": [{
             "topic": topic, "partition": partition, "replicas": replicas,
         }]}))
         .await
@@ -261,35 +262,35 @@ impl Admin {
 
     /// Starts moving all replicas off `node`.
     pub async fn move_away_from(&self, node: u8) -> Result<(), String> {
-        self.order_moves(&json!({"away_from": [node]})).await
+        self.request_moves(&json!({"away_from": [node]})).await
     }
 
     /// Starts changing the replication factor of every partition of a topic.
     pub async fn set_replicas(&self, topic: &str, replicas: usize) -> Result<(), String> {
-        self.order_moves(&json!({"topic": topic, "replication_factor": replicas})).await
+        self.request_moves(&json!({"topic": topic, "replication_factor": replicas})).await
     }
 
-    async fn order_moves(&self, body: &serde_json::Value) -> Result<(), String> {
-        self.by_any(async |id| {
-            let answer = self.ask(Method::POST, id, "/v1/moves").json(body).send().await;
-            accepted(answer, &[StatusCode::OK]).await
+    async fn request_moves(&self, body: &serde_json::Value) -> Result<(), String> {
+        self.try_each_node(async |id| {
+            let response = self.request(Method::POST, id, "/v1/moves").json(body).send().await;
+            expect_status(response, &[StatusCode::OK]).await
         })
         .await
     }
 
     /// Checks whether some node reports `broker` as a live member of the cluster.
     pub async fn has_joined(&self, broker: u8) -> Result<(), String> {
-        self.by_any(async |id| {
+        self.try_each_node(async |id| {
             let BrokersView { brokers } = self.get(id, "/v1/brokers").await?;
-            let is_there = brokers.iter().any(|view| view.id == broker && view.alive);
-            if is_there { Ok(()) } else { Err(format!("broker {broker} does not respond")) }
+            let is_alive = brokers.iter().any(|view| view.id == broker && view.alive);
+            if is_alive { Ok(()) } else { Err(format!("broker {broker} does not respond")) }
         })
         .await
     }
 
     /// Checks whether some node reports that no replica move is in progress.
-    pub async fn nothing_moves(&self) -> Result<(), String> {
-        self.by_any(async |id| {
+    pub async fn no_pending_moves(&self) -> Result<(), String> {
+        self.try_each_node(async |id| {
             let MovesView { moves } = self.get(id, "/v1/moves").await?;
             if moves.is_empty() { Ok(()) } else { Err(format!("{} moves pending", moves.len())) }
         })
@@ -299,7 +300,7 @@ impl Admin {
     /// Checks whether `node` can be stopped without loss of availability. The error lists the blockers.
     pub async fn safe_to_stop(&self, node: u8) -> Result<(), String> {
         let path = format!("/v1/brokers/{node}/safe-to-stop");
-        self.by_any(async |id| {
+        self.try_each_node(async |id| {
             let StopView { safe, in_the_way } = self.get(id, &path).await?;
             if safe { Ok(()) } else { Err(in_the_way.join("; ")) }
         })
@@ -309,10 +310,10 @@ impl Admin {
     /// Deletes a topic through the first node that accepts the request. Succeeds if the topic does not exist.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), String> {
         let path = format!("/v1/topics/{topic}");
-        let done =
+        let success =
             [StatusCode::OK, StatusCode::NO_CONTENT, StatusCode::ACCEPTED, StatusCode::NOT_FOUND];
-        self.by_any(async |id| {
-            accepted(self.ask(Method::DELETE, id, &path).send().await, &done).await
+        self.try_each_node(async |id| {
+            expect_status(self.request(Method::DELETE, id, &path).send().await, &success).await
         })
         .await
     }
@@ -327,55 +328,54 @@ impl Admin {
     pub async fn append_through(&self, id: u8, topic: &str) -> Result<(), (Option<u64>, String)> {
         let path =
             format!("/v1/topics/{topic}/partitions/0/records?timeout_ms={APPEND_TIMEOUT_MS}");
-        let record = self.ask(Method::POST, id, &path);
-        let record = record.json(&json!({"records": [{"value": "x"}]}));
-        let answer = record.send().await.map_err(|error| (None, words(&error)))?;
-        if answer.status().is_success() {
+        let request = self.request(Method::POST, id, &path);
+        let request = request.json(&json!({"records": [{"value": "x"}]}));
+        let response = request.send().await.map_err(|error| (None, error_chain(&error)))?;
+        if response.status().is_success() {
             return Ok(());
         }
-        let text = answer.text().await.unwrap_or_default();
+        let text = response.text().await.unwrap_or_default();
         let body: Option<serde_json::Value> = serde_json::from_str(&text).ok();
         Err((body.and_then(|body| body.get("error_code")?.as_u64()), text))
     }
 
-    async fn by_any(&self, ask: impl AsyncFn(u8) -> Result<(), String>) -> Result<(), String> {
-        let mut last = "there are no nodes".to_owned();
+    async fn try_each_node(
+        &self,
+        attempt: impl AsyncFn(u8) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut last_error = "there are no nodes".to_owned();
         for (id, _) in &self.addresses {
-            match ask(*id).await {
+            match attempt(*id).await {
                 Ok(()) => return Ok(()),
-                Err(why) => last = format!("n{id}: {why}"),
+                Err(reason) => last_error = format!("n{id}: {reason}"),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Returns the state of every partition of a topic.
     ///
     /// Queries all nodes concurrently. If they disagree about a leader, the report with the higher term wins.
-    pub async fn partitions(
-        &self,
-        topic: &str,
-        patience: Duration,
-    ) -> BTreeMap<Key, PartitionView> {
-        let mut asked = JoinSet::new();
+    pub async fn partitions(&self, topic: &str, timeout: Duration) -> BTreeMap<Key, PartitionView> {
+        let mut queries = JoinSet::new();
         for (id, _) in &self.addresses {
             let (admin, id, path) = (self.clone(), *id, format!("/v1/topics/{topic}"));
-            asked.spawn(async move { admin.get::<TopicView>(id, &path).await.ok() });
+            queries.spawn(async move { admin.get::<TopicView>(id, &path).await.ok() });
         }
         let mut partitions: BTreeMap<Key, PartitionView> = BTreeMap::new();
-        let mut deadline = Instant::now() + stretched(patience);
-        while let Ok(Some(told)) = timeout_at(deadline, asked.join_next()).await {
-            if matches!(told, Ok(Some(_))) {
+        let mut deadline = Instant::now() + scaled_by_load(timeout);
+        while let Ok(Some(result)) = timeout_at(deadline, queries.join_next()).await {
+            if matches!(result, Ok(Some(_))) {
                 // Once one node has responded, do not wait long for a node that hangs.
-                deadline = deadline.min(Instant::now() + stretched(OTHERS_PATIENCE));
+                deadline = deadline.min(Instant::now() + scaled_by_load(STRAGGLER_TIMEOUT));
             }
-            for view in told.ok().flatten().into_iter().flat_map(|topic| topic.partitions) {
+            for view in result.ok().flatten().into_iter().flat_map(|topic| topic.partitions) {
                 let key = Key(view.partition);
-                let newer = partitions.get(&key).is_none_or(|known| {
+                let is_newer = partitions.get(&key).is_none_or(|known| {
                     (known.leader_epoch, known.leader.is_some())
                         < (view.leader_epoch, view.leader.is_some())
                 });
-                if newer {
+                if is_newer {
                     partitions.insert(key, view);
                 }
             }
@@ -384,16 +384,40 @@ impl Admin {
     }
 }
 
-async fn accepted(
-    answer: reqwest::Result<reqwest::Response>,
-    good: &[StatusCode],
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Admin {
+    #[deprecated(note = "renamed to `execute`")]
+    pub async fn order(
+        &self,
+        method: Method,
+        path: &str,
+        body: &serde_json::Value,
+    ) -> Result<(), String> {
+        self.execute(method, path, body).await
+    }
+
+    #[deprecated(note = "renamed to `stopped_replicas`")]
+    pub async fn broken(&self, id: u8) -> Vec<String> {
+        self.stopped_replicas(id).await
+    }
+
+    #[deprecated(note = "renamed to `no_pending_moves`")]
+    pub async fn nothing_moves(&self) -> Result<(), String> {
+        self.no_pending_moves().await
+    }
+}
+
+async fn expect_status(
+    response: reqwest::Result<reqwest::Response>,
+    expected: &[StatusCode],
 ) -> Result<(), String> {
-    let answer = answer.map_err(|error| words(&error))?;
-    let status = answer.status();
-    if good.contains(&status) {
+    let response = response.map_err(|error| error_chain(&error))?;
+    let status = response.status();
+    if expected.contains(&status) {
         return Ok(());
     }
-    Err(format!("{status}: {}", answer.text().await.unwrap_or_default()))
+    Err(format!("{status}: {}", response.text().await.unwrap_or_default()))
 }
 
 /// Returns the URL scheme for `security`: `https` if it has a CA certificate, otherwise `http`.
@@ -402,7 +426,7 @@ pub(crate) fn scheme(security: &Security) -> &'static str {
 }
 
 /// Formats an error with its chain of sources.
-pub(crate) fn words(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 pub use admin::{Admin, PartitionView};
-pub(crate) use admin::{scheme, words};
+pub(crate) use admin::{error_chain, scheme};
 
 use crate::environment::{
-    Environment, GUEST_FIRST, Host, Janitor, Launch, Life, Links, Server, Site,
+    Environment, GUEST_FIRST, Host, Janitor, Launch, Links, ProcessState, Server, Site,
 };
 use crate::history::{Header, Key, Leadership, Partition};
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 use ::client::Security;
 
 /// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.
@@ -27,15 +27,15 @@ pub(crate) const CLUSTER_SECRET: &str = "the secret of a cluster under test";
 /// The name of the file that holds the cluster secret, next to a node's data directory.
 const SECRET_FILE: &str = "secret";
 /// The timeout for a graceful shutdown.
-const END_PATIENCE: Duration = Duration::from_mins(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// The number of final log lines to report for a node that has exited.
-const LAST_LINES: usize = 10;
+const LOG_TAIL_LINES: usize = 10;
 /// The timeout for querying partition state. It allows for a broker waiting two seconds for unresponsive peers.
-const VIEW_PATIENCE: Duration = Duration::from_secs(4);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The server under test and its configuration.
 #[derive(Clone, Debug)]
-pub struct Product {
+pub struct ServerUnderTest {
     /// The server's binary.
     pub binary: PathBuf,
     /// The storage engine.
@@ -66,13 +66,13 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// The slot for guests: temporary nodes that a fault adds to the cluster, one at a time.
     guest: Node,
-    guests: AtomicU8,
+    guest_count: AtomicU8,
     /// The network links between all hosts.
     pub links: Arc<Links>,
     /// The admin client that observes the cluster.
     pub admin: Admin,
     /// The server that its nodes run.
-    pub product: Product,
+    pub product: ServerUnderTest,
     /// Releases all resources when the run ends.
     pub janitor: Arc<Janitor>,
     /// The client credentials and trusted CA. Empty for an unsecured cluster.
@@ -81,7 +81,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Sets up a cluster in `environment` without starting its nodes.
-    pub fn prepare(environment: &mut Environment, product: Product) -> io::Result<Self> {
+    pub fn prepare(environment: &mut Environment, product: ServerUnderTest) -> io::Result<Self> {
         let source = environment.source(Host::Admin);
         let sites = std::mem::take(&mut environment.sites);
         let guest = environment.guest.take().ok_or_else(|| {
@@ -102,11 +102,11 @@ impl Cluster {
             .collect();
         let addresses = nodes.iter().map(|node| (node.site.id, node.site.admin)).collect();
         let security =
-            if product.is_closed { close(&product, &nodes)? } else { Security::default() };
+            if product.is_closed { init_security(&product, &nodes)? } else { Security::default() };
         Ok(Self {
             nodes,
             guest,
-            guests: AtomicU8::new(0),
+            guest_count: AtomicU8::new(0),
             links: Arc::clone(&environment.links),
             admin: Admin::new(addresses, source, &security)?,
             security,
@@ -118,7 +118,7 @@ impl Cluster {
     /// Returns an admin client that authenticates as `user`, or an anonymous one for `None`.
     pub fn as_user(&self, user: Option<(&str, &str)>) -> io::Result<Admin> {
         let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
-        self.admin.with(&Security { user, ..self.security.clone() })
+        self.admin.with_security(&Security { user, ..self.security.clone() })
     }
 
     /// Returns the number of node failures that the cluster tolerates.
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Allocates a new id for a guest node. Returns `None` when the ids are exhausted.
     pub fn next_guest(&self) -> Option<u8> {
-        GUEST_FIRST.checked_add(self.guests.fetch_add(1, Ordering::Relaxed))
+        GUEST_FIRST.checked_add(self.guest_count.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Returns the node with this id, or the guest slot for a guest id.
@@ -156,41 +156,45 @@ impl Cluster {
     pub fn describe(&self, header: &mut Header) {
         header.nodes = self.nodes.iter().map(|node| name_of(node.site.id)).collect();
         let topic = &self.product.topic;
-        let place = |key: Key| Partition { topic: topic.clone(), partition: key.0 };
-        header.keys = self.keys().map(|key| (key, place(key))).collect();
+        let partition = |key: Key| Partition { topic: topic.clone(), partition: key.0 };
+        header.keys = self.keys().map(|key| (key, partition(key))).collect();
         header.environment.insert("engine".to_owned(), self.product.engine.clone());
         let binary = self.product.binary.display().to_string();
         header.environment.insert("binary".to_owned(), binary);
     }
 
-    fn launch(&self, node: &Node, id: u8) -> Launch {
+    fn launch_spec(&self, node: &Node, id: u8) -> Launch {
         let site = &node.site;
         let mut arguments: Vec<String> =
             ["server", "--exit-with-parent", "--insecure"].map(String::from).into();
-        let mut say = |flag: &str, value: String| arguments.extend([format!("--{flag}"), value]);
-        say("node-id", id.to_string());
-        say("data", site.data.display().to_string());
-        say("http", site.http_bind.to_string());
-        say("peer", site.peer_bind.to_string());
-        say("kafka", site.kafka_bind.to_string());
-        say("advertise-http", site.http.to_string());
-        say("advertise-kafka", site.kafka.to_string());
-        say("advertise-peer", site.peer.to_string());
+        let mut push_flag =
+            |flag: &str, value: String| arguments.extend([format!("--{flag}"), value]);
+        push_flag("node-id", id.to_string());
+        push_flag("data", site.data.display().to_string());
+        push_flag("http", site.http_bind.to_string());
+        push_flag("peer", site.peer_bind.to_string());
+        push_flag("kafka", site.kafka_bind.to_string());
+        push_flag("advertise-http", site.http.to_string());
+        push_flag("advertise-kafka", site.kafka.to_string());
+        push_flag("advertise-peer", site.peer.to_string());
         if id >= GUEST_FIRST {
             let peers = self.nodes.iter().map(|other| other.site.peer.to_string());
-            say("join", peers.collect::<Vec<_>>().join(","));
+            push_flag("join", peers.collect::<Vec<_>>().join(","));
         } else {
-            let all =
+            let members =
                 self.nodes.iter().map(|other| format!("{}={}", other.site.id, other.site.peer));
-            say("initial", all.collect::<Vec<_>>().join(","));
+            push_flag("initial", members.collect::<Vec<_>>().join(","));
         }
-        say("engine", self.product.engine.clone());
+        push_flag("engine", self.product.engine.clone());
         // Disable automatic balancing, so that only faults move replicas.
-        say("balance-every-ms", "0".to_owned());
-        say("cluster-secret-file", site.data.with_file_name(SECRET_FILE).display().to_string());
+        push_flag("balance-every-ms", "0".to_owned());
+        push_flag(
+            "cluster-secret-file",
+            site.data.with_file_name(SECRET_FILE).display().to_string(),
+        );
         if self.product.is_closed {
-            let folder = security_folder(site).join(format!("node-{}", site.id));
-            arguments.extend(["--secure".to_owned(), folder.display().to_string()]);
+            let dir = security_dir(site).join(format!("node-{}", site.id));
+            arguments.extend(["--secure".to_owned(), dir.display().to_string()]);
         }
         arguments.extend(self.product.flags.iter().cloned());
         let variables = node.variables.lock();
@@ -205,8 +209,8 @@ impl Cluster {
 
     /// Sets a node's environment variables. They take effect at its next start.
     pub fn set_variables(&self, id: u8, variables: Vec<(String, String)>) {
-        let of_node = &self.node(id).variables;
-        *of_node.lock() = variables;
+        let slot = &self.node(id).variables;
+        *slot.lock() = variables;
     }
 
     /// Starts a node with its existing data.
@@ -214,7 +218,7 @@ impl Cluster {
         let node = self.node(id);
         fs::create_dir_all(&node.site.data)?;
         fs::write(node.site.data.with_file_name(SECRET_FILE), CLUSTER_SECRET)?;
-        let launch = self.launch(node, id);
+        let launch = self.launch_spec(node, id);
         node.server.lock().await.start(&launch)
     }
 
@@ -235,7 +239,7 @@ impl Cluster {
 
     /// Shuts a node down gracefully with SIGTERM. Fails unless it exits successfully.
     pub async fn terminate(&self, id: u8) -> io::Result<()> {
-        let status = self.node(id).server.lock().await.terminate(END_PATIENCE).await?;
+        let status = self.node(id).server.lock().await.terminate(SHUTDOWN_TIMEOUT).await?;
         if status.success() {
             return Ok(());
         }
@@ -243,13 +247,13 @@ impl Cluster {
     }
 
     /// Waits for a node to exit on its own, and returns whether it did so before the timeout.
-    pub async fn ends_within(&self, id: u8, patience: Duration) -> bool {
-        self.node(id).server.lock().await.until_ended(patience).await.is_ok()
+    pub async fn exits_within(&self, id: u8, timeout: Duration) -> bool {
+        self.node(id).server.lock().await.wait_exit(timeout).await.is_ok()
     }
 
     /// Returns the state of a node's process.
-    pub async fn life(&self, id: u8) -> Life {
-        self.node(id).server.lock().await.life().unwrap_or(Life::None)
+    pub async fn process_state(&self, id: u8) -> ProcessState {
+        self.node(id).server.lock().await.state().unwrap_or(ProcessState::None)
     }
 
     /// Returns a node's process id. Fails if it is not running.
@@ -259,31 +263,33 @@ impl Cluster {
     }
 
     /// Starts all nodes, waits until the cluster is healthy, and creates the topic.
-    pub async fn found(&self, patience: Duration) -> io::Result<()> {
+    pub async fn bootstrap(&self, timeout: Duration) -> io::Result<()> {
         for id in self.ids() {
             self.start(id).await?;
         }
-        let mut patience = Patience::of(patience);
-        self.until_healthy(&mut patience).await?;
+        let mut timeout = ScaledDeadline::after(timeout);
+        self.wait_healthy(&mut timeout).await?;
         let replicas = self.nodes.len().min(if self.nodes.len() >= 5 { 5 } else { 3 });
-        let made = patience.until(async || {
+        let created = timeout.until(async || {
             self.admin.create_topic(&self.product.topic, self.product.partitions, replicas).await
         });
-        made.await.map_err(|why| io::Error::other(format!("cannot create the topic: {why}")))?;
-        self.until_in_sync(&mut patience).await
+        created
+            .await
+            .map_err(|reason| io::Error::other(format!("cannot create the topic: {reason}")))?;
+        self.wait_in_sync(&mut timeout).await
     }
 
     /// Waits until every node reports the cluster as healthy.
     ///
     /// Fails immediately if a node has exited, because nothing would restart it. The error includes the end of its log.
-    pub async fn until_healthy(&self, patience: &mut Patience) -> io::Result<()> {
+    pub async fn wait_healthy(&self, deadline: &mut ScaledDeadline) -> io::Result<()> {
         for id in self.ids() {
-            let healthy = patience.until(async || match self.first_ended().await {
-                Some(why) => Ok(Err(why)),
+            let healthy = deadline.until(async || match self.first_exited().await {
+                Some(reason) => Ok(Err(reason)),
                 None => self.admin.healthy(id).await.map(Ok),
             });
-            let healthy = healthy.await.map_err(|why| {
-                io::Error::other(format!("{} is not healthy: {why}", name_of(id)))
+            let healthy = healthy.await.map_err(|reason| {
+                io::Error::other(format!("{} is not healthy: {reason}", name_of(id)))
             })?;
             healthy.map_err(io::Error::other)?;
         }
@@ -291,36 +297,39 @@ impl Cluster {
     }
 
     /// Describes the first node that is not running: its exit status and the last lines of its log.
-    async fn first_ended(&self) -> Option<String> {
+    async fn first_exited(&self) -> Option<String> {
         for id in self.ids() {
-            let how = match self.life(id).await {
-                Life::Runs | Life::Paused => continue,
-                Life::Ended(status) => format!("exited with {status}"),
-                Life::None => "has exited".to_owned(),
+            let state = match self.process_state(id).await {
+                ProcessState::Runs | ProcessState::Paused => continue,
+                ProcessState::Ended(status) => format!("exited with {status}"),
+                ProcessState::None => "has exited".to_owned(),
             };
             let text = self.log_text(id);
             let lines: Vec<&str> = text.lines().collect();
-            let last = lines.get(lines.len().saturating_sub(LAST_LINES)..).unwrap_or_default();
-            return Some(format!("{} {how}; last log lines:\n{}", name_of(id), last.join("\n")));
+            let tail = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
+            return Some(format!("{} {state}; last log lines:\n{}", name_of(id), tail.join("\n")));
         }
         None
     }
 
     /// Waits until every replica of every partition is in sync.
-    pub async fn until_in_sync(&self, patience: &mut Patience) -> io::Result<()> {
-        let in_sync = patience.until(async || {
+    pub async fn wait_in_sync(&self, deadline: &mut ScaledDeadline) -> io::Result<()> {
+        let in_sync = deadline.until(async || {
             let partitions = self.view().await;
-            let whole = |view: &PartitionView| {
+            let is_in_sync = |view: &PartitionView| {
                 view.leader.is_some() && view.in_sync.len() == view.replicas.len()
             };
-            let lacking: Vec<u32> =
-                partitions.iter().filter(|(_, view)| !whole(view)).map(|(key, _)| key.0).collect();
-            if partitions.len() == self.keys().count() && lacking.is_empty() {
+            let lagging: Vec<u32> = partitions
+                .iter()
+                .filter(|(_, view)| !is_in_sync(view))
+                .map(|(key, _)| key.0)
+                .collect();
+            if partitions.len() == self.keys().count() && lagging.is_empty() {
                 return Ok(());
             }
-            Err(format!("partitions {lacking:?} of {} are not in sync", partitions.len()))
+            Err(format!("partitions {lagging:?} of {} are not in sync", partitions.len()))
         });
-        in_sync.await.map_err(|why| io::Error::other(format!("not in sync: {why}")))
+        in_sync.await.map_err(|reason| io::Error::other(format!("not in sync: {reason}")))
     }
 
     /// Returns the state of every partition of the workload's topic, preferring reports with the highest term.
@@ -330,16 +339,16 @@ impl Cluster {
 
     /// Returns the state of every partition of `topic`, preferring reports with the highest term.
     pub async fn view_of(&self, topic: &str) -> BTreeMap<Key, PartitionView> {
-        self.admin.partitions(topic, VIEW_PATIENCE).await
+        self.admin.partitions(topic, VIEW_TIMEOUT).await
     }
 
     /// Returns the leader and term of each partition.
     pub async fn leaders(&self) -> BTreeMap<Key, Leadership> {
-        let seen = self.view().await.into_iter().filter_map(|(key, view)| {
+        let leaders = self.view().await.into_iter().filter_map(|(key, view)| {
             let term = view.leader_epoch?;
             Some((key, Leadership { leader: view.leader.map(name_of_u64), term }))
         });
-        seen.collect()
+        leaders.collect()
     }
 
     /// Returns a partition's leader and term.
@@ -356,6 +365,35 @@ impl Cluster {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Cluster {
+    #[deprecated(note = "renamed to `exits_within`")]
+    pub async fn ends_within(&self, id: u8, timeout: Duration) -> bool {
+        self.exits_within(id, timeout).await
+    }
+
+    #[deprecated(note = "renamed to `process_state`")]
+    pub async fn life(&self, id: u8) -> ProcessState {
+        self.process_state(id).await
+    }
+
+    #[deprecated(note = "renamed to `bootstrap`")]
+    pub async fn found(&self, timeout: Duration) -> io::Result<()> {
+        self.bootstrap(timeout).await
+    }
+
+    #[deprecated(note = "renamed to `wait_healthy`")]
+    pub async fn until_healthy(&self, deadline: &mut ScaledDeadline) -> io::Result<()> {
+        self.wait_healthy(deadline).await
+    }
+
+    #[deprecated(note = "renamed to `wait_in_sync`")]
+    pub async fn until_in_sync(&self, deadline: &mut ScaledDeadline) -> io::Result<()> {
+        self.wait_in_sync(deadline).await
+    }
+}
+
 /// Returns the name that histories use for a node.
 pub fn name_of(id: u8) -> String {
     Host::Node(id).to_string()
@@ -366,29 +404,33 @@ fn name_of_u64(id: u64) -> String {
 }
 
 /// Returns the cluster's certificate directory. It is next to the node logs, under a name that no real cluster uses.
-pub(crate) fn security_folder(site: &Site) -> PathBuf {
+pub(crate) fn security_dir(site: &Site) -> PathBuf {
     site.log.with_file_name("jepsen-certificates")
 }
 
 /// Runs `ottla security init` to create the node certificates and the first administrator.
-fn close(product: &Product, nodes: &[Node]) -> io::Result<Security> {
-    let folder = nodes.first().map(|node| security_folder(&node.site)).unwrap_or_default();
+fn init_security(product: &ServerUnderTest, nodes: &[Node]) -> io::Result<Security> {
+    let dir = nodes.first().map(|node| security_dir(&node.site)).unwrap_or_default();
     // Remove the certificates of an earlier run in this directory; its other files are overwritten too.
-    if folder.exists() {
-        fs::remove_dir_all(&folder)?;
+    if dir.exists() {
+        fs::remove_dir_all(&dir)?;
     }
     let mut command = std::process::Command::new(&product.binary);
-    command.args(["--quiet", "security", "init"]).arg(&folder);
+    command.args(["--quiet", "security", "init"]).arg(&dir);
     for Node { site, .. } in nodes {
         let hosts = format!("{}+{}", site.http.ip(), site.admin.ip());
         command.args(["--node".to_owned(), format!("{}={hosts}", site.id)]);
     }
     let output = command.output()?;
     if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(io::Error::other(format!("cannot create certificates: {why}")));
+        let reason = String::from_utf8_lossy(&output.stderr).into_owned();
+        return Err(io::Error::other(format!("cannot create certificates: {reason}")));
     }
-    let user = fs::read_to_string(folder.join("admin.password"))?;
-    let authority = Some(fs::read(folder.join("ca.crt"))?);
-    Ok(Security { authority, user: Security::user_of(&user), certificate: None })
+    let user = fs::read_to_string(dir.join("admin.password"))?;
+    let authority = Some(fs::read(dir.join("ca.crt"))?);
+    Ok(Security { authority, user: Security::parse_credentials(&user), certificate: None })
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::ServerUnderTest as Product;

@@ -10,10 +10,10 @@ use std::time::Instant;
 use jepsen::check::{Summary, Verdict};
 use jepsen::history::{Reader, Writer, edn};
 use jepsen::index::Index;
-use jepsen::model::{self, Shape, Workload};
+use jepsen::model::{self, ModelConfig, Workload};
 use jepsen::report::{Excerpt, Failover, Failovers, Report, failovers};
 
-use super::{UNKNOWN, failed, say};
+use super::{EXIT_UNKNOWN, print_line, report_failure};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -61,7 +61,7 @@ pub(crate) struct ImagineArguments {
     #[arg(long, default_value_t = 10_000)]
     operations: u64,
     /// The workload: log, idempotent, group or compacted
-    #[arg(long, default_value = "log", value_parser = workload)]
+    #[arg(long, default_value = "log", value_parser = parse_workload)]
     workload: Workload,
     /// The number of operations between faults; 0 disables faults
     #[arg(long, default_value_t = 2_000)]
@@ -71,8 +71,8 @@ pub(crate) struct ImagineArguments {
     mutation: Option<usize>,
 }
 
-fn workload(word: &str) -> Result<Workload, String> {
-    match word {
+fn parse_workload(name: &str) -> Result<Workload, String> {
+    match name {
         "log" => Ok(Workload::Log),
         "idempotent" => Ok(Workload::Idempotent),
         "group" => Ok(Workload::Group),
@@ -90,11 +90,11 @@ pub(crate) struct CheckOutcome {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    match judge(arguments).map(|judged| judged.summary.verdict) {
+    match check_history(arguments).map(|outcome| outcome.summary.verdict) {
         Ok(Verdict::Valid) => ExitCode::SUCCESS,
         Ok(Verdict::Invalid) => ExitCode::FAILURE,
-        Ok(Verdict::Unknown) => ExitCode::from(UNKNOWN),
-        Err(error) => failed(error),
+        Ok(Verdict::Unknown) => ExitCode::from(EXIT_UNKNOWN),
+        Err(error) => report_failure(error),
     }
 }
 
@@ -106,7 +106,7 @@ fn open(history: &Path) -> Result<Reader<BufReader<File>>, Box<dyn Error>> {
 
 impl Arguments {
     /// Returns the arguments for checking a run's history, with the reports written next to it.
-    pub(crate) fn of_run(history: &Path) -> Self {
+    pub(crate) fn for_run(history: &Path) -> Self {
         Self {
             history: history.to_owned(),
             format: Format::Text,
@@ -124,88 +124,94 @@ impl Arguments {
     }
 }
 
-pub(crate) fn judge(arguments: &Arguments) -> Result<CheckOutcome, Box<dyn Error>> {
-    let began = Instant::now();
+pub(crate) fn check_history(arguments: &Arguments) -> Result<CheckOutcome, Box<dyn Error>> {
+    let started = Instant::now();
     let index = Index::read(open(&arguments.history)?)
         .map_err(|error| format!("{}: {error}", arguments.history.display()))?;
     let summary = jepsen::check::check(&index);
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     // Read the history again for the events around each anomaly, which the index does not retain.
     let excerpt = Excerpt::read(&summary, open(&arguments.history)?)?;
     let report = Report { index: &index, summary: &summary, excerpt: &excerpt };
     match arguments.format {
-        Format::Text => tell(&index, &summary),
-        Format::Json => say(report.json()?),
+        Format::Text => print_summary(&index, &summary),
+        Format::Json => print_line(report.json()?),
     }
     if arguments.measure {
         let operations = index.ops.len();
-        let peak = peak_bytes().map_or("unknown".to_owned(), |kib| format!("{} MiB", kib / 1024));
-        say(format_args!("{operations} operations in {seconds:.2} s, peak memory {peak}"));
+        let peak = peak_rss_kib().map_or("unknown".to_owned(), |kib| format!("{} MiB", kib / 1024));
+        print_line(format_args!("{operations} operations in {seconds:.2} s, peak memory {peak}"));
     }
-    if let Some(to) = &arguments.edn {
-        let to = BufWriter::new(File::create(to)?);
-        edn::export(open(&arguments.history)?, &summary.original_names(), to)?;
+    if let Some(output) = &arguments.edn {
+        let output = BufWriter::new(File::create(output)?);
+        edn::export(open(&arguments.history)?, &summary.original_names(), output)?;
     }
-    if let Some(to) = &arguments.html {
-        std::fs::write(to, report.html())?;
+    if let Some(output) = &arguments.html {
+        std::fs::write(output, report.html())?;
     }
-    if let Some(to) = &arguments.json {
-        std::fs::write(to, report.json()?)?;
+    if let Some(output) = &arguments.json {
+        std::fs::write(output, report.json()?)?;
     }
-    if let Some(to) = &arguments.junit {
-        std::fs::write(to, report.junit())?;
+    if let Some(output) = &arguments.junit {
+        std::fs::write(output, report.junit())?;
     }
     Ok(CheckOutcome { failovers: failovers(&index), summary })
 }
 
-fn tell(index: &Index, summary: &Summary) {
+fn print_summary(index: &Index, summary: &Summary) {
     let header = &index.header;
-    say(format_args!("{}: {} events, {:.1} s", summary.verdict, summary.events, summary.seconds));
-    say(format_args!("acknowledged {}, lost {}", summary.acknowledged, summary.lost));
+    print_line(format_args!(
+        "{}: {} events, {:.1} s",
+        summary.verdict, summary.events, summary.seconds
+    ));
+    print_line(format_args!("acknowledged {}, lost {}", summary.acknowledged, summary.lost));
     if summary.fenced > 0 {
-        say(format_args!("  {} writes with a stale producer epoch were fenced", summary.fenced));
+        print_line(format_args!(
+            "  {} writes with a stale producer epoch were fenced",
+            summary.fenced
+        ));
     }
     if summary.compacted_away > 0 {
-        say(format_args!("  {} records were removed by compaction", summary.compacted_away));
+        print_line(format_args!("  {} records were removed by compaction", summary.compacted_away));
     }
     for reason in &summary.reasons {
-        say(format_args!("  inconclusive: {reason}"));
+        print_line(format_args!("  inconclusive: {reason}"));
     }
     for (name, coverage) in &summary.faults {
         let (injected, effective) = (coverage.injected, coverage.effective);
-        say(format_args!("  fault {name}: {injected} injected, {effective} effective"));
+        print_line(format_args!("  fault {name}: {injected} injected, {effective} effective"));
     }
     for (name, waits) in &Failovers::of(index).by_fault {
-        say(format_args!("  failover after {name}: {waits}"));
+        print_line(format_args!("  failover after {name}: {waits}"));
     }
     for (name, count) in &summary.allowed {
-        say(format_args!("  allowed {name}: {count}"));
+        print_line(format_args!("  allowed {name}: {count}"));
     }
     for (name, count) in &summary.anomalies {
-        say(format_args!("  {name}: {count} ({})", name.meaning()));
+        print_line(format_args!("  {name}: {count} ({})", name.meaning()));
         for anomaly in summary.shown.iter().filter(|anomaly| anomaly.name == *name).take(3) {
             let key = anomaly.key.map_or_else(String::new, |key| header.name_of(key) + ": ");
-            say(format_args!("    {key}{} (events {:?})", anomaly.what, anomaly.events));
+            print_line(format_args!("    {key}{} (events {:?})", anomaly.what, anomaly.events));
         }
     }
 }
 
 /// Returns the peak resident memory of this process, in KiB.
-fn peak_bytes() -> Option<u64> {
+fn peak_rss_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
 pub(crate) fn imagine(arguments: &ImagineArguments) -> ExitCode {
-    match write(arguments) {
+    match write_history(arguments) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => failed(error),
+        Err(error) => report_failure(error),
     }
 }
 
-fn write(arguments: &ImagineArguments) -> Result<(), Box<dyn Error>> {
-    let shape = Shape {
+fn write_history(arguments: &ImagineArguments) -> Result<(), Box<dyn Error>> {
+    let shape = ModelConfig {
         seed: arguments.seed,
         operations: arguments.operations,
         keys: 6,
@@ -225,7 +231,7 @@ fn write(arguments: &ImagineArguments) -> Result<(), Box<dyn Error>> {
                 format!("mutation does not apply to this history: {}", mutation.what).into()
             );
         }
-        say(format_args!("{}: expected anomaly {}", mutation.what, mutation.name));
+        print_line(format_args!("{}: expected anomaly {}", mutation.what, mutation.name));
         events.iter_mut().try_for_each(|event| writer.append(event))?;
     } else {
         model::run(&shape, &mut |mut event| {

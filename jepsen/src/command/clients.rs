@@ -9,8 +9,8 @@ use jepsen::clients::{self, ClientProgram, Report};
 use jepsen::environment::Kind as EnvironmentKind;
 use jepsen::run::Profile;
 
-use super::run::{CommonArguments, ground};
-use super::{UNKNOWN, failed, say};
+use super::run::{CommonArguments, parse_environment};
+use super::{EXIT_UNKNOWN, print_line, report_failure};
 
 /// The arguments of `jepsen clients`.
 #[derive(Debug, clap::Args)]
@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Where the cluster runs: `namespaces` or `loopback` [default: namespaces, if possible]
-    #[arg(long, value_parser = ground)]
+    #[arg(long, value_parser = parse_environment)]
     environment: Option<EnvironmentKind>,
     /// The server binary [default: built with cargo]
     #[arg(long, value_name = "PATH")]
@@ -39,25 +39,35 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
     let dir = arguments.dir.clone();
     let report = match run_clients(arguments) {
         Ok(report) => report,
-        Err(error) => return failed(error),
+        Err(error) => return report_failure(error),
     };
-    report.summary.iter().for_each(say);
-    report.violations.iter().for_each(|violation| say(format_args!("violation: {violation}")));
-    report.ineffective.iter().for_each(|fault| say(format_args!("no effect: {fault}")));
+    report.summary.iter().for_each(print_line);
+    report
+        .violations
+        .iter()
+        .for_each(|violation| print_line(format_args!("violation: {violation}")));
+    report.ineffective.iter().for_each(|fault| print_line(format_args!("no effect: {fault}")));
     let (verdict, code) = match (report.violations.is_empty(), report.ineffective.is_empty()) {
         (false, _) => ("invalid", ExitCode::FAILURE),
-        (true, false) => ("unknown", ExitCode::from(UNKNOWN)),
+        (true, false) => ("unknown", ExitCode::from(EXIT_UNKNOWN)),
         (true, true) => ("valid", ExitCode::SUCCESS),
     };
-    say(format_args!("{verdict}; logs: {}", dir.display()));
+    print_line(format_args!("{verdict}; logs: {}", dir.display()));
     code
 }
 
 fn run_clients(arguments: Arguments) -> io::Result<Report> {
     let Arguments { programs, profile, seed, environment, binary, dir } = arguments;
-    let common = CommonArguments::of_clients(environment, binary, dir);
-    let possible = common.possible()?;
-    let schedule = clients::schedule(profile, seed, &possible.kinds);
-    say(format_args!("seed {seed}, {} faults on {}", schedule.strikes.len(), possible.ground));
-    clients::run(&common.settings(possible.ground, seed, Duration::ZERO, schedule)?, &programs)
+    let common = CommonArguments::for_clients(environment, binary, dir);
+    let supported = common.supported_faults()?;
+    let schedule = clients::schedule(profile, seed, &supported.kinds);
+    print_line(format_args!(
+        "seed {seed}, {} faults on {}",
+        schedule.strikes.len(),
+        supported.environment
+    ));
+    clients::run(
+        &common.settings(supported.environment, seed, Duration::ZERO, schedule)?,
+        &programs,
+    )
 }

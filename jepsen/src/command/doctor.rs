@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use jepsen::doctor::Findings;
 use jepsen::fault::Kind;
 
-use super::{failed, say};
+use super::{print_line, report_failure};
 
 /// The arguments of `jepsen doctor`.
 #[derive(Debug, clap::Args)]
@@ -18,16 +18,16 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    match look(arguments) {
+    match probe(arguments) {
         Ok(findings) => {
-            tell(&findings);
+            print_findings(&findings);
             ExitCode::SUCCESS
         }
-        Err(error) => failed(error),
+        Err(error) => report_failure(error),
     }
 }
 
-fn look(arguments: &Arguments) -> io::Result<Findings> {
+fn probe(arguments: &Arguments) -> io::Result<Findings> {
     let name = format!("jepsen-doctor-{}", std::process::id());
     let dir = arguments.dir.clone().unwrap_or_else(std::env::temp_dir).join(name);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -36,20 +36,20 @@ fn look(arguments: &Arguments) -> io::Result<Findings> {
     findings
 }
 
-fn tell(findings: &Findings) {
+fn print_findings(findings: &Findings) {
     for finding in &findings.all {
         match &finding.missing {
-            None => say(format_args!("  yes  {}", finding.need.name())),
-            Some(why) => say(format_args!("  no   {}: {why}", finding.need.name())),
+            None => print_line(format_args!("  yes  {}", finding.need.name())),
+            Some(reason) => print_line(format_args!("  no   {}: {reason}", finding.need.name())),
         }
     }
-    say(format_args!("environment: {}", findings.best()));
+    print_line(format_args!("environment: {}", findings.best()));
     for kind in Kind::ALL {
         let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
-        let lacks = kind.needs().iter().any(|need| findings.missing(*need).is_some());
-        let can = if lacks { "no " } else { "yes" };
+        let is_missing = kind.needs().iter().any(|need| findings.missing(*need).is_some());
+        let label = if is_missing { "no " } else { "yes" };
         let needs =
             if needs.is_empty() { String::new() } else { format!("needs {}", needs.join(", ")) };
-        say(format_args!("  {can}  {:<22} {:<10} {needs}", kind.name(), kind.class()));
+        print_line(format_args!("  {label}  {:<22} {:<10} {needs}", kind.name(), kind.class()));
     }
 }

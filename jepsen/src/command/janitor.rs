@@ -3,14 +3,14 @@
 use std::io;
 use std::process::ExitCode;
 
-use jepsen::environment::janitor::work;
+use jepsen::environment::janitor::run_janitor;
 
-use super::say;
+use super::print_line;
 
 pub(crate) fn run() -> ExitCode {
-    let left = work(io::stdin().lock());
-    for line in &left {
-        say(line);
+    let failures = run_janitor(io::stdin().lock());
+    for line in &failures {
+        print_line(line);
     }
-    if left.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -14,17 +14,17 @@ use std::io::{self, Write};
 use std::process::{Command, ExitCode};
 
 /// The exit code for an inconclusive result, including a failure of the harness itself.
-const UNKNOWN: u8 = 2;
+const EXIT_UNKNOWN: u8 = 2;
 
 /// Prints a line to standard output, ignoring errors such as a closed pipe.
-fn say(line: impl Display) {
+fn print_line(line: impl Display) {
     drop(writeln!(io::stdout(), "{line}"));
 }
 
 /// Reports a failure of the harness and returns the exit code for it.
-fn failed(error: impl Display) -> ExitCode {
+fn report_failure(error: impl Display) -> ExitCode {
     drop(writeln!(io::stderr(), "jepsen: {error}"));
-    ExitCode::from(UNKNOWN)
+    ExitCode::from(EXIT_UNKNOWN)
 }
 
 /// Prepares a cargo subcommand that uses the same build profile as this program.

@@ -8,15 +8,15 @@ use std::time::Duration;
 use rand::RngExt;
 
 use jepsen::check::Verdict;
-use jepsen::doctor::{Findings, Need};
+use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment::Kind as Ground;
 use jepsen::fault::Kind;
-use jepsen::run::{Ended, Profile, SCENARIOS, Scenario, Schedule, Settings, run};
+use jepsen::run::{Profile, RunOutcome, SCENARIOS, Scenario, Schedule, Settings, run};
 
 use jepsen::soak::Plan;
 use jepsen::workload::Workload;
 
-use super::{UNKNOWN, build_server, check, failed, say};
+use super::{EXIT_UNKNOWN, build_server, check, print_line, report_failure};
 
 /// The arguments shared by `run`, `replay` and `scenario`.
 #[derive(Debug, clap::Args)]
@@ -25,7 +25,7 @@ pub(crate) struct CommonArguments {
     #[arg(long)]
     seed: Option<u64>,
     /// The minimum load duration in seconds (`150` or `150s`); the run continues until it has enough coverage
-    #[arg(long, value_parser = seconds)]
+    #[arg(long, value_parser = parse_seconds)]
     time: Option<Duration>,
     /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -37,7 +37,7 @@ pub(crate) struct CommonArguments {
     #[arg(long, default_value = "segment", value_parser = ["segment", "sled"])]
     engine: String,
     /// Where the cluster runs: `namespaces` or `loopback`; by default namespaces, if this machine supports them
-    #[arg(long, value_parser = ground)]
+    #[arg(long, value_parser = parse_environment)]
     environment: Option<Ground>,
     /// The server binary; by default it is built with cargo
     #[arg(long, value_name = "PATH")]
@@ -95,7 +95,7 @@ pub(crate) struct ScenarioArguments {
     name: Option<String>,
 }
 
-pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
     let number = text.strip_suffix('s').unwrap_or(text);
     number
         .parse()
@@ -103,7 +103,7 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .map_err(|error| format!("{text:?} is not a number of seconds: {error}"))
 }
 
-pub(super) fn ground(text: &str) -> Result<Ground, String> {
+pub(super) fn parse_environment(text: &str) -> Result<Ground, String> {
     let found =
         [Ground::Namespaces, Ground::Loopback].into_iter().find(|it| it.to_string() == text);
     found.ok_or_else(|| "expected namespaces or loopback".to_owned())
@@ -111,13 +111,13 @@ pub(super) fn ground(text: &str) -> Result<Ground, String> {
 
 /// The environment and the faults that this machine and these settings support.
 pub(super) struct SupportedFaults {
-    pub(super) ground: Ground,
+    pub(super) environment: Ground,
     pub(super) kinds: Vec<Kind>,
 }
 
 impl CommonArguments {
     /// Returns the settings that all runs of a soak test share.
-    pub(super) fn of_soak(environment: Option<Ground>) -> Self {
+    pub(super) fn for_soak(environment: Option<Ground>) -> Self {
         Self {
             seed: None,
             time: None,
@@ -135,16 +135,16 @@ impl CommonArguments {
     }
 
     /// Returns the settings of a run with real clients.
-    pub(super) fn of_clients(
+    pub(super) fn for_clients(
         environment: Option<Ground>,
         binary: Option<PathBuf>,
         dir: PathBuf,
     ) -> Self {
-        Self { binary, dir: Some(dir), ..Self::of_soak(environment) }
+        Self { binary, dir: Some(dir), ..Self::for_soak(environment) }
     }
 
     /// Returns the settings for one run of a soak test.
-    pub(super) fn of_plan(plan: &Plan, binary: PathBuf, dir: PathBuf) -> Self {
+    pub(super) fn for_plan(plan: &Plan, binary: PathBuf, dir: PathBuf) -> Self {
         let (clients, rate) = plan.intensity.clients();
         Self {
             workload: plan.workload,
@@ -154,44 +154,47 @@ impl CommonArguments {
             secure: plan.is_closed,
             clients,
             rate,
-            ..Self::of_soak(None)
+            ..Self::for_soak(None)
         }
     }
 
-    pub(super) fn possible(&self) -> io::Result<SupportedFaults> {
+    pub(super) fn supported_faults(&self) -> io::Result<SupportedFaults> {
         let dir = std::env::temp_dir().join(format!("jepsen-doctor-{}", std::process::id()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let findings = runtime.block_on(Findings::gather(&std::env::current_exe()?, &dir));
         std::fs::remove_dir_all(&dir)?;
         let findings = findings?;
-        let ground = self.environment.unwrap_or_else(|| findings.best());
-        let lacks = |need: Need| match need {
-            Need::FiveNodes => self.nodes < 5,
-            Need::Segments => self.engine != "segment",
-            Need::Groups => self.workload != Workload::Group,
-            Need::Closed => !self.secure,
-            Need::Open => self.secure,
-            Need::Packets | Need::Volumes if ground == Ground::Loopback => true,
-            machine @ (Need::Packets | Need::Volumes | Need::Tampering | Need::Clock) => {
-                findings.missing(machine).is_some()
+        let environment = self.environment.unwrap_or_else(|| findings.best());
+        let is_missing = |need: Prerequisite| match need {
+            Prerequisite::FiveNodes => self.nodes < 5,
+            Prerequisite::Segments => self.engine != "segment",
+            Prerequisite::Groups => self.workload != Workload::Group,
+            Prerequisite::Closed => !self.secure,
+            Prerequisite::Open => self.secure,
+            Prerequisite::Packets | Prerequisite::Volumes if environment == Ground::Loopback => {
+                true
             }
+            machine @ (Prerequisite::Packets
+            | Prerequisite::Volumes
+            | Prerequisite::Tampering
+            | Prerequisite::Clock) => findings.missing(machine).is_some(),
         };
-        let allowed = |kind: &Kind| !kind.needs().iter().copied().any(lacks);
-        let (kinds, impossible): (Vec<Kind>, Vec<Kind>) =
+        let allowed = |kind: &Kind| !kind.needs().iter().copied().any(is_missing);
+        let (kinds, unsupported): (Vec<Kind>, Vec<Kind>) =
             Kind::ALL.iter().copied().partition(allowed);
-        for kind in impossible {
+        for kind in unsupported {
             let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
-            say(format_args!(
+            print_line(format_args!(
                 "not supported in this environment: {kind} (needs {})",
                 needs.join(" and ")
             ));
         }
-        Ok(SupportedFaults { ground, kinds })
+        Ok(SupportedFaults { environment, kinds })
     }
 
     pub(super) fn settings(
         self,
-        ground: Ground,
+        environment: Ground,
         seed: u64,
         time: Duration,
         schedule: Schedule,
@@ -200,15 +203,15 @@ impl CommonArguments {
             Some(binary) => binary,
             None => build()?,
         };
-        let named = PathBuf::from(format!("target/jepsen/{seed}-{}", self.engine));
-        let dir = self.dir.unwrap_or(named);
+        let default_dir = PathBuf::from(format!("target/jepsen/{seed}-{}", self.engine));
+        let dir = self.dir.unwrap_or(default_dir);
         std::fs::create_dir_all(&dir)?;
         Ok(Settings {
             seed,
             time,
             workload: self.workload,
             nodes: self.nodes,
-            environment: ground,
+            environment,
             engine: self.engine,
             binary,
             flags: Vec::new(),
@@ -235,108 +238,108 @@ impl CommonArguments {
 /// Builds the server in the same profile as this program, and returns the path of its binary.
 pub(super) fn build() -> io::Result<PathBuf> {
     build_server(&[])?;
-    let me = std::env::current_exe()?;
-    Ok(me.with_file_name("ottla"))
+    let current_exe = std::env::current_exe()?;
+    Ok(current_exe.with_file_name("ottla"))
 }
 
 pub(crate) fn run_command(arguments: RunArguments) -> ExitCode {
     let RunArguments { common, profile, possible: only_possible, faults } = arguments;
     let seed = common.seed();
-    let settings = common.possible().and_then(|possible| {
+    let settings = common.supported_faults().and_then(|supported| {
         let time = common.time.or(profile.map(Profile::time)).unwrap_or(Duration::from_secs(150));
         let schedule = if let Some(profile) = profile {
-            Schedule::of_profile(profile, seed, time, &possible.kinds)
+            Schedule::for_profile(profile, seed, time, &supported.kinds)
         } else {
             let minority = u32::from(common.nodes.saturating_sub(1) / 2);
-            Schedule::random(seed, time, &wanted(&faults, &possible.kinds)?, minority)
+            Schedule::random(seed, time, &requested_faults(&faults, &supported.kinds)?, minority)
         };
-        let named = named(&faults, &possible.kinds)?;
-        let mut settings = common.settings(possible.ground, seed, time, schedule)?;
+        let explicit = explicit_faults(&faults, &supported.kinds)?;
+        let mut settings = common.settings(supported.environment, seed, time, schedule)?;
         settings.required = match profile {
             Some(profile) if !only_possible => {
-                let demands = profile.demands().iter().copied();
-                demands
-                    .filter(|kind| possible.kinds.contains(kind) || is_of_machine(*kind))
+                let required = profile.required_faults().iter().copied();
+                required
+                    .filter(|kind| supported.kinds.contains(kind) || needs_only_machine(*kind))
                     .collect()
             }
             Some(_) => settings.schedule.kinds(),
-            None => named,
+            None => explicit,
         };
         settings.required.sort_unstable();
         settings.required.dedup();
         Ok(settings)
     });
-    carry_out(settings)
+    execute(settings)
 }
 
 /// Returns whether a fault depends only on the machine's capabilities, not on the workload, node count or engine.
-fn is_of_machine(kind: Kind) -> bool {
-    kind.needs().iter().all(|need| need.is_of_machine())
+fn needs_only_machine(kind: Kind) -> bool {
+    kind.needs().iter().all(|need| need.is_machine_capability())
 }
 
 /// Returns the faults that were requested individually. The run continues until each of them has had an effect, whereas
 /// faults requested by class are only picked at random.
-fn named(faults: &[String], possible: &[Kind]) -> io::Result<Vec<Kind>> {
+fn explicit_faults(faults: &[String], supported: &[Kind]) -> io::Result<Vec<Kind>> {
     let mut kinds = Vec::new();
     for name in faults.iter().filter(|name| *name != "none") {
         if let [kind] = Kind::named(name).map_err(io::Error::other)?.as_slice() {
             kinds.push(*kind);
         }
     }
-    kinds.retain(|kind| possible.contains(kind));
+    kinds.retain(|kind| supported.contains(kind));
     Ok(kinds)
 }
 
-fn wanted(faults: &[String], possible: &[Kind]) -> io::Result<Vec<Kind>> {
+fn requested_faults(faults: &[String], supported: &[Kind]) -> io::Result<Vec<Kind>> {
     if faults.is_empty() {
-        return Ok(possible.to_vec());
+        return Ok(supported.to_vec());
     }
     let mut kinds = Vec::new();
     for name in faults.iter().filter(|name| *name != "none") {
         kinds.extend(Kind::named(name).map_err(io::Error::other)?);
     }
-    kinds.retain(|kind| possible.contains(kind));
+    kinds.retain(|kind| supported.contains(kind));
     Ok(kinds)
 }
 
 pub(crate) fn replay(arguments: ReplayArguments) -> ExitCode {
     let ReplayArguments { common, schedule } = arguments;
     let seed = common.seed();
-    let settings = common.possible().and_then(|possible| {
+    let settings = common.supported_faults().and_then(|supported| {
         let schedule = Schedule::read(&schedule)?;
         let time = common.time.unwrap_or(Duration::ZERO);
-        common.settings(possible.ground, seed, time, schedule)
+        common.settings(supported.environment, seed, time, schedule)
     });
-    carry_out(settings)
+    execute(settings)
 }
 
 pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
     let ScenarioArguments { common, name } = arguments;
     let Some(name) = name else {
         for scenario in SCENARIOS {
-            say(format_args!("{:<18} {}", scenario.name, scenario.about));
+            print_line(format_args!("{:<18} {}", scenario.name, scenario.about));
         }
         return ExitCode::SUCCESS;
     };
     let seed = common.seed();
-    let settings = common.possible().and_then(|possible| {
+    let settings = common.supported_faults().and_then(|supported| {
         let scenario = Scenario::named(&name).map_err(io::Error::other)?;
         let schedule = scenario.schedule(seed);
         let kinds = schedule.kinds();
-        if let Some(lacking) = kinds.iter().find(|kind| !possible.kinds.contains(kind)) {
+        if let Some(unsupported) = kinds.iter().find(|kind| !supported.kinds.contains(kind)) {
             return Err(io::Error::other(format!(
-                "{lacking} is not supported in this environment"
+                "{unsupported} is not supported in this environment"
             )));
         }
         let time = common.time.unwrap_or(Duration::ZERO);
-        common.settings(possible.ground, seed, time, schedule)
+        common.settings(supported.environment, seed, time, schedule)
     });
-    carry_out(settings)
+    execute(settings)
 }
 
-fn carry_out(settings: io::Result<Settings>) -> ExitCode {
-    let ended = settings.and_then(|settings| {
-        say(format_args!(
+fn execute(settings: io::Result<Settings>) -> ExitCode {
+    let outcome = settings.and_then(|settings| {
+        print_line(format_args!(
             "seed {}, {} nodes on {}, engine {}, {} faults; {}",
             settings.seed,
             settings.nodes,
@@ -347,25 +350,28 @@ fn carry_out(settings: io::Result<Settings>) -> ExitCode {
         ));
         run(&settings)
     });
-    match ended {
-        Ok(ended) => judge(&ended),
-        Err(error) => failed(error),
+    match outcome {
+        Ok(outcome) => check_run(&outcome),
+        Err(error) => report_failure(error),
     }
 }
 
 /// Checks the history and returns the exit code. A cluster that did not recover fails the run regardless of the
 /// verdict.
-fn judge(ended: &Ended) -> ExitCode {
-    let verdict = check::judge(&check::Arguments::of_run(&ended.history));
-    say(format_args!("history, report and logs: {}", ended.history.with_file_name("").display()));
-    for why in &ended.lasting {
-        say(format_args!("did not recover: {why}"));
+fn check_run(outcome: &RunOutcome) -> ExitCode {
+    let verdict = check::check_history(&check::Arguments::for_run(&outcome.history));
+    print_line(format_args!(
+        "history, report and logs: {}",
+        outcome.history.with_file_name("").display()
+    ));
+    for reason in &outcome.lasting {
+        print_line(format_args!("did not recover: {reason}"));
     }
-    match verdict.map(|judged| judged.summary.verdict) {
-        Ok(_) if !ended.lasting.is_empty() => ExitCode::FAILURE,
+    match verdict.map(|checked| checked.summary.verdict) {
+        Ok(_) if !outcome.lasting.is_empty() => ExitCode::FAILURE,
         Ok(Verdict::Valid) => ExitCode::SUCCESS,
         Ok(Verdict::Invalid) => ExitCode::FAILURE,
-        Ok(Verdict::Unknown) => ExitCode::from(UNKNOWN),
-        Err(error) => failed(error),
+        Ok(Verdict::Unknown) => ExitCode::from(EXIT_UNKNOWN),
+        Err(error) => report_failure(error),
     }
 }

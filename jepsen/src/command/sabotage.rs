@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use jepsen::doctor::{Findings, Need};
+use jepsen::doctor::{Findings, Prerequisite};
 use jepsen::environment;
 use jepsen::fault::Kind;
-use jepsen::sabotage::{Catch, Ground, Hunt, TRIALS, Table, Trial};
+use jepsen::sabotage::{BugSearch, SearchResult, TRIALS, Table, Trial, TrialSetup};
 use jepsen::workload::Workload;
 use rand::RngExt;
 
 use super::check::Format;
-use super::run::seconds;
-use super::{build_server, failed, say};
+use super::run::parse_seconds;
+use super::{build_server, print_line, report_failure};
 
 /// The target directory for the server with planted bugs, so that it never overwrites the regular build.
-const TARGET: &str = "target/sabotage";
+const TARGET_DIR: &str = "target/sabotage";
 
 /// The name that selects the control runs in `--only`.
 const CONTROL: &str = "control";
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// The time limit for each bug, in seconds; a run in progress is completed
-    #[arg(long, default_value = "120", value_parser = seconds)]
+    #[arg(long, default_value = "120", value_parser = parse_seconds)]
     time: Duration,
     /// The output format
     #[arg(long, value_enum, default_value = "text")]
@@ -51,28 +51,28 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if arguments.list {
         for trial in TRIALS {
-            say(trial);
+            print_line(trial);
         }
         return ExitCode::SUCCESS;
     }
-    match hunt(arguments) {
+    match run_trials(arguments) {
         Ok(table) => {
             match arguments.format {
-                Format::Text => say(&table),
+                Format::Text => print_line(&table),
                 Format::Json => match serde_json::to_string_pretty(&table) {
-                    Ok(text) => say(text),
-                    Err(error) => return failed(error),
+                    Ok(text) => print_line(text),
+                    Err(error) => return report_failure(error),
                 },
             }
             if table.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Err(error) => failed(error),
+        Err(error) => report_failure(error),
     }
 }
 
-fn hunt(arguments: &Arguments) -> io::Result<Table> {
-    let trials = wanted(&arguments.only)?;
-    let (environment, possible) = possible()?;
+fn run_trials(arguments: &Arguments) -> io::Result<Table> {
+    let trials = selected_trials(&arguments.only)?;
+    let (environment, possible) = supported_faults()?;
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => build()?,
@@ -80,7 +80,7 @@ fn hunt(arguments: &Arguments) -> io::Result<Table> {
     if !binary.is_file() {
         return Err(io::Error::other(format!("--binary: no such file: {}", binary.display())));
     }
-    let ground = Ground {
+    let setup = TrialSetup {
         environment,
         possible,
         binary: std::path::absolute(binary)?,
@@ -91,46 +91,52 @@ fn hunt(arguments: &Arguments) -> io::Result<Table> {
     };
     let all: Vec<&Trial> = TRIALS.iter().collect();
     let workloads = [Workload::Log, Workload::Idempotent, Workload::Group];
-    let controls = workloads.into_iter().map(|workload| Hunt::Control(workload, &all));
-    let bugs = trials.into_iter().map(Hunt::Bug);
-    let controlled = arguments.only.is_empty() || arguments.only.iter().any(|it| it == CONTROL);
+    let controls = workloads.into_iter().map(|workload| BugSearch::Control(workload, &all));
+    let bugs = trials.into_iter().map(BugSearch::Bug);
+    let with_controls = arguments.only.is_empty() || arguments.only.iter().any(|it| it == CONTROL);
     let mut table = Table::default();
-    for hunt in controls.filter(|_| controlled).chain(bugs) {
-        let catch = hunt.go(&ground, arguments.time);
-        tell(&catch);
-        table.catches.push(catch);
+    for search in controls.filter(|_| with_controls).chain(bugs) {
+        let result = search.search(&setup, arguments.time);
+        print_result(&result);
+        table.catches.push(result);
     }
     Ok(table)
 }
 
 /// Prints a result as soon as it is available. Uses standard error, because the final table goes to standard output.
-fn tell(catch: &Catch) {
+fn print_result(result: &SearchResult) {
     use io::Write;
-    drop(writeln!(io::stderr(), "{catch}\n    seed {}: {}", catch.seed, catch.words));
+    drop(writeln!(io::stderr(), "{result}\n    seed {}: {}", result.seed, result.words));
 }
 
 /// Returns the most capable environment available, and the faults that it supports with three nodes.
-fn possible() -> io::Result<(environment::Kind, Vec<Kind>)> {
+fn supported_faults() -> io::Result<(environment::Kind, Vec<Kind>)> {
     let dir = std::env::temp_dir().join(format!("jepsen-doctor-{}", std::process::id()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let findings = runtime.block_on(Findings::gather(&std::env::current_exe()?, &dir));
     std::fs::remove_dir_all(&dir)?;
     let findings = findings?;
-    let ground = findings.best();
-    let lacks = |need: Need| match need {
-        Need::FiveNodes => true,
+    let best = findings.best();
+    let is_missing = |need: Prerequisite| match need {
+        Prerequisite::FiveNodes => true,
         // Each trial selects the engine, workload and security mode that its faults need.
-        Need::Segments | Need::Groups | Need::Closed | Need::Open => false,
-        Need::Packets | Need::Volumes if ground == environment::Kind::Loopback => true,
-        machine @ (Need::Packets | Need::Volumes | Need::Tampering | Need::Clock) => {
-            findings.missing(machine).is_some()
+        Prerequisite::Segments
+        | Prerequisite::Groups
+        | Prerequisite::Closed
+        | Prerequisite::Open => false,
+        Prerequisite::Packets | Prerequisite::Volumes if best == environment::Kind::Loopback => {
+            true
         }
+        machine @ (Prerequisite::Packets
+        | Prerequisite::Volumes
+        | Prerequisite::Tampering
+        | Prerequisite::Clock) => findings.missing(machine).is_some(),
     };
     let kinds = Kind::ALL.iter().copied();
-    Ok((ground, kinds.filter(|kind| !kind.needs().iter().copied().any(lacks)).collect()))
+    Ok((best, kinds.filter(|kind| !kind.needs().iter().copied().any(is_missing)).collect()))
 }
 
-fn wanted(names: &[String]) -> io::Result<Vec<&'static Trial>> {
+fn selected_trials(names: &[String]) -> io::Result<Vec<&'static Trial>> {
     if names.is_empty() {
         return Ok(TRIALS.iter().collect());
     }
@@ -146,7 +152,7 @@ fn wanted(names: &[String]) -> io::Result<Vec<&'static Trial>> {
 fn build() -> io::Result<PathBuf> {
     let shared = std::env::var("CARGO_TARGET_DIR").unwrap_or_else(|_| "target".to_owned());
     let build_dir = format!("build.build-dir={shared:?}");
-    build_server(&["--features", "sabotage", "--target-dir", TARGET, "--config", &build_dir])?;
+    build_server(&["--features", "sabotage", "--target-dir", TARGET_DIR, "--config", &build_dir])?;
     let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
-    Ok(PathBuf::from(TARGET).join(profile).join("ottla"))
+    Ok(PathBuf::from(TARGET_DIR).join(profile).join("ottla"))
 }

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use super::check::Format;
-use super::{cargo, failed};
+use super::{cargo, report_failure};
 
 /// The part of the system to simulate.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -45,22 +45,22 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    match cargo("test").args(arguments.for_cargo()).status() {
+    match cargo("test").args(arguments.cargo_args()).status() {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         Ok(status) if status.code() == Some(1) => ExitCode::FAILURE,
-        Ok(status) => failed(format!("cargo test exited with {status}")),
-        Err(error) => failed(format!("cannot run cargo to build the simulation: {error}")),
+        Ok(status) => report_failure(format!("cargo test exited with {status}")),
+        Err(error) => report_failure(format!("cannot run cargo to build the simulation: {error}")),
     }
 }
 
 impl Arguments {
-    fn for_cargo(&self) -> Vec<String> {
+    fn cargo_args(&self) -> Vec<String> {
         let Self { scope, seed, runs, hours, minutes, engine, plant, format } = self;
         let target = match scope {
             Scope::Servers => "cluster",
             Scope::Raft => "raft",
         };
-        let words = [
+        let args = [
             // Selecting every package gives the dependencies the features that `cargo test --workspace` builds.
             Some("--workspace".to_owned()),
             Some(format!("--test={target}")),
@@ -74,6 +74,6 @@ impl Arguments {
             (runs.is_none() && plant.is_none()).then(|| "--runs=1".to_owned()),
             matches!(format, Format::Json).then(|| "--format=json".to_owned()),
         ];
-        words.into_iter().flatten().collect()
+        args.into_iter().flatten().collect()
     }
 }

@@ -9,22 +9,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::environment::{
-    Host, Injector, Janitor, Kind, Namespace, Tampering, Volume, address_of, tool,
+    Host, Injector, Janitor, Kind, Namespace, SyscallFault, Volume, address_of, tool,
 };
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
 /// The size of the probe volume.
-const TRIAL_VOLUME_BYTES: u64 = 16 << 20;
+const PROBE_VOLUME_BYTES: u64 = 16 << 20;
 /// How long to wait for an injected failure in a process that syncs in a loop.
-const TAMPERED_PATIENCE: Duration = Duration::from_secs(5);
+const INJECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The data that is written and flushed to the probe volume.
 const FLUSHED: &[u8] = b"flushed";
 /// The number of probe namespaces that this process has created, used to make their names unique.
-static TRIED: AtomicU32 = AtomicU32::new(0);
+static PROBE_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// A prerequisite of a fault or an environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
+pub enum Prerequisite {
     /// A network namespace with a TUN device.
     Packets,
     /// A loop-mounted file system that supports simulated power cuts.
@@ -45,7 +45,7 @@ pub enum Need {
     Open,
 }
 
-impl Need {
+impl Prerequisite {
     /// Returns a human-readable description.
     pub fn name(self) -> &'static str {
         match self {
@@ -62,7 +62,7 @@ impl Need {
     }
 
     /// Returns whether this is a capability of the machine, as opposed to a setting of the run.
-    pub fn is_of_machine(self) -> bool {
+    pub fn is_machine_capability(self) -> bool {
         match self {
             Self::Packets | Self::Volumes | Self::Tampering | Self::Clock => true,
             Self::FiveNodes | Self::Segments | Self::Groups | Self::Closed | Self::Open => false,
@@ -70,11 +70,20 @@ impl Need {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Prerequisite {
+    #[deprecated(note = "renamed to `is_machine_capability`")]
+    pub fn is_of_machine(self) -> bool {
+        self.is_machine_capability()
+    }
+}
+
 /// The result of probing one prerequisite.
 #[derive(Debug)]
 pub struct Finding {
     /// The prerequisite that was probed.
-    pub need: Need,
+    pub need: Prerequisite,
     /// The reason why it is unavailable, or `None` if it is available.
     pub missing: Option<String>,
 }
@@ -91,45 +100,49 @@ impl Findings {
     pub async fn gather(janitor_program: &Path, dir: &Path) -> io::Result<Self> {
         let janitor = Arc::new(Janitor::start(janitor_program)?);
         fs::create_dir_all(dir)?;
-        let tampering = try_tampering(dir, &janitor).await;
+        let tampering = probe_strace(dir, &janitor).await;
         let all = [
-            (Need::Packets, try_packets(&janitor)),
-            (Need::Volumes, try_volume(dir, &janitor)),
-            (Need::Tampering, tampering),
-            (Need::Clock, faketime().map(drop)),
+            (Prerequisite::Packets, probe_namespaces(&janitor)),
+            (Prerequisite::Volumes, probe_volume(dir, &janitor)),
+            (Prerequisite::Tampering, tampering),
+            (Prerequisite::Clock, faketime().map(drop)),
         ];
         janitor.finish()?;
-        let finding = |(need, found): (Need, io::Result<()>)| {
-            let missing = found.err().map(|error| error.to_string());
+        let finding = |(need, result): (Prerequisite, io::Result<()>)| {
+            let missing = result.err().map(|error| error.to_string());
             Finding { need, missing }
         };
         Ok(Self { all: all.into_iter().map(finding).collect() })
     }
 
     /// Returns why `need` is unavailable, or `None` if it is available.
-    pub fn missing(&self, need: Need) -> Option<&str> {
+    pub fn missing(&self, need: Prerequisite) -> Option<&str> {
         let finding = self.all.iter().find(|finding| finding.need == need)?;
         finding.missing.as_deref()
     }
 
     /// Returns the most capable environment that this machine supports.
     pub fn best(&self) -> Kind {
-        let lacks = |need| self.missing(need).is_some();
-        if lacks(Need::Packets) || lacks(Need::Volumes) { Kind::Loopback } else { Kind::Namespaces }
+        let is_missing = |need| self.missing(need).is_some();
+        if is_missing(Prerequisite::Packets) || is_missing(Prerequisite::Volumes) {
+            Kind::Loopback
+        } else {
+            Kind::Namespaces
+        }
     }
 }
 
-fn try_packets(janitor: &Janitor) -> io::Result<()> {
-    let number = TRIED.fetch_add(1, Ordering::Relaxed);
+fn probe_namespaces(janitor: &Janitor) -> io::Result<()> {
+    let number = PROBE_COUNT.fetch_add(1, Ordering::Relaxed);
     let name = format!("jepsen-{}-trial{number}", std::process::id());
-    let made = Namespace::make(&name, &[address_of(Host::Admin)], janitor);
-    drop(made?);
+    let created = Namespace::create(&name, &[address_of(Host::Admin)], janitor);
+    drop(created?);
     tool::run("ip", &["netns", "delete", &name])?;
     Ok(())
 }
 
-fn try_volume(dir: &Path, janitor: &Janitor) -> io::Result<()> {
-    let volume = Volume::make(dir, "trial", TRIAL_VOLUME_BYTES, janitor)?;
+fn probe_volume(dir: &Path, janitor: &Janitor) -> io::Result<()> {
+    let volume = Volume::create(dir, "trial", PROBE_VOLUME_BYTES, janitor)?;
     let flushed = volume.path().join("flushed");
     let mut file = File::create(&flushed)?;
     file.write_all(FLUSHED)?;
@@ -138,18 +151,18 @@ fn try_volume(dir: &Path, janitor: &Janitor) -> io::Result<()> {
     drop(file);
     volume.cut_power()?;
     let lost = volume.recover()?;
-    let kept = fs::read(&flushed)?;
-    if lost == 0 || kept != FLUSHED {
+    let surviving = fs::read(&flushed)?;
+    if lost == 0 || surviving != FLUSHED {
         return Err(io::Error::other(format!(
             "a power cut lost {lost} unflushed bytes and kept {} of {} flushed bytes",
-            kept.len(),
+            surviving.len(),
             FLUSHED.len()
         )));
     }
     Ok(())
 }
 
-async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
+async fn probe_strace(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
     if tool::find("strace").is_none() {
         return Err(io::Error::other("strace is not installed"));
     }
@@ -162,8 +175,8 @@ async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
         .stderr(Stdio::null())
         .spawn()?;
     let output = dir.join("trial.strace");
-    let tried = async {
-        let tampering = Tampering::SyncFails;
+    let probe = async {
+        let tampering = SyscallFault::SyncFails;
         let injector = Injector::attach(
             child.id(),
             tampering,
@@ -172,18 +185,18 @@ async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
             Arc::clone(janitor),
         );
         let injector = injector.await?;
-        let mut patience = Patience::of(TAMPERED_PATIENCE);
-        let tampered = patience.until(async || match injector.tampered() {
+        let mut deadline = ScaledDeadline::after(INJECTION_TIMEOUT);
+        let injected = deadline.until(async || match injector.injected_count() {
             0 => Err(String::new()),
             _ => Ok(()),
         });
-        tampered.await.ok();
+        injected.await.ok();
         match injector.detach().await? {
             0 => Err(io::Error::other("strace attached, but no system call failed")),
             _ => Ok(()),
         }
     };
-    let result = tried.await;
+    let result = probe.await;
     child.kill()?;
     child.wait()?;
     drop(fs::remove_file(output));
@@ -192,14 +205,18 @@ async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
 
 /// Searches the usual library directories for libfaketime, and returns its path.
 pub fn faketime() -> io::Result<PathBuf> {
-    const PLACES: &[&str] = &["/usr/lib", "/usr/lib64", "/usr/local/lib"];
-    let inside = |dir: &Path| dir.join("faketime/libfaketime.so.1");
-    for place in PLACES.iter().map(Path::new) {
-        let further = fs::read_dir(place).into_iter().flatten().flatten().map(|entry| entry.path());
-        let mut candidates = further.filter(|path| path.is_dir()).chain([place.to_owned()]);
-        if let Some(dir) = candidates.find(|dir| inside(dir).is_file()) {
-            return Ok(inside(&dir));
+    const LIBRARY_DIRS: &[&str] = &["/usr/lib", "/usr/lib64", "/usr/local/lib"];
+    let library_in = |dir: &Path| dir.join("faketime/libfaketime.so.1");
+    for root in LIBRARY_DIRS.iter().map(Path::new) {
+        let children = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+        let mut candidates = children.filter(|path| path.is_dir()).chain([root.to_owned()]);
+        if let Some(dir) = candidates.find(|dir| library_in(dir).is_file()) {
+            return Ok(library_in(&dir));
         }
     }
     Err(io::Error::new(io::ErrorKind::NotFound, "libfaketime is not installed (package faketime)"))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::Prerequisite as Need;

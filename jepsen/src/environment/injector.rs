@@ -14,26 +14,26 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
-use super::janitor::{Janitor, Made, began};
-use crate::timeouts::Patience;
+use super::janitor::{Janitor, Resource, process_start_time};
+use crate::timeouts::ScaledDeadline;
 
 /// The timeout for attaching and for detaching.
-const ATTACH_PATIENCE: Duration = Duration::from_secs(10);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The calls that make data durable.
-const SYNCS: &str = "fsync,fdatasync,syncfs,sync_file_range";
+const SYNC_CALLS: &str = "fsync,fdatasync,syncfs,sync_file_range";
 /// The calls that allocate disk space. Only positional writes are included, because plain writes also go to sockets and
 /// to the node's log output.
-const WRITES: &str = "pwrite64,pwritev,pwritev2,fallocate,ftruncate";
+const WRITE_CALLS: &str = "pwrite64,pwritev,pwritev2,fallocate,ftruncate";
 /// The marker that strace appends to a call whose result it replaced.
-const MARK: &str = "(INJECTED)";
+const INJECTED_MARK: &str = "(INJECTED)";
 /// The marker that strace appends to a call that it delayed.
 const DELAYED_MARK: &str = "(DELAYED)";
 
 /// The fault to inject into system calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tampering {
+pub enum SyscallFault {
     /// Syncs fail with `EIO`.
     SyncFails,
     /// Syncs report success without doing anything.
@@ -44,20 +44,22 @@ pub enum Tampering {
     NoSpace,
 }
 
-impl Tampering {
+impl SyscallFault {
     fn expression(self) -> String {
         match self {
-            Self::SyncFails => format!("inject={SYNCS}:error=EIO"),
-            Self::SyncLies => format!("inject={SYNCS}:retval=0"),
-            Self::SyncSlow(delay) => format!("inject={SYNCS}:delay_enter={}", delay.as_micros()),
-            Self::NoSpace => format!("inject={WRITES}:error=ENOSPC"),
+            Self::SyncFails => format!("inject={SYNC_CALLS}:error=EIO"),
+            Self::SyncLies => format!("inject={SYNC_CALLS}:retval=0"),
+            Self::SyncSlow(delay) => {
+                format!("inject={SYNC_CALLS}:delay_enter={}", delay.as_micros())
+            }
+            Self::NoSpace => format!("inject={WRITE_CALLS}:error=ENOSPC"),
         }
     }
 
     fn calls(self) -> &'static str {
         match self {
-            Self::NoSpace => WRITES,
-            Self::SyncFails | Self::SyncLies | Self::SyncSlow(_) => SYNCS,
+            Self::NoSpace => WRITE_CALLS,
+            Self::SyncFails | Self::SyncLies | Self::SyncSlow(_) => SYNC_CALLS,
         }
     }
 }
@@ -66,7 +68,7 @@ impl Tampering {
 #[derive(Debug)]
 pub struct Injector {
     child: Child,
-    made: Made,
+    resource: Resource,
     janitor: Arc<Janitor>,
     output: PathBuf,
     paths: Vec<PathBuf>,
@@ -75,8 +77,8 @@ pub struct Injector {
 impl Injector {
     /// Attaches to a process and waits until tracing has started. A non-empty `paths` limits injection to those files.
     pub async fn attach(
-        process: u32,
-        tampering: Tampering,
+        pid: u32,
+        fault: SyscallFault,
         paths: Vec<PathBuf>,
         output: PathBuf,
         janitor: Arc<Janitor>,
@@ -85,9 +87,9 @@ impl Injector {
         command
             .args(["-f", "-qq", "-o"])
             .arg(&output)
-            .args(["-e", &format!("trace={}", tampering.calls())])
-            .args(["-e", &tampering.expression()])
-            .args(["-p", &process.to_string()]);
+            .args(["-e", &format!("trace={}", fault.calls())])
+            .args(["-e", &fault.expression()])
+            .args(["-p", &pid.to_string()]);
         for path in &paths {
             command.arg("-P").arg(path);
         }
@@ -98,26 +100,28 @@ impl Injector {
             .process_group(0)
             .spawn()
             .map_err(|error| io::Error::other(format!("strace: {error}")))?;
-        let made = Made::Process(child.id(), began(child.id()).unwrap_or_default());
-        janitor.made(made.clone())?;
-        let mut injector = Self { child, made, janitor, output, paths };
-        let mut patience = Patience::of(ATTACH_PATIENCE);
-        while tracer(process) != Some(injector.child.id()) {
+        let resource =
+            Resource::Process(child.id(), process_start_time(child.id()).unwrap_or_default());
+        janitor.register(resource.clone())?;
+        let mut injector = Self { child, resource, janitor, output, paths };
+        let mut deadline = ScaledDeadline::after(ATTACH_TIMEOUT);
+        while tracer(pid) != Some(injector.child.id()) {
             if let Some(status) = injector.child.try_wait()? {
-                return Err(io::Error::other(format!("strace of {process} exited with {status}")));
+                return Err(io::Error::other(format!("strace of {pid} exited with {status}")));
             }
-            if patience.is_over() {
-                return Err(io::Error::other(format!("strace did not attach to {process}")));
+            if deadline.is_expired() {
+                return Err(io::Error::other(format!("strace did not attach to {pid}")));
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(injector)
     }
 
     /// Returns the number of system calls affected so far.
-    pub fn tampered(&self) -> u64 {
+    pub fn injected_count(&self) -> u64 {
         let text = fs::read_to_string(&self.output).unwrap_or_default();
-        let hits = text.lines().filter(|line| line.contains(MARK) || line.contains(DELAYED_MARK));
+        let hits =
+            text.lines().filter(|line| line.contains(INJECTED_MARK) || line.contains(DELAYED_MARK));
         u64::try_from(hits.count()).unwrap_or(u64::MAX)
     }
 
@@ -130,23 +134,32 @@ impl Injector {
     pub async fn detach(mut self) -> io::Result<u64> {
         // strace may already have exited together with the traced process.
         kill_process(Pid::from_child(&self.child), Signal::INT).ok();
-        let mut patience = Patience::of(ATTACH_PATIENCE);
+        let mut deadline = ScaledDeadline::after(ATTACH_TIMEOUT);
         while self.child.try_wait()?.is_none() {
-            if patience.is_over() {
+            if deadline.is_expired() {
                 self.child.kill()?;
                 self.child.wait()?;
                 break;
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.janitor.gone(self.made.clone())?;
-        Ok(self.tampered())
+        self.janitor.unregister(self.resource.clone())?;
+        Ok(self.injected_count())
     }
 }
 
-/// Returns the id of the process that traces `process`, if any.
-fn tracer(process: u32) -> Option<u32> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Injector {
+    #[deprecated(note = "renamed to `injected_count`")]
+    pub fn tampered(&self) -> u64 {
+        self.injected_count()
+    }
+}
+
+/// Returns the id of the process that traces `pid`, if any.
+fn tracer(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("TracerPid:"))?;
     line.trim().parse().ok().filter(|tracer| *tracer != 0)
 }

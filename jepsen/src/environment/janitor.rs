@@ -19,17 +19,17 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use super::tool;
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
 /// How long to wait for a killed process to exit, or for a busy file system to be released.
-const UNDO_PATIENCE: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A resource that a run created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Made {
+pub enum Resource {
     /// A process id and its start time in ticks since boot. An id can be reused, but the pair is unique.
     Process(u32, u64),
     /// A mounted directory.
@@ -45,8 +45,8 @@ pub enum Made {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum CleanupEntry {
-    Made(Made),
-    Gone(Made),
+    Made(Resource),
+    Gone(Resource),
 }
 
 /// The run's handle to the janitor process.
@@ -71,19 +71,19 @@ impl Janitor {
     }
 
     /// Registers a resource that is about to be created, or has just been created.
-    pub fn made(&self, made: Made) -> io::Result<()> {
-        self.tell(&CleanupEntry::Made(made))
+    pub fn register(&self, made: Resource) -> io::Result<()> {
+        self.send(&CleanupEntry::Made(made))
     }
 
     /// Unregisters a resource that has already been released.
-    pub fn gone(&self, made: Made) -> io::Result<()> {
-        self.tell(&CleanupEntry::Gone(made))
+    pub fn unregister(&self, resource: Resource) -> io::Result<()> {
+        self.send(&CleanupEntry::Gone(resource))
     }
 
-    fn tell(&self, line: &CleanupEntry) -> io::Result<()> {
+    fn send(&self, entry: &CleanupEntry) -> io::Result<()> {
         let mut inner = self.inner.lock();
         let Some((_, input)) = inner.as_mut() else { return Ok(()) };
-        let mut text = serde_json::to_vec(line)?;
+        let mut text = serde_json::to_vec(entry)?;
         text.push(b'\n');
         input.write_all(&text)
     }
@@ -101,22 +101,36 @@ impl Janitor {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Janitor {
+    #[deprecated(note = "renamed to `register`")]
+    pub fn made(&self, made: Resource) -> io::Result<()> {
+        self.register(made)
+    }
+
+    #[deprecated(note = "renamed to `unregister`")]
+    pub fn gone(&self, resource: Resource) -> io::Result<()> {
+        self.unregister(resource)
+    }
+}
+
 impl Drop for Janitor {
     fn drop(&mut self) {
         if let Err(error) = self.finish() {
-            tell_operator(&error);
+            report_leak(&error);
         }
     }
 }
 
-fn tell_operator(error: &io::Error) {
+fn report_leak(error: &io::Error) {
     // This is called from `drop`, so the error cannot be returned.
     drop(writeln!(io::stderr(), "cleanup failed: {error}"));
 }
 
 /// Returns a process's start time in ticks since boot, or `None` if it does not exist or is a zombie.
-pub fn began(process: u32) -> Option<u64> {
-    let line = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+pub fn process_start_time(pid: u32) -> Option<u64> {
+    let line = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // Field 2, the name, may contain spaces and parentheses. Field 3 is the state, and field 22 the start time.
     let mut rest = line.rsplit_once(')')?.1.split_whitespace();
     let state = rest.next()?;
@@ -125,36 +139,36 @@ pub fn began(process: u32) -> Option<u64> {
 }
 
 /// Runs the janitor: reads registrations until `input` ends, then cleans up. Returns one line per failure.
-pub fn work(input: impl BufRead) -> Vec<String> {
-    let mut made: Vec<Made> = Vec::new();
+pub fn run_janitor(input: impl BufRead) -> Vec<String> {
+    let mut resources: Vec<Resource> = Vec::new();
     for line in input.lines() {
         // A partial line means that the run was killed while writing it.
         let Some(line) = line.ok().and_then(|line| serde_json::from_str(&line).ok()) else { break };
         match line {
-            CleanupEntry::Made(thing) => made.push(thing),
-            CleanupEntry::Gone(thing) => made.retain(|other| *other != thing),
+            CleanupEntry::Made(resource) => resources.push(resource),
+            CleanupEntry::Gone(resource) => resources.retain(|other| *other != resource),
         }
     }
     let mut seen = BTreeSet::new();
-    let (processes, others): (Vec<Made>, Vec<Made>) = made
+    let (processes, others): (Vec<Resource>, Vec<Resource>) = resources
         .into_iter()
         .rev()
-        .filter(|thing| seen.insert(thing.clone()))
-        .partition(|thing| matches!(thing, Made::Process(..)));
+        .filter(|resource| seen.insert(resource.clone()))
+        .partition(|resource| matches!(resource, Resource::Process(..)));
     // Kill all processes first, because they keep the other resources busy.
-    for thing in &processes {
-        if let Made::Process(process, start) = thing {
+    for resource in &processes {
+        if let Resource::Process(process, start) = resource {
             kill(*process, *start);
         }
     }
-    let undone = processes.iter().chain(&others).map(|thing| (thing, undo(thing)));
-    undone
-        .filter_map(|(thing, result)| result.err().map(|error| format!("{thing:?}: {error}")))
+    let released = processes.iter().chain(&others).map(|resource| (resource, release(resource)));
+    released
+        .filter_map(|(resource, result)| result.err().map(|error| format!("{resource:?}: {error}")))
         .collect()
 }
 
 fn kill(process: u32, start: u64) {
-    if began(process) == Some(start)
+    if process_start_time(process) == Some(start)
         && let Some(pid) = Pid::from_raw(process.cast_signed())
     {
         // The process may have just exited.
@@ -162,26 +176,26 @@ fn kill(process: u32, start: u64) {
     }
 }
 
-fn undo(thing: &Made) -> io::Result<()> {
-    match thing {
-        Made::Process(process, start) => {
-            until("the process survived SIGKILL", || began(*process) != Some(*start))
-        }
-        Made::Mount(path) => until_unmounted(path),
-        Made::Loop(device) => {
+fn release(resource: &Resource) -> io::Result<()> {
+    match resource {
+        Resource::Process(process, start) => poll_until("the process survived SIGKILL", || {
+            process_start_time(*process) != Some(*start)
+        }),
+        Resource::Mount(path) => unmount(path),
+        Resource::Loop(device) => {
             let device = tool::argument(device)?;
             if tool::run("losetup", &[device]).is_err() {
                 return Ok(());
             }
             tool::run("losetup", &["--detach", device]).map(drop)
         }
-        Made::Namespace(name) => {
+        Resource::Namespace(name) => {
             if !Path::new("/run/netns").join(name).exists() {
                 return Ok(());
             }
             tool::run("ip", &["netns", "delete", name]).map(drop)
         }
-        Made::Directory(path) => match fs::remove_dir_all(path) {
+        Resource::Directory(path) => match fs::remove_dir_all(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         },
@@ -190,78 +204,82 @@ fn undo(thing: &Made) -> io::Result<()> {
 
 /// Unmounts `path`, retrying while it is busy. It can be busy briefly while another thread spawns a program, because
 /// the child holds this process's open files until it calls `exec`.
-pub(super) fn until_unmounted(path: &Path) -> io::Result<()> {
+pub(super) fn unmount(path: &Path) -> io::Result<()> {
     let text = tool::argument(path)?;
-    let mut last = Ok(());
-    let free = until("", || {
+    let mut last_result = Ok(());
+    let unmounted = poll_until("", || {
         if !is_mounted(path) {
             return true;
         }
-        last = tool::run("umount", &[text]).map(drop);
-        last.is_ok()
+        last_result = tool::run("umount", &[text]).map(drop);
+        last_result.is_ok()
     });
-    if free.is_ok() { Ok(()) } else { last }
+    if unmounted.is_ok() { Ok(()) } else { last_result }
 }
 
 /// Returns whether a file system is mounted at `path`.
 pub fn is_mounted(path: &Path) -> bool {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let wanted = path.to_string_lossy().replace(' ', "\\040");
-    mounts.lines().any(|line| line.split(' ').nth(1) == Some(wanted.as_str()))
+    let escaped = path.to_string_lossy().replace(' ', "\\040");
+    mounts.lines().any(|line| line.split(' ').nth(1) == Some(escaped.as_str()))
 }
 
-fn until(otherwise: &str, mut condition: impl FnMut() -> bool) -> io::Result<()> {
-    let mut patience = Patience::of(UNDO_PATIENCE);
+fn poll_until(timeout_message: &str, mut condition: impl FnMut() -> bool) -> io::Result<()> {
+    let mut deadline = ScaledDeadline::after(RELEASE_TIMEOUT);
     while !condition() {
-        if patience.is_over() {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, otherwise));
+        if deadline.is_expired() {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, timeout_message));
         }
         #[expect(
             clippy::disallowed_methods,
             reason = "the exit of another process's child can only be polled"
         )]
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{Resource as Made, process_start_time as began, run_janitor as work};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(lines: &[CleanupEntry]) -> Vec<u8> {
-        let texts = lines.iter().map(|line| serde_json::to_string(line).unwrap() + "\n");
+    fn encode(entries: &[CleanupEntry]) -> Vec<u8> {
+        let texts = entries.iter().map(|line| serde_json::to_string(line).unwrap() + "\n");
         texts.collect::<String>().into_bytes()
     }
 
     #[test]
     fn janitor_removes_directories_except_those_marked_as_gone() {
         let dir = tempfile::tempdir().unwrap();
-        let (made, kept) = (dir.path().join("made"), dir.path().join("kept"));
-        for path in [&made, &kept] {
+        let (removed, kept) = (dir.path().join("made"), dir.path().join("kept"));
+        for path in [&removed, &kept] {
             fs::create_dir_all(path.join("inside")).unwrap();
         }
-        let input = told(&[
-            CleanupEntry::Made(Made::Directory(made.clone())),
-            CleanupEntry::Made(Made::Directory(kept.clone())),
-            CleanupEntry::Made(Made::Directory(dir.path().join("never was"))),
-            CleanupEntry::Gone(Made::Directory(kept.clone())),
+        let input = encode(&[
+            CleanupEntry::Made(Resource::Directory(removed.clone())),
+            CleanupEntry::Made(Resource::Directory(kept.clone())),
+            CleanupEntry::Made(Resource::Directory(dir.path().join("never was"))),
+            CleanupEntry::Gone(Resource::Directory(kept.clone())),
         ]);
-        assert_eq!(work(&*input), Vec::<String>::new());
-        assert!(!made.exists() && kept.exists());
+        assert_eq!(run_janitor(&*input), Vec::<String>::new());
+        assert!(!removed.exists() && kept.exists());
     }
 
     #[test]
     fn process_is_killed_only_if_its_pid_was_not_reused() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let start = began(child.id()).unwrap();
-        let other = told(&[CleanupEntry::Made(Made::Process(child.id(), start + 1))]);
-        assert_eq!(work(&*other), Vec::<String>::new());
+        let start = process_start_time(child.id()).unwrap();
+        let reused_pid = encode(&[CleanupEntry::Made(Resource::Process(child.id(), start + 1))]);
+        assert_eq!(run_janitor(&*reused_pid), Vec::<String>::new());
         assert_eq!(child.try_wait().unwrap(), None);
-        let same = told(&[CleanupEntry::Made(Made::Process(child.id(), start))]);
+        let same_process = encode(&[CleanupEntry::Made(Resource::Process(child.id(), start))]);
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| child.wait().unwrap());
-            assert_eq!(work(&*same), Vec::<String>::new());
+            assert_eq!(run_janitor(&*same_process), Vec::<String>::new());
             assert!(!waiter.join().unwrap().success());
         });
     }

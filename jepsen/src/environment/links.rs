@@ -22,7 +22,7 @@ use tokio::sync::watch;
 /// The maximum number of nodes in a cluster under test.
 pub const NODES_MAX: u8 = 7;
 /// The maximum queueing delay on a bandwidth-limited link. Packets that would wait longer are dropped.
-const QUEUE_MAX: Duration = Duration::from_secs(2);
+const QUEUE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// A host on the test network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,7 +80,7 @@ impl Layer {
         bytes_per_second: None,
     };
 
-    fn with(self, other: Self) -> Self {
+    fn combine(self, other: Self) -> Self {
         let lower = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         Self {
             cut: self.cut || other.cut,
@@ -95,7 +95,7 @@ impl Layer {
 
 /// The outcome for a packet, or for a chunk of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passage {
+pub enum PacketOutcome {
     /// The packet is dropped.
     Dropped,
     /// The packet is delivered, possibly late or twice.
@@ -126,13 +126,13 @@ struct Link {
     passed: AtomicU64,
     dropped: AtomicU64,
     delayed: AtomicU64,
-    doubled: AtomicU64,
+    duplicated: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Layers {
     by_fault: BTreeMap<u64, Layer>,
-    together: Layer,
+    combined: Layer,
     /// When a bandwidth-limited link finishes sending its queued packets.
     free_at: Option<Instant>,
 }
@@ -153,7 +153,7 @@ impl Links {
     }
 
     /// Adds a fault's layer to the links in `pairs`, except those of the admin client.
-    pub fn impose(&self, fault: u64, pairs: &[(Host, Host)], layer: Layer) {
+    pub fn add_layer(&self, fault: u64, pairs: &[(Host, Host)], layer: Layer) {
         for pair in pairs {
             if pair.0 == Host::Admin || pair.1 == Host::Admin {
                 continue;
@@ -161,32 +161,33 @@ impl Links {
             if let Some(link) = self.links.get(pair) {
                 let mut layers = link.lock();
                 layers.by_fault.insert(fault, layer);
-                layers.sum();
+                layers.recompute();
             }
         }
         self.changes.send_modify(|change| *change += 1);
     }
 
     /// Removes a fault's layers from all links.
-    pub fn lift(&self, fault: u64) {
+    pub fn remove_layers(&self, fault: u64) {
         for link in self.links.values() {
             let mut layers = link.lock();
             if layers.by_fault.remove(&fault).is_some() {
-                layers.sum();
+                layers.recompute();
             }
         }
         self.changes.send_modify(|change| *change += 1);
     }
 
     /// Returns whether a fault affects any link of `host`.
-    pub fn touched(&self, host: Host) -> bool {
-        let mut of_host = self.links.iter().filter(|((from, to), _)| *from == host || *to == host);
-        of_host.any(|(_, link)| !link.lock().by_fault.is_empty())
+    pub fn is_affected(&self, host: Host) -> bool {
+        let mut host_links =
+            self.links.iter().filter(|((from, to), _)| *from == host || *to == host);
+        host_links.any(|(_, link)| !link.lock().by_fault.is_empty())
     }
 
     /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: Host, to: Host) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| link.lock().together.cut)
+        self.links.get(&(from, to)).is_some_and(|link| link.lock().combined.cut)
     }
 
     /// Returns a receiver that is notified of every change to the table.
@@ -195,29 +196,29 @@ impl Links {
     }
 
     /// Decides the outcome for one packet, and updates the link's counters.
-    pub fn pass(
+    pub fn transmit(
         &self,
-        way: (Host, Host),
+        direction: (Host, Host),
         bytes: usize,
         now: Instant,
-        dice: &mut impl RngExt,
-    ) -> Passage {
-        let Some(link) = self.links.get(&way) else { return Passage::Dropped };
-        let passage = link.lock().pass(bytes, now, dice);
-        match passage {
-            Passage::Dropped => link.dropped.fetch_add(1, Ordering::Relaxed),
-            Passage::Arrives { at, twice } => {
+        rng: &mut impl RngExt,
+    ) -> PacketOutcome {
+        let Some(link) = self.links.get(&direction) else { return PacketOutcome::Dropped };
+        let outcome = link.lock().transmit(bytes, now, rng);
+        match outcome {
+            PacketOutcome::Dropped => link.dropped.fetch_add(1, Ordering::Relaxed),
+            PacketOutcome::Arrives { at, twice } => {
                 link.delayed.fetch_add(u64::from(at > now), Ordering::Relaxed);
-                link.doubled.fetch_add(u64::from(twice), Ordering::Relaxed);
+                link.duplicated.fetch_add(u64::from(twice), Ordering::Relaxed);
                 link.passed.fetch_add(1, Ordering::Relaxed)
             }
         };
-        passage
+        outcome
     }
 
     /// Counts a stream chunk that is held back by a cut link as dropped.
-    pub(crate) fn note_held(&self, way: (Host, Host)) {
-        if let Some(link) = self.links.get(&way) {
+    pub(crate) fn record_held(&self, direction: (Host, Host)) {
+        if let Some(link) = self.links.get(&direction) {
             link.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -229,9 +230,39 @@ impl Links {
             sum.passed += link.passed.load(Ordering::Relaxed);
             sum.dropped += link.dropped.load(Ordering::Relaxed);
             sum.delayed += link.delayed.load(Ordering::Relaxed);
-            sum.doubled += link.doubled.load(Ordering::Relaxed);
+            sum.doubled += link.duplicated.load(Ordering::Relaxed);
         }
         sum
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Links {
+    #[deprecated(note = "renamed to `add_layer`")]
+    pub fn impose(&self, fault: u64, pairs: &[(Host, Host)], layer: Layer) {
+        self.add_layer(fault, pairs, layer);
+    }
+
+    #[deprecated(note = "renamed to `remove_layers`")]
+    pub fn lift(&self, fault: u64) {
+        self.remove_layers(fault);
+    }
+
+    #[deprecated(note = "renamed to `is_affected`")]
+    pub fn touched(&self, host: Host) -> bool {
+        self.is_affected(host)
+    }
+
+    #[deprecated(note = "renamed to `transmit`")]
+    pub fn pass(
+        &self,
+        direction: (Host, Host),
+        bytes: usize,
+        now: Instant,
+        rng: &mut impl RngExt,
+    ) -> PacketOutcome {
+        self.transmit(direction, bytes, now, rng)
     }
 }
 
@@ -242,37 +273,41 @@ impl Link {
 }
 
 impl Layers {
-    fn sum(&mut self) {
-        self.together = self.by_fault.values().copied().fold(Layer::default(), Layer::with);
+    fn recompute(&mut self) {
+        self.combined = self.by_fault.values().copied().fold(Layer::default(), Layer::combine);
     }
 
-    fn pass(&mut self, bytes: usize, now: Instant, dice: &mut impl RngExt) -> Passage {
-        let layer = self.together;
+    fn transmit(&mut self, bytes: usize, now: Instant, rng: &mut impl RngExt) -> PacketOutcome {
+        let layer = self.combined;
         if layer == Layer::default() {
-            return Passage::Arrives { at: now, twice: false };
+            return PacketOutcome::Arrives { at: now, twice: false };
         }
-        let mut hits = |permille: u16| permille > 0 && dice.random_range(0..1000) < permille;
+        let mut hits = |permille: u16| permille > 0 && rng.random_range(0..1000) < permille;
         if layer.cut || hits(layer.lost_permille) {
-            return Passage::Dropped;
+            return PacketOutcome::Dropped;
         }
         let twice = hits(layer.doubled_permille);
         let mut at = now + layer.delay;
         if !layer.jitter.is_zero() {
-            at += layer.jitter.mul_f64(dice.random());
+            at += layer.jitter.mul_f64(rng.random());
         }
         if let Some(rate) = layer.bytes_per_second {
             let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-            let takes = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate.max(1));
-            let free = self.free_at.unwrap_or(now).max(now) + takes;
-            if free - now > QUEUE_MAX {
-                return Passage::Dropped;
+            let send_time = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate.max(1));
+            let sent_at = self.free_at.unwrap_or(now).max(now) + send_time;
+            if sent_at - now > QUEUE_DELAY_MAX {
+                return PacketOutcome::Dropped;
             }
-            self.free_at = Some(free);
-            at += free - now;
+            self.free_at = Some(sent_at);
+            at += sent_at - now;
         }
-        Passage::Arrives { at, twice }
+        PacketOutcome::Arrives { at, twice }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::PacketOutcome as Passage;
 
 #[cfg(test)]
 mod tests {
@@ -280,28 +315,28 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::ChaCha8Rng;
 
-    const WAY: (Host, Host) = (Host::Node(1), Host::Node(2));
+    const LINK: (Host, Host) = (Host::Node(1), Host::Node(2));
 
-    fn passed(links: &Links, times: u32) -> u32 {
-        let mut dice = ChaCha8Rng::seed_from_u64(1);
+    fn count_delivered(links: &Links, times: u32) -> u32 {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         let now = Instant::now();
-        let arrives = |_: &u32| links.pass(WAY, 100, now, &mut dice) != Passage::Dropped;
+        let arrives = |_: &u32| links.transmit(LINK, 100, now, &mut rng) != PacketOutcome::Dropped;
         u32::try_from((0..times).filter(arrives).count()).unwrap()
     }
 
     #[test]
     fn a_cut_is_one_way_and_lifting_one_fault_leaves_the_other() {
         let links = Links::open(3);
-        links.impose(1, &[WAY], Layer::CUT);
-        links.impose(2, &[WAY], Layer::CUT);
-        assert_eq!(passed(&links, 10), 0);
+        links.add_layer(1, &[LINK], Layer::CUT);
+        links.add_layer(2, &[LINK], Layer::CUT);
+        assert_eq!(count_delivered(&links, 10), 0);
         assert!(!links.is_cut(Host::Node(2), Host::Node(1)));
-        links.lift(1);
-        assert!(links.is_cut(WAY.0, WAY.1) && links.touched(Host::Node(2)));
-        links.lift(2);
-        assert_eq!(passed(&links, 10), 10);
+        links.remove_layers(1);
+        assert!(links.is_cut(LINK.0, LINK.1) && links.is_affected(Host::Node(2)));
+        links.remove_layers(2);
+        assert_eq!(count_delivered(&links, 10), 10);
         assert_eq!(
-            links.traffic(&[WAY]),
+            links.traffic(&[LINK]),
             Traffic { passed: 10, dropped: 10, ..Traffic::default() }
         );
     }
@@ -309,30 +344,34 @@ mod tests {
     #[test]
     fn the_administrator_is_never_cut_off() {
         let links = Links::open(3);
-        links.impose(1, &[(Host::Admin, Host::Node(1)), (Host::Node(1), Host::Admin)], Layer::CUT);
-        assert!(!links.touched(Host::Admin));
+        links.add_layer(
+            1,
+            &[(Host::Admin, Host::Node(1)), (Host::Node(1), Host::Admin)],
+            Layer::CUT,
+        );
+        assert!(!links.is_affected(Host::Admin));
     }
 
     #[test]
     fn packet_loss_matches_the_configured_rate() {
         let links = Links::open(3);
-        links.impose(1, &[WAY], Layer { lost_permille: 300, ..Layer::default() });
-        let passed = passed(&links, 10_000);
-        assert!((6_800..7_200).contains(&passed), "{passed}");
+        links.add_layer(1, &[LINK], Layer { lost_permille: 300, ..Layer::default() });
+        let delivered = count_delivered(&links, 10_000);
+        assert!((6_800..7_200).contains(&delivered), "{delivered}");
     }
 
     #[test]
     fn a_slow_link_delays_by_its_rate_and_drops_what_would_wait_too_long() {
         let links = Links::open(3);
         let layer = Layer { bytes_per_second: Some(1000), ..Layer::default() };
-        links.impose(1, &[WAY], layer);
-        let mut dice = ChaCha8Rng::seed_from_u64(1);
+        links.add_layer(1, &[LINK], layer);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         let now = Instant::now();
-        let mut passages = (0..5).map(|_| links.pass(WAY, 500, now, &mut dice));
+        let mut outcomes = (0..5).map(|_| links.transmit(LINK, 500, now, &mut rng));
         for halves in 1..=4 {
             let at = now + Duration::from_millis(500) * halves;
-            assert_eq!(passages.next(), Some(Passage::Arrives { at, twice: false }));
+            assert_eq!(outcomes.next(), Some(PacketOutcome::Arrives { at, twice: false }));
         }
-        assert_eq!(passages.next(), Some(Passage::Dropped));
+        assert_eq!(outcomes.next(), Some(PacketOutcome::Dropped));
     }
 }

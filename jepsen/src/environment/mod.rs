@@ -33,11 +33,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-pub use injector::{Injector, Tampering};
-pub use janitor::{Janitor, Made};
+pub use injector::{Injector, SyscallFault};
+pub use janitor::{Janitor, Resource};
 pub use links::{Host, Layer, Links, NODES_MAX, Traffic};
 pub use namespace::Namespace;
-pub use server::{Launch, Life, Server};
+pub use server::{Launch, ProcessState, Server};
 pub use switch::{Switch, address_of};
 pub use volume::{Contents, Volume};
 
@@ -50,7 +50,7 @@ const KAFKA_PORT: u16 = 9092;
 /// The first id for guests, which are temporary nodes that a fault adds to the cluster.
 pub const GUEST_FIRST: u8 = 100;
 /// The number of environments that this process has built, used to make namespace names unique.
-static BUILT: AtomicU32 = AtomicU32::new(0);
+static ENVIRONMENT_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// The kinds of environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub struct Environment {
     pub guest: Option<Site>,
     /// Releases all resources when the run ends.
     pub janitor: Arc<Janitor>,
-    dialers: NodeProcessIds,
+    node_pids: NodeProcessIds,
     clients: Option<Namespace>,
     /// The proxy listeners of the loopback environment, held until `open_listeners` starts them.
     listeners: Mutex<Vec<(TcpListener, SourceIdentification, Host, SocketAddr)>>,
@@ -143,7 +143,7 @@ impl Environment {
             let message = format!("{} nodes requested; expected 1 to {NODES_MAX}", plan.nodes);
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        janitor.made(Made::Directory(plan.dir.clone()))?;
+        janitor.register(Resource::Directory(plan.dir.clone()))?;
         fs::create_dir_all(&plan.dir)?;
         fs::create_dir_all(&plan.logs)?;
         let mut environment = Self {
@@ -152,33 +152,33 @@ impl Environment {
             sites: Vec::new(),
             guest: None,
             janitor,
-            dialers: Arc::default(),
+            node_pids: Arc::default(),
             clients: None,
             listeners: Mutex::default(),
             seed: plan.seed,
             switch: None,
         };
         match plan.kind {
-            Kind::Namespaces => environment.lay_namespaces(plan)?,
-            Kind::Loopback => environment.lay_loopback(plan)?,
+            Kind::Namespaces => environment.set_up_namespaces(plan)?,
+            Kind::Loopback => environment.set_up_loopback(plan)?,
         }
         Ok(environment)
     }
 
-    fn lay_namespaces(&mut self, plan: &Plan) -> io::Result<()> {
+    fn set_up_namespaces(&mut self, plan: &Plan) -> io::Result<()> {
         let mut devices: Vec<(Vec<Host>, File)> = Vec::new();
-        let number = BUILT.fetch_add(1, Ordering::Relaxed);
-        let name = |who: &str| format!("jepsen-{}-{number}-{who}", std::process::id());
+        let number = ENVIRONMENT_COUNT.fetch_add(1, Ordering::Relaxed);
+        let name = |host: &str| format!("jepsen-{}-{number}-{host}", std::process::id());
         for id in 1..=plan.nodes {
             let host = Host::Node(id);
             let address = address_of(host);
             let (namespace, device) =
-                Namespace::make(&name(&host.to_string()), &[address], &self.janitor)?;
+                Namespace::create(&name(&host.to_string()), &[address], &self.janitor)?;
             devices.push((vec![host], device));
             let volume =
-                Volume::make(&plan.dir, &host.to_string(), plan.volume_bytes, &self.janitor)?;
-            let (http, peer) = (at(address, HTTP_PORT), at(address, PEER_PORT));
-            let kafka = at(address, KAFKA_PORT);
+                Volume::create(&plan.dir, &host.to_string(), plan.volume_bytes, &self.janitor)?;
+            let (http, peer) = (socket_addr(address, HTTP_PORT), socket_addr(address, PEER_PORT));
+            let kafka = socket_addr(address, KAFKA_PORT);
             self.sites.push(Site {
                 id,
                 http_bind: http,
@@ -194,34 +194,36 @@ impl Environment {
                 volume: Some(volume),
             });
         }
-        let outside = [address_of(Host::Clients), address_of(Host::Admin)];
-        let (clients, device) = Namespace::make(&name("clients"), &outside, &self.janitor)?;
+        let client_addresses = [address_of(Host::Clients), address_of(Host::Admin)];
+        let (clients, device) =
+            Namespace::create(&name("clients"), &client_addresses, &self.janitor)?;
         devices.push((vec![Host::Clients, Host::Admin], device));
-        let binds =
-            [HTTP_PORT, PEER_PORT, KAFKA_PORT].map(|port| at(address_of(Host::Admin), port));
-        self.guest = Some(guest(plan, binds, Some(clients.clone())));
+        let binds = [HTTP_PORT, PEER_PORT, KAFKA_PORT]
+            .map(|port| socket_addr(address_of(Host::Admin), port));
+        self.guest = Some(guest_site(plan, binds, Some(clients.clone())));
         self.clients = Some(clients);
         self.switch = Some(Switch::start(Arc::clone(&self.links), devices, plan.seed)?);
         Ok(())
     }
 
-    fn lay_loopback(&mut self, plan: &Plan) -> io::Result<()> {
+    fn set_up_loopback(&mut self, plan: &Plan) -> io::Result<()> {
         // Keep all ports bound until all are chosen, so that they are distinct.
-        let real = free_ports(usize::from(plan.nodes) * 3 + 3)?;
-        let mut real = real.iter();
+        let reserved = free_ports(usize::from(plan.nodes) * 3 + 3)?;
+        let mut reserved = reserved.iter();
         let mut listeners = Vec::new();
         for id in 1..=plan.nodes {
             let host = Host::Node(id);
             let mut next = || {
-                let listener =
-                    real.next().ok_or_else(|| io::Error::other("too few ports for the nodes"))?;
+                let listener = reserved
+                    .next()
+                    .ok_or_else(|| io::Error::other("too few ports for the nodes"))?;
                 listener.local_addr()
             };
             let (http_bind, peer_bind, kafka_bind) = (next()?, next()?, next()?);
-            let mut listener_for = |dialler: SourceIdentification, target: SocketAddr| {
+            let mut listener_for = |source: SourceIdentification, target: SocketAddr| {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 let address = listener.local_addr()?;
-                listeners.push((listener, dialler, host, target));
+                listeners.push((listener, source, host, target));
                 io::Result::Ok(address)
             };
             self.sites.push(Site {
@@ -229,10 +231,10 @@ impl Environment {
                 http_bind,
                 peer_bind,
                 kafka_bind,
-                http: listener_for(SourceIdentification::Is(Host::Clients), http_bind)?,
-                kafka: listener_for(SourceIdentification::Is(Host::Clients), kafka_bind)?,
+                http: listener_for(SourceIdentification::Fixed(Host::Clients), http_bind)?,
+                kafka: listener_for(SourceIdentification::Fixed(Host::Clients), kafka_bind)?,
                 peer: listener_for(
-                    SourceIdentification::Node(Arc::clone(&self.dialers)),
+                    SourceIdentification::Node(Arc::clone(&self.node_pids)),
                     peer_bind,
                 )?,
                 admin: http_bind,
@@ -244,10 +246,11 @@ impl Environment {
         }
         self.listeners = Mutex::new(listeners);
         let mut next = || {
-            let listener = real.next().ok_or_else(|| io::Error::other("no port for the guest"))?;
+            let listener =
+                reserved.next().ok_or_else(|| io::Error::other("no port for the guest"))?;
             listener.local_addr()
         };
-        self.guest = Some(guest(plan, [next()?, next()?, next()?], None));
+        self.guest = Some(guest_site(plan, [next()?, next()?, next()?], None));
         Ok(())
     }
 
@@ -268,18 +271,18 @@ impl Environment {
     pub fn open_listeners(&self) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         let mut listeners = self.listeners.lock();
-        for (number, (listener, dialler, to, target)) in (1..).zip(listeners.drain(..)) {
+        for (number, (listener, source, to, target)) in (1..).zip(listeners.drain(..)) {
             listener.set_nonblocking(true)?;
             let listener = tokio::net::TcpListener::from_std(listener)?;
             let (links, seed) = (Arc::clone(&self.links), self.seed ^ number);
-            tasks.spawn(Proxy { listener, dialler, to, target, links, seed }.serve());
+            tasks.spawn(Proxy { listener, source, to, target, links, seed }.serve());
         }
         Ok(tasks)
     }
 
     /// Returns a process handle for a node, without starting it.
     pub fn server(&self, host: Host) -> Server {
-        Server::new(host, Arc::clone(&self.janitor), Arc::clone(&self.dialers))
+        Server::new(host, Arc::clone(&self.janitor), Arc::clone(&self.node_pids))
     }
 
     /// Returns the source address that `host` must bind to, if the environment identifies hosts by address.
@@ -301,7 +304,7 @@ impl Environment {
 }
 
 /// Returns the site for a guest node, which shares the admin client's host.
-fn guest(plan: &Plan, binds: [SocketAddr; 3], namespace: Option<Namespace>) -> Site {
+fn guest_site(plan: &Plan, binds: [SocketAddr; 3], namespace: Option<Namespace>) -> Site {
     let [http, peer, kafka] = binds;
     Site {
         id: GUEST_FIRST,
@@ -319,16 +322,20 @@ fn guest(plan: &Plan, binds: [SocketAddr; 3], namespace: Option<Namespace>) -> S
     }
 }
 
-fn at(address: Ipv4Addr, port: u16) -> SocketAddr {
+fn socket_addr(address: Ipv4Addr, port: u16) -> SocketAddr {
     SocketAddr::from((address, port))
 }
 
 /// Binds `count` free ports for the nodes. They are below the ephemeral range, so that an outgoing connection cannot
 /// take a port while its node is down. Proxies keep their ports bound and need no such protection.
 fn free_ports(count: usize) -> io::Result<Vec<TcpListener>> {
-    let from = rand::random_range(10_240..20_000_u16);
-    let held =
-        (from..32_768).filter_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
-    let held: Vec<TcpListener> = held.take(count).collect();
-    if held.len() < count { Err(io::Error::other("no free port")) } else { Ok(held) }
+    let first_port = rand::random_range(10_240..20_000_u16);
+    let bound =
+        (first_port..32_768).filter_map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
+    let bound: Vec<TcpListener> = bound.take(count).collect();
+    if bound.len() < count { Err(io::Error::other("no free port")) } else { Ok(bound) }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ProcessState as Life, Resource as Made, SyscallFault as Tampering};

@@ -9,7 +9,7 @@ use std::thread;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::janitor::{Janitor, Made};
+use super::janitor::{Janitor, Resource};
 use super::tool;
 
 /// The device's name, the same in every namespace.
@@ -25,11 +25,15 @@ pub struct Namespace {
 
 impl Namespace {
     /// Creates a namespace with `addresses`, all in one /24 network. Also returns the file for its TUN device.
-    pub fn make(name: &str, addresses: &[Ipv4Addr], janitor: &Janitor) -> io::Result<(Self, File)> {
-        janitor.made(Made::Namespace(name.to_owned()))?;
+    pub fn create(
+        name: &str,
+        addresses: &[Ipv4Addr],
+        janitor: &Janitor,
+    ) -> io::Result<(Self, File)> {
+        janitor.register(Resource::Namespace(name.to_owned()))?;
         tool::run("ip", &["netns", "add", name])?;
         let namespace = Self { path: Path::new("/run/netns").join(name) };
-        let device = namespace.inside(|| ioctl::open_tun(DEVICE))??;
+        let device = namespace.run_inside(|| ioctl::open_tun(DEVICE))??;
         tool::run("ip", &["-n", name, "link", "set", "lo", "up"])?;
         for address in addresses {
             let address = format!("{address}/24");
@@ -54,11 +58,25 @@ impl Namespace {
     }
 
     /// Runs `work` on a temporary thread inside the namespace. Child processes that it starts stay in the namespace.
-    pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    pub fn run_inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         thread::scope(|scope| {
             let thread = thread::Builder::new().name("inside".to_owned());
             let handle = thread.spawn_scoped(scope, || self.enter().map(|()| work()))?;
             handle.join().unwrap_or_else(|_| Err(io::Error::other("the namespace thread panicked")))
         })
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Namespace {
+    #[deprecated(note = "renamed to `create`")]
+    pub fn make(name: &str, addresses: &[Ipv4Addr], janitor: &Janitor) -> io::Result<(Self, File)> {
+        Self::create(name, addresses, janitor)
+    }
+
+    #[deprecated(note = "renamed to `run_inside`")]
+    pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        self.run_inside(work)
     }
 }

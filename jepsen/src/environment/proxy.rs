@@ -19,13 +19,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::links::{Host, Links, Passage};
+use super::links::{Host, Links, PacketOutcome};
 use super::socket_owner;
 
 /// The maximum size of one read.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// The maximum number of chunks in flight per direction. At the limit, reading stops and the sender sees backpressure.
-const PIECES_MAX: usize = 64;
+const CHUNKS_MAX: usize = 64;
 
 /// The process id of each node, used to identify the node that opened a connection.
 pub(crate) type NodeProcessIds = Arc<Mutex<BTreeMap<Host, u32>>>;
@@ -34,7 +34,7 @@ pub(crate) type NodeProcessIds = Arc<Mutex<BTreeMap<Host, u32>>>;
 #[derive(Clone, Debug)]
 pub(crate) enum SourceIdentification {
     /// All connections come from this host.
-    Is(Host),
+    Fixed(Host),
     /// Connections come from nodes, identified by the process that owns the connecting socket.
     Node(NodeProcessIds),
 }
@@ -42,12 +42,12 @@ pub(crate) enum SourceIdentification {
 impl SourceIdentification {
     fn host(&self, local: SocketAddr, remote: SocketAddr) -> Option<Host> {
         match self {
-            Self::Is(host) => Some(*host),
+            Self::Fixed(host) => Some(*host),
             Self::Node(nodes) => {
                 let nodes = nodes.lock().clone();
                 let processes: Vec<u32> = nodes.values().copied().collect();
-                let holder = socket_owner::holder(local, remote, &processes)?;
-                nodes.iter().find(|(_, process)| **process == holder).map(|(host, _)| *host)
+                let owner = socket_owner::find_owner(local, remote, &processes)?;
+                nodes.iter().find(|(_, process)| **process == owner).map(|(host, _)| *host)
             }
         }
     }
@@ -56,7 +56,7 @@ impl SourceIdentification {
 /// A proxy in front of one listener of one node.
 pub(crate) struct Proxy {
     pub(crate) listener: TcpListener,
-    pub(crate) dialler: SourceIdentification,
+    pub(crate) source: SourceIdentification,
     pub(crate) to: Host,
     /// The address that the node itself listens on.
     pub(crate) target: SocketAddr,
@@ -72,36 +72,38 @@ impl Proxy {
         loop {
             // Reap the tasks of closed connections.
             while connections.try_join_next().is_some() {}
-            let Ok((dialled, remote)) = self.listener.accept().await else { continue };
+            let Ok((inbound, remote)) = self.listener.accept().await else { continue };
             let Ok(local) = self.listener.local_addr() else { return };
             number += 1;
-            let Some(from) = self.dialler.host(remote, local) else { continue };
+            let Some(from) = self.source.host(remote, local) else { continue };
             let (links, target, to) = (Arc::clone(&self.links), self.target, self.to);
             let seed = self.seed ^ (number << 8);
             connections.spawn(async move {
                 // Connection errors are expected under faults.
-                drop(join(dialled, target, from, to, &links, seed).await);
+                drop(forward(inbound, target, from, to, &links, seed).await);
             });
         }
     }
 }
 
-async fn join(
-    dialled: TcpStream,
+async fn forward(
+    inbound: TcpStream,
     target: SocketAddr,
     from: Host,
     to: Host,
     links: &Links,
     seed: u64,
 ) -> io::Result<()> {
-    let reached = TcpStream::connect(target).await?;
-    dialled.set_nodelay(true)?;
-    reached.set_nodelay(true)?;
-    let ((there_in, there_out), (back_in, back_out)) = (dialled.into_split(), reached.into_split());
-    let there = pump(there_in, back_out, ProxyDirection { links, ends: (from, to), seed });
-    let back = pump(back_in, there_out, ProxyDirection { links, ends: (to, from), seed: seed ^ 1 });
+    let outbound = TcpStream::connect(target).await?;
+    inbound.set_nodelay(true)?;
+    outbound.set_nodelay(true)?;
+    let ((client_read, client_write), (node_read, node_write)) =
+        (inbound.into_split(), outbound.into_split());
+    let upstream = pump(client_read, node_write, ProxyDirection { links, ends: (from, to), seed });
+    let downstream =
+        pump(node_read, client_write, ProxyDirection { links, ends: (to, from), seed: seed ^ 1 });
     // An error in one direction ends both; after a half-close, the other direction continues.
-    tokio::try_join!(there, back).map(drop)
+    tokio::try_join!(upstream, downstream).map(drop)
 }
 
 struct ProxyDirection<'a> {
@@ -114,32 +116,32 @@ struct ProxyDirection<'a> {
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    way: ProxyDirection<'_>,
+    direction: ProxyDirection<'_>,
 ) -> io::Result<()> {
-    let (held, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
+    let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     let read = async move {
-        let mut dice = ChaCha8Rng::seed_from_u64(way.seed);
-        let mut buffer = vec![0; PIECE_BYTES];
+        let mut rng = ChaCha8Rng::seed_from_u64(direction.seed);
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut latest = Instant::now();
         loop {
             let length = from.read(&mut buffer).await?;
             if length == 0 {
-                until_open(way.links, way.ends, false).await;
+                wait_uncut(direction.links, direction.ends, false).await;
                 return Ok::<(), io::Error>(());
             }
-            let mut pieces = VecDeque::from([buffer.get(..length).unwrap_or_default().to_vec()]);
-            while let Some(piece) = pieces.pop_front() {
-                until_open(way.links, way.ends, true).await;
+            let mut chunks = VecDeque::from([buffer.get(..length).unwrap_or_default().to_vec()]);
+            while let Some(chunk) = chunks.pop_front() {
+                wait_uncut(direction.links, direction.ends, true).await;
                 let now = Instant::now();
-                match way.links.pass(way.ends, piece.len(), now, &mut dice) {
+                match direction.links.transmit(direction.ends, chunk.len(), now, &mut rng) {
                     // TCP would retransmit lost data, so a drop only costs time: retry the chunk.
-                    Passage::Dropped => {
+                    PacketOutcome::Dropped => {
                         tokio::task::yield_now().await;
-                        pieces.push_front(piece);
+                        chunks.push_front(chunk);
                     }
-                    Passage::Arrives { at, .. } => {
+                    PacketOutcome::Arrives { at, .. } => {
                         latest = latest.max(at);
-                        if held.send((latest, piece)).await.is_err() {
+                        if sender.send((latest, chunk)).await.is_err() {
                             return Err(io::ErrorKind::BrokenPipe.into());
                         }
                     }
@@ -148,10 +150,10 @@ async fn pump(
         }
     };
     let write = async move {
-        while let Some((at, piece)) = waiting.recv().await {
+        while let Some((at, chunk)) = receiver.recv().await {
             tokio::time::sleep_until(at.into()).await;
-            until_open(way.links, way.ends, false).await;
-            to.write_all(&piece).await?;
+            wait_uncut(direction.links, direction.ends, false).await;
+            to.write_all(&chunk).await?;
         }
         to.shutdown().await
     };
@@ -159,12 +161,12 @@ async fn pump(
 }
 
 /// Waits until the link is no longer cut.
-async fn until_open(links: &Links, way: (Host, Host), counts: bool) {
+async fn wait_uncut(links: &Links, direction: (Host, Host), count_held: bool) {
     let mut changes = links.watch();
-    if counts && links.is_cut(way.0, way.1) {
-        links.note_held(way);
+    if count_held && links.is_cut(direction.0, direction.1) {
+        links.record_held(direction);
     }
-    while links.is_cut(way.0, way.1) {
+    while links.is_cut(direction.0, direction.1) {
         if changes.changed().await.is_err() {
             return;
         }
@@ -178,9 +180,9 @@ mod tests {
     use std::time::Duration;
     use tokio::time::timeout;
 
-    const WAY: (Host, Host) = (Host::Clients, Host::Node(1));
-    const BACK: (Host, Host) = (Host::Node(1), Host::Clients);
-    const DEADLINE: Duration = Duration::from_secs(10);
+    const TO_NODE: (Host, Host) = (Host::Clients, Host::Node(1));
+    const TO_CLIENT: (Host, Host) = (Host::Node(1), Host::Clients);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Opens a connection through a proxy, and returns the client's socket and the node's socket.
     async fn connected(links: &Arc<Links>, tasks: &mut JoinSet<()>) -> (TcpStream, TcpStream) {
@@ -189,21 +191,21 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let proxy = Proxy {
             listener,
-            dialler: SourceIdentification::Is(Host::Clients),
+            source: SourceIdentification::Fixed(Host::Clients),
             to: Host::Node(1),
             target: node.local_addr().unwrap(),
             links: Arc::clone(links),
             seed: 1,
         };
         tasks.spawn(proxy.serve());
-        let dialled = TcpStream::connect(address).await.unwrap();
+        let client = TcpStream::connect(address).await.unwrap();
         let (accepted, _) = node.accept().await.unwrap();
-        (dialled, accepted)
+        (client, accepted)
     }
 
-    async fn one_byte(from: &mut TcpStream, to: &mut TcpStream) {
+    async fn assert_delivers(from: &mut TcpStream, to: &mut TcpStream) {
         from.write_all(b"x").await.unwrap();
-        let arrived = timeout(DEADLINE, to.read_u8()).await.expect("the byte arrives").unwrap();
+        let arrived = timeout(TIMEOUT, to.read_u8()).await.expect("the byte arrives").unwrap();
         assert_eq!(arrived, b'x');
     }
 
@@ -211,19 +213,19 @@ mod tests {
     async fn link_cut_is_one_way_keeps_sockets_open_and_recovers_on_heal() {
         let links = Arc::new(Links::open(1));
         let mut tasks = JoinSet::new();
-        let (mut here, mut there) = connected(&links, &mut tasks).await;
-        one_byte(&mut here, &mut there).await;
-        one_byte(&mut there, &mut here).await;
-        links.impose(1, &[WAY], Layer::CUT);
-        here.write_all(b"y").await.unwrap();
-        one_byte(&mut there, &mut here).await;
+        let (mut client, mut node) = connected(&links, &mut tasks).await;
+        assert_delivers(&mut client, &mut node).await;
+        assert_delivers(&mut node, &mut client).await;
+        links.add_layer(1, &[TO_NODE], Layer::CUT);
+        client.write_all(b"y").await.unwrap();
+        assert_delivers(&mut node, &mut client).await;
         // The held chunk is counted as dropped, and has not arrived.
-        while links.traffic(&[WAY]).dropped == 0 {
+        while links.traffic(&[TO_NODE]).dropped == 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(there.try_read(&mut [0; 1]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
-        links.lift(1);
-        let arrived = timeout(DEADLINE, there.read_u8()).await.expect("the byte arrives").unwrap();
+        assert_eq!(node.try_read(&mut [0; 1]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        links.remove_layers(1);
+        let arrived = timeout(TIMEOUT, node.read_u8()).await.expect("the byte arrives").unwrap();
         assert_eq!(arrived, b'y');
     }
 
@@ -231,12 +233,15 @@ mod tests {
     async fn a_slow_link_delays_one_direction() {
         let links = Arc::new(Links::open(1));
         let mut tasks = JoinSet::new();
-        let (mut here, mut there) = connected(&links, &mut tasks).await;
+        let (mut client, mut node) = connected(&links, &mut tasks).await;
         let delay = Duration::from_millis(150);
-        links.impose(1, &[BACK], Layer { delay, ..Layer::default() });
-        let began = Instant::now();
-        one_byte(&mut there, &mut here).await;
-        assert!(began.elapsed() >= delay, "{:?}", began.elapsed());
-        assert_eq!((links.traffic(&[BACK]).delayed, links.traffic(&[WAY]).delayed), (1, 0));
+        links.add_layer(1, &[TO_CLIENT], Layer { delay, ..Layer::default() });
+        let started = Instant::now();
+        assert_delivers(&mut node, &mut client).await;
+        assert!(started.elapsed() >= delay, "{:?}", started.elapsed());
+        assert_eq!(
+            (links.traffic(&[TO_CLIENT]).delayed, links.traffic(&[TO_NODE]).delayed),
+            (1, 0)
+        );
     }
 }

@@ -11,16 +11,16 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
-use super::janitor::{Janitor, Made, began};
+use super::janitor::{Janitor, Resource, process_start_time};
 use super::links::Host;
 use super::namespace::Namespace;
 use super::proxy::NodeProcessIds;
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
 /// The polling interval while waiting for a process to exit.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for a killed process to exit.
-const KILL_PATIENCE: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The parameters for starting a node.
 #[derive(Clone, Debug)]
@@ -44,13 +44,13 @@ pub struct Server {
     pub host: Host,
     running: Option<ServerProcess>,
     janitor: Arc<Janitor>,
-    dialers: NodeProcessIds,
+    node_pids: NodeProcessIds,
 }
 
 #[derive(Debug)]
 struct ServerProcess {
     child: Child,
-    made: Made,
+    resource: Resource,
     paused: bool,
     /// The node's standard input. The node exits when it is closed.
     #[expect(dead_code, reason = "only held to keep the pipe open")]
@@ -59,7 +59,7 @@ struct ServerProcess {
 
 /// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum ProcessState {
     /// The node has no process.
     None,
     /// The process is running.
@@ -71,8 +71,8 @@ pub enum Life {
 }
 
 impl Server {
-    pub(crate) fn new(host: Host, janitor: Arc<Janitor>, dialers: NodeProcessIds) -> Self {
-        Self { host, running: None, janitor, dialers }
+    pub(crate) fn new(host: Host, janitor: Arc<Janitor>, node_pids: NodeProcessIds) -> Self {
+        Self { host, running: None, janitor, node_pids }
     }
 
     /// Starts the process.
@@ -97,14 +97,15 @@ impl Server {
             .stderr(log)
             .process_group(0);
         let mut child = match &launch.namespace {
-            Some(namespace) => namespace.inside(|| command.spawn())??,
+            Some(namespace) => namespace.run_inside(|| command.spawn())??,
             None => command.spawn()?,
         };
-        let made = Made::Process(child.id(), began(child.id()).unwrap_or_default());
-        self.janitor.made(made.clone())?;
+        let resource =
+            Resource::Process(child.id(), process_start_time(child.id()).unwrap_or_default());
+        self.janitor.register(resource.clone())?;
         let pipe = child.stdin.take();
-        self.dialers.lock().insert(self.host, child.id());
-        self.running = Some(ServerProcess { child, made, paused: false, pipe });
+        self.node_pids.lock().insert(self.host, child.id());
+        self.running = Some(ServerProcess { child, resource, paused: false, pipe });
         Ok(())
     }
 
@@ -114,13 +115,13 @@ impl Server {
     }
 
     /// Returns the current state of the process.
-    pub fn life(&mut self) -> io::Result<Life> {
-        let Some(running) = &mut self.running else { return Ok(Life::None) };
+    pub fn state(&mut self) -> io::Result<ProcessState> {
+        let Some(running) = &mut self.running else { return Ok(ProcessState::None) };
         if let Some(status) = running.child.try_wait()? {
             self.forget()?;
-            return Ok(Life::Ended(status));
+            return Ok(ProcessState::Ended(status));
         }
-        Ok(if running.paused { Life::Paused } else { Life::Runs })
+        Ok(if running.paused { ProcessState::Paused } else { ProcessState::Runs })
     }
 
     /// Pauses the process with SIGSTOP. Its connections stay open.
@@ -149,29 +150,29 @@ impl Server {
             return Ok(());
         }
         self.signal(Signal::KILL)?;
-        self.until_ended(KILL_PATIENCE).await.map(drop)
+        self.wait_exit(KILL_TIMEOUT).await.map(drop)
     }
 
     /// Sends SIGTERM, waits for the process to exit, and returns its exit status.
-    pub async fn terminate(&mut self, patience: Duration) -> io::Result<ExitStatus> {
+    pub async fn terminate(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
         self.signal(Signal::TERM)?;
-        self.until_ended(patience).await
+        self.wait_exit(timeout).await
     }
 
     /// Waits for the process to exit, and returns its exit status.
-    pub async fn until_ended(&mut self, patience: Duration) -> io::Result<ExitStatus> {
-        let mut left = Patience::of(patience);
+    pub async fn wait_exit(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
+        let mut deadline = ScaledDeadline::after(timeout);
         loop {
-            match self.life()? {
-                Life::Ended(status) => return Ok(status),
-                Life::None => {
+            match self.state()? {
+                ProcessState::Ended(status) => return Ok(status),
+                ProcessState::None => {
                     return Err(io::Error::other(format!("{} has no process", self.host)));
                 }
-                Life::Runs | Life::Paused if left.is_over() => {
-                    let message = format!("{} did not exit within {patience:?}", self.host);
+                ProcessState::Runs | ProcessState::Paused if deadline.is_expired() => {
+                    let message = format!("{} did not exit within {timeout:?}", self.host);
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
-                Life::Runs | Life::Paused => sleep(LOOK_AGAIN).await,
+                ProcessState::Runs | ProcessState::Paused => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -186,8 +187,22 @@ impl Server {
 
     fn forget(&mut self) -> io::Result<()> {
         if let Some(running) = self.running.take() {
-            self.janitor.gone(running.made)?;
+            self.janitor.unregister(running.resource)?;
         }
         Ok(())
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Server {
+    #[deprecated(note = "renamed to `state`")]
+    pub fn life(&mut self) -> io::Result<ProcessState> {
+        self.state()
+    }
+
+    #[deprecated(note = "renamed to `wait_exit`")]
+    pub async fn until_ended(&mut self, timeout: Duration) -> io::Result<ExitStatus> {
+        self.wait_exit(timeout).await
     }
 }

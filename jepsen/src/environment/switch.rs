@@ -25,26 +25,26 @@ use rand::rngs::ChaCha8Rng;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
-use super::links::{Host, Links, Passage};
+use super::links::{Host, Links, PacketOutcome};
 
 /// The size of the read buffer, which exceeds the MTU of the devices.
 const PACKET_BYTES_MAX: usize = 16 * 1024;
 /// How often an idle reader checks for shutdown.
-const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// The maximum number of delayed packets held at once. Further packets are dropped.
-const LATE_MAX: usize = 100_000;
+const DELAYED_MAX: usize = 100_000;
 /// The first three octets of every host's address. RFC 2544 reserves 198.18.0.0/15 for tests, so it is never routed.
 const NETWORK: [u8; 3] = [198, 18, 0];
-const CLIENTS_LAST: u8 = 101;
-const ADMIN_LAST: u8 = 102;
+const CLIENTS_OCTET: u8 = 101;
+const ADMIN_OCTET: u8 = 102;
 
 /// Returns the IP address of a host.
 pub fn address_of(host: Host) -> Ipv4Addr {
     let [a, b, c] = NETWORK;
     let last = match host {
         Host::Node(id) => id,
-        Host::Clients => CLIENTS_LAST,
-        Host::Admin => ADMIN_LAST,
+        Host::Clients => CLIENTS_OCTET,
+        Host::Admin => ADMIN_OCTET,
     };
     Ipv4Addr::new(a, b, c, last)
 }
@@ -52,15 +52,15 @@ pub fn address_of(host: Host) -> Ipv4Addr {
 fn host_at(address: &[u8]) -> Option<Host> {
     let last = *address.strip_prefix(&NETWORK)?.first()?;
     match last {
-        CLIENTS_LAST => Some(Host::Clients),
-        ADMIN_LAST => Some(Host::Admin),
+        CLIENTS_OCTET => Some(Host::Clients),
+        ADMIN_OCTET => Some(Host::Admin),
         1..=super::links::NODES_MAX => Some(Host::Node(last)),
         _ => None,
     }
 }
 
 /// Returns the source and destination hosts of an IPv4 packet, or `None` for any other data.
-fn way_of(packet: &[u8]) -> Option<(Host, Host)> {
+fn endpoints(packet: &[u8]) -> Option<(Host, Host)> {
     let version = packet.first()? >> 4;
     if version != 4 {
         return None;
@@ -73,15 +73,15 @@ fn way_of(packet: &[u8]) -> Option<(Host, Host)> {
 struct DelayedPacket {
     at: Instant,
     /// A sequence number that preserves the order of packets with the same delivery time.
-    number: u64,
+    sequence: u64,
     to: Host,
     packet: Vec<u8>,
 }
 
 #[derive(Default)]
 struct Queue {
-    late: BinaryHeap<Reverse<DelayedPacket>>,
-    numbered: u64,
+    delayed: BinaryHeap<Reverse<DelayedPacket>>,
+    last_sequence: u64,
 }
 
 struct Shared {
@@ -89,7 +89,7 @@ struct Shared {
     /// Each TUN device, with the hosts that are reached through it.
     devices: Vec<(Vec<Host>, File)>,
     queue: Mutex<Queue>,
-    more: Condvar,
+    wakeup: Condvar,
     stop: AtomicBool,
 }
 
@@ -114,17 +114,17 @@ impl Switch {
             links,
             devices,
             queue: Mutex::default(),
-            more: Condvar::new(),
+            wakeup: Condvar::new(),
             stop: AtomicBool::new(false),
         });
         let mut switch = Self { shared: Arc::clone(&shared), threads: Vec::new() };
-        for place in 0..count {
+        for index in 0..count {
             let shared = Arc::clone(&shared);
-            let mut dice = ChaCha8Rng::seed_from_u64(seed);
-            dice.set_stream(u64::try_from(place).unwrap_or(0));
-            switch.spawn(format!("switch-{place}"), move || shared.read(place, &mut dice))?;
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            rng.set_stream(u64::try_from(index).unwrap_or(0));
+            switch.spawn(format!("switch-{index}"), move || shared.read_loop(index, &mut rng))?;
         }
-        switch.spawn("switch-late".to_owned(), move || shared.carry())?;
+        switch.spawn("switch-late".to_owned(), move || shared.deliver_delayed())?;
         Ok(switch)
     }
 
@@ -137,7 +137,7 @@ impl Switch {
 impl Drop for Switch {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        self.shared.more.notify_all();
+        self.shared.wakeup.notify_all();
         for thread in self.threads.drain(..) {
             // A panic in the thread has already been printed.
             drop(thread.join());
@@ -146,38 +146,40 @@ impl Drop for Switch {
 }
 
 impl Shared {
-    fn stopped(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    fn read(&self, place: usize, dice: &mut ChaCha8Rng) {
-        let Some((_, device)) = self.devices.get(place) else { return };
+    fn read_loop(&self, index: usize, rng: &mut ChaCha8Rng) {
+        let Some((_, device)) = self.devices.get(index) else { return };
         let mut packet = vec![0; PACKET_BYTES_MAX];
-        while !self.stopped() {
+        while !self.is_stopped() {
             match (&mut &*device).read(&mut packet) {
                 Ok(0) => return,
-                Ok(length) => self.switch(packet.get(..length).unwrap_or_default(), dice),
+                Ok(length) => self.forward(packet.get(..length).unwrap_or_default(), rng),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let mut wanted = [PollFd::new(device, PollFlags::IN)];
+                    let mut fds = [PollFd::new(device, PollFlags::IN)];
                     // A signal may interrupt the wait; the loop then retries the read.
-                    poll(&mut wanted, Some(&LOOK_EVERY)).ok();
+                    poll(&mut fds, Some(&POLL_TIMEOUT)).ok();
                 }
                 Err(_) => return,
             }
         }
     }
 
-    fn switch(&self, packet: &[u8], dice: &mut ChaCha8Rng) {
-        let Some(way) = way_of(packet) else { return };
+    fn forward(&self, packet: &[u8], rng: &mut ChaCha8Rng) {
+        let Some(direction) = endpoints(packet) else { return };
         let now = Instant::now();
-        let Passage::Arrives { at, twice } = self.links.pass(way, packet.len(), now, dice) else {
+        let PacketOutcome::Arrives { at, twice } =
+            self.links.transmit(direction, packet.len(), now, rng)
+        else {
             return;
         };
         for _ in 0..=u8::from(twice) {
             if at > now {
-                self.hold(at, way.1, packet);
+                self.delay(at, direction.1, packet);
             } else {
-                self.deliver(way.1, packet);
+                self.deliver(direction.1, packet);
             }
         }
     }
@@ -190,35 +192,35 @@ impl Shared {
         }
     }
 
-    fn hold(&self, at: Instant, to: Host, packet: &[u8]) {
+    fn delay(&self, at: Instant, to: Host, packet: &[u8]) {
         let mut queue = self.queue.lock();
-        if queue.late.len() >= LATE_MAX {
+        if queue.delayed.len() >= DELAYED_MAX {
             return;
         }
-        queue.numbered += 1;
-        let number = queue.numbered;
-        queue.late.push(Reverse(DelayedPacket { at, number, to, packet: packet.to_vec() }));
+        queue.last_sequence += 1;
+        let sequence = queue.last_sequence;
+        queue.delayed.push(Reverse(DelayedPacket { at, sequence, to, packet: packet.to_vec() }));
         drop(queue);
-        self.more.notify_one();
+        self.wakeup.notify_one();
     }
 
-    fn carry(&self) {
+    fn deliver_delayed(&self) {
         let mut queue = self.queue.lock();
-        while !self.stopped() {
+        while !self.is_stopped() {
             let now = Instant::now();
-            let next = queue.late.peek().map(|Reverse(late)| late.at);
+            let next = queue.delayed.peek().map(|Reverse(delayed)| delayed.at);
             match next {
                 Some(at) if at <= now => {
-                    if let Some(Reverse(late)) = queue.late.pop() {
+                    if let Some(Reverse(delayed)) = queue.delayed.pop() {
                         drop(queue);
-                        self.deliver(late.to, &late.packet);
+                        self.deliver(delayed.to, &delayed.packet);
                         queue = self.queue.lock();
                     }
                 }
-                waits => {
-                    let longest = Duration::from_millis(100);
-                    let span = waits.map_or(longest, |at| (at - now).min(longest));
-                    self.more.wait_for(&mut queue, span);
+                next_due => {
+                    let wait_max = Duration::from_millis(100);
+                    let timeout = next_due.map_or(wait_max, |at| (at - now).min(wait_max));
+                    self.wakeup.wait_for(&mut queue, timeout);
                 }
             }
         }
@@ -235,12 +237,12 @@ mod tests {
         packet[0] = 0x45;
         packet[12..16].copy_from_slice(&address_of(Host::Node(2)).octets());
         packet[16..20].copy_from_slice(&address_of(Host::Admin).octets());
-        assert_eq!(way_of(&packet), Some((Host::Node(2), Host::Admin)));
+        assert_eq!(endpoints(&packet), Some((Host::Node(2), Host::Admin)));
         packet[19] = 200;
-        assert_eq!(way_of(&packet), None);
+        assert_eq!(endpoints(&packet), None);
         packet[0] = 0x60;
-        assert_eq!(way_of(&packet), None);
-        assert_eq!(way_of(&packet[..10]), None);
+        assert_eq!(endpoints(&packet), None);
+        assert_eq!(endpoints(&packet[..10]), None);
         for host in Host::all(super::super::links::NODES_MAX) {
             assert_eq!(host_at(&address_of(host).octets()), Some(host));
         }

@@ -6,17 +6,18 @@ use std::process::{Command, Stdio};
 
 /// Runs a program to completion and returns its standard output. On failure, the error includes its standard error.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
-    let told = |why: &str| io::Error::other(format!("{program} {}: {why}", arguments.join(" ")));
+    let failure =
+        |reason: &str| io::Error::other(format!("{program} {}: {reason}", arguments.join(" ")));
     let output = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| told(&error.to_string()))?;
+        .map_err(|error| failure(&error.to_string()))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let words = String::from_utf8_lossy(&output.stderr);
-    Err(told(&format!("{} ({})", words.trim(), output.status)))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(failure(&format!("{} ({})", stderr.trim(), output.status)))
 }
 
 /// Converts a path to a command-line argument. Fails if it is not UTF-8.
@@ -28,8 +29,11 @@ pub(crate) fn argument(path: &Path) -> io::Result<&str> {
 pub fn find(program: &str) -> Option<PathBuf> {
     // An unprivileged user's PATH often lacks the sbin directories.
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let more = ["/usr/sbin", "/sbin"].map(PathBuf::from);
-    std::env::split_paths(&path).chain(more).map(|dir| dir.join(program)).find(|it| it.is_file())
+    let sbin_dirs = ["/usr/sbin", "/sbin"].map(PathBuf::from);
+    std::env::split_paths(&path)
+        .chain(sbin_dirs)
+        .map(|dir| dir.join(program))
+        .find(|it| it.is_file())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use super::janitor::{Janitor, Made, until_unmounted};
+use super::janitor::{Janitor, Resource, unmount};
 use super::tool;
 
 /// The block size for comparing file contents.
@@ -33,14 +33,14 @@ pub struct Contents(BTreeMap<PathBuf, Vec<(u32, usize)>>);
 
 impl Volume {
     /// Creates `NAME.img` in `dir`, formats it, and mounts it at `NAME`.
-    pub fn make(dir: &Path, name: &str, bytes: u64, janitor: &Janitor) -> io::Result<Self> {
+    pub fn create(dir: &Path, name: &str, bytes: u64, janitor: &Janitor) -> io::Result<Self> {
         let (image, mount) = (dir.join(format!("{name}.img")), dir.join(name));
         File::create(&image)?.set_len(bytes)?;
         tool::run("mkfs.ext4", &["-q", "-F", "-m", "0", tool::argument(&image)?])?;
         let device = tool::run("losetup", &["--find", "--show", tool::argument(&image)?])?;
         let volume = Self { mount, device: PathBuf::from(device) };
-        janitor.made(Made::Loop(volume.device.clone()))?;
-        janitor.made(Made::Mount(volume.mount.clone()))?;
+        janitor.register(Resource::Loop(volume.device.clone()))?;
+        janitor.register(Resource::Mount(volume.mount.clone()))?;
         fs::create_dir_all(&volume.mount)?;
         volume.mount()?;
         Ok(volume)
@@ -66,14 +66,14 @@ impl Volume {
 
     /// Remounts the volume after a power cut, and returns the number of bytes lost from the canary file.
     pub fn recover(&self) -> io::Result<u64> {
-        until_unmounted(&self.mount)?;
+        unmount(&self.mount)?;
         self.mount()?;
         let canary = self.mount.join(CANARY);
-        let left = fs::metadata(&canary).map_or(0, |metadata| metadata.len());
+        let surviving = fs::metadata(&canary).map_or(0, |metadata| metadata.len());
         if canary.exists() {
             fs::remove_file(&canary)?;
         }
-        Ok(u64::try_from(CANARY_BYTES).unwrap_or(0).saturating_sub(left))
+        Ok(u64::try_from(CANARY_BYTES).unwrap_or(0).saturating_sub(surviving))
     }
 
     /// Returns a snapshot of all files on the volume, including unflushed data.
@@ -83,17 +83,17 @@ impl Volume {
 
     /// Returns the free space available to unprivileged users, in bytes.
     pub fn free_bytes(&self) -> io::Result<u64> {
-        let found = statvfs(&self.mount)?;
-        Ok(found.f_bavail * found.f_frsize)
+        let stats = statvfs(&self.mount)?;
+        Ok(stats.f_bavail * stats.f_frsize)
     }
 
     /// Creates or grows the filler file until only `left` bytes are free. Returns the number of bytes added.
     pub fn fill(&self, left: u64) -> io::Result<u64> {
         let bytes = self.free_bytes()?.saturating_sub(left);
         let filler = OpenOptions::new().create(true).append(true).open(self.mount.join(FILLER))?;
-        let taken = filler.metadata()?.len();
+        let current_len = filler.metadata()?.len();
         if bytes > 0 {
-            fallocate(&filler, FallocateFlags::empty(), taken, bytes)?;
+            fallocate(&filler, FallocateFlags::empty(), current_len, bytes)?;
         }
         Ok(bytes)
     }
@@ -110,16 +110,25 @@ impl Volume {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Volume {
+    #[deprecated(note = "renamed to `create`")]
+    pub fn make(dir: &Path, name: &str, bytes: u64, janitor: &Janitor) -> io::Result<Self> {
+        Self::create(dir, name, bytes, janitor)
+    }
+}
+
 impl Contents {
     /// Takes a snapshot of all files under `dir`.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let mut contents = Self::default();
-        let mut folders = vec![dir.to_owned()];
-        while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(&folder)? {
+        let mut pending = vec![dir.to_owned()];
+        while let Some(current) = pending.pop() {
+            for entry in fs::read_dir(&current)? {
                 let entry = entry?;
                 if entry.file_type()?.is_dir() {
-                    folders.push(entry.path());
+                    pending.push(entry.path());
                 } else {
                     contents.0.insert(entry.path(), blocks(&entry.path())?);
                 }
@@ -133,8 +142,8 @@ impl Contents {
         let mut lost = 0;
         for (path, blocks) in &self.0 {
             let others = later.0.get(path).map_or(&[][..], Vec::as_slice);
-            for (place, block) in blocks.iter().enumerate() {
-                if others.get(place) != Some(block) {
+            for (index, block) in blocks.iter().enumerate() {
+                if others.get(index) != Some(block) {
                     lost += block.1;
                 }
             }
@@ -152,14 +161,14 @@ fn blocks(path: &Path) -> io::Result<Vec<(u32, usize)>> {
         while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
             match file.read(rest)? {
                 0 => break,
-                more => filled += more,
+                count => filled += count,
             }
         }
         if filled == 0 {
             return Ok(blocks);
         }
-        let pieces = buffer.get(..filled).unwrap_or_default().chunks(BLOCK_BYTES);
-        blocks.extend(pieces.map(|piece| (crc32c::crc32c(piece), piece.len())));
+        let chunks = buffer.get(..filled).unwrap_or_default().chunks(BLOCK_BYTES);
+        blocks.extend(chunks.map(|chunk| (crc32c::crc32c(chunk), chunk.len())));
     }
 }
 

@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
 #[derive(Debug, Default)]
 struct FaultyNodes {
     nodes: BTreeSet<u8>,
     /// Whether an exclusive claim is held or pending, which blocks new non-exclusive claims.
-    alone: bool,
+    exclusive: bool,
 }
 
 /// A limit on the number of nodes that are faulty at the same time.
 #[derive(Debug)]
 pub struct Budget {
-    most: usize,
+    faulty_max: usize,
     faulty: Mutex<FaultyNodes>,
     freed: Notify,
 }
@@ -33,9 +33,9 @@ pub struct Claim {
 }
 
 impl Budget {
-    /// Creates a budget that allows `most` faulty nodes at a time.
-    pub fn of(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, faulty: Mutex::default(), freed: Notify::new() })
+    /// Creates a budget that allows `faulty_max` faulty nodes at a time.
+    pub fn new(faulty_max: usize) -> Arc<Self> {
+        Arc::new(Self { faulty_max, faulty: Mutex::default(), freed: Notify::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, FaultyNodes> {
@@ -47,23 +47,23 @@ impl Budget {
         !self.lock().nodes.contains(&node)
     }
 
-    /// Claims `nodes` if they are unclaimed and fit the budget. With `alone`, claims them exclusively, regardless of
-    /// their number, provided that no node is claimed.
-    pub fn try_claim(self: &Arc<Self>, nodes: &[u8], alone: bool) -> Option<Claim> {
+    /// Claims `nodes` if they are unclaimed and fit the budget. An `exclusive` claim may have any number of nodes,
+    /// provided that no node is claimed.
+    pub fn try_claim(self: &Arc<Self>, nodes: &[u8], exclusive: bool) -> Option<Claim> {
         let nodes: BTreeSet<u8> = nodes.iter().copied().collect();
         let mut faulty = self.lock();
-        let fits = if alone {
+        let fits = if exclusive {
             faulty.nodes.is_empty()
         } else {
-            !faulty.alone
+            !faulty.exclusive
                 && faulty.nodes.is_disjoint(&nodes)
-                && faulty.nodes.len() + nodes.len() <= self.most
+                && faulty.nodes.len() + nodes.len() <= self.faulty_max
         };
         if !fits {
-            faulty.alone |= alone;
+            faulty.exclusive |= exclusive;
             return None;
         }
-        faulty.alone = alone;
+        faulty.exclusive = exclusive;
         faulty.nodes.extend(&nodes);
         drop(faulty);
         Some(Claim { budget: Arc::clone(self), nodes })
@@ -73,24 +73,33 @@ impl Budget {
     pub async fn claim(
         self: &Arc<Self>,
         nodes: &[u8],
-        alone: bool,
-        patience: Duration,
+        exclusive: bool,
+        timeout: Duration,
     ) -> Option<Claim> {
         let waiting = async {
             loop {
                 let freed = self.freed.notified();
-                if let Some(claim) = self.try_claim(nodes, alone) {
+                if let Some(claim) = self.try_claim(nodes, exclusive) {
                     return claim;
                 }
                 freed.await;
             }
         };
-        let claimed = Patience::of(patience).within(waiting).await;
-        if claimed.is_none() && alone {
-            self.lock().alone = false;
+        let claimed = ScaledDeadline::after(timeout).within(waiting).await;
+        if claimed.is_none() && exclusive {
+            self.lock().exclusive = false;
             self.freed.notify_waiters();
         }
         claimed
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Budget {
+    #[deprecated(note = "renamed to `new`")]
+    pub fn of(faulty_max: usize) -> Arc<Self> {
+        Self::new(faulty_max)
     }
 }
 
@@ -101,7 +110,7 @@ impl Drop for Claim {
             faulty.nodes.remove(node);
         }
         if faulty.nodes.is_empty() {
-            faulty.alone = false;
+            faulty.exclusive = false;
         }
         drop(faulty);
         self.budget.freed.notify_waiters();
@@ -112,16 +121,16 @@ impl Drop for Claim {
 mod tests {
     use super::*;
 
-    const SHORT: Duration = Duration::from_millis(20);
+    const SHORT_TIMEOUT: Duration = Duration::from_millis(20);
 
     #[tokio::test]
     async fn at_most_a_minority_is_faulty_unless_the_fault_is_exclusive() {
-        let budget = Budget::of(1);
+        let budget = Budget::new(1);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1], false).is_none() && budget.try_claim(&[2], false).is_none());
-        assert!(budget.claim(&[1, 2, 3], true, SHORT).await.is_none());
+        assert!(budget.claim(&[1, 2, 3], true, SHORT_TIMEOUT).await.is_none());
         drop(one);
-        let all = budget.claim(&[1, 2, 3], true, SHORT).await.unwrap();
+        let all = budget.claim(&[1, 2, 3], true, SHORT_TIMEOUT).await.unwrap();
         assert!(budget.try_claim(&[2], false).is_none());
         drop(all);
         assert!(budget.try_claim(&[2], false).is_some());
@@ -129,7 +138,7 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_exclusive_fault_is_not_starved() {
-        let budget = Budget::of(2);
+        let budget = Budget::new(2);
         let one = budget.try_claim(&[1], false).unwrap();
         assert!(budget.try_claim(&[1, 2, 3], true).is_none());
         assert!(budget.try_claim(&[2], false).is_none());

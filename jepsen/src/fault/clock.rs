@@ -6,33 +6,33 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 use crate::doctor::faketime;
 
 /// The size of the jump.
 const JUMP: &str = "+3600s";
 
-pub(super) async fn jump(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let library = faketime().map_err(|error| Trouble::Impossible(error.to_string()))?;
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    let cluster = Arc::clone(&stage.arena.cluster);
-    let file = stage.arena.dir.join(format!("clock-{}", stage.id));
+pub(super) async fn jump(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let library = faketime().map_err(|error| InjectionError::Impossible(error.to_string()))?;
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    let cluster = Arc::clone(&fault.context.cluster);
+    let file = fault.context.dir.join(format!("clock-{}", fault.id));
     fs::write(&file, "+0\n")?;
-    stage.begins(&[node], &[]);
+    fault.record_start(&[node], &[]);
     // The library can only be preloaded at process start, so restart the node.
     cluster.set_variables(node, variables(library, file.clone()));
     cluster.kill(node).await?;
-    stage.revive(&[node]).await?;
-    let before = hour(&cluster.admin.date(node).await.map_err(Trouble::Skipped)?);
+    fault.restart(&[node]).await?;
+    let before = hour(&cluster.admin.date(node).await.map_err(InjectionError::Skipped)?);
     fs::write(&file, format!("{JUMP}\n"))?;
-    stage.hold().await;
-    let during = hour(&cluster.admin.date(node).await.map_err(Trouble::Lasting)?);
+    fault.hold().await;
+    let during = hour(&cluster.admin.date(node).await.map_err(InjectionError::Lasting)?);
     fs::write(&file, "+0\n")?;
-    stage.hold().await;
+    fault.hold().await;
     cluster.set_variables(node, Vec::new());
     cluster.kill(node).await?;
-    stage.revive(&[node]).await?;
+    fault.restart(&[node]).await?;
     Ok(Effect::default().with("clock_jumps_seen", u64::from(before != during)))
 }
 

@@ -3,32 +3,32 @@
 //!
 //! Measured effect: terms advanced, processes killed and packets dropped.
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 use crate::environment::{Host, Layer};
 
-pub(super) async fn returns(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let nodes: Vec<u8> = stage.cluster().ids().collect();
-    let (key, leader, term) = stage.a_led_partition().await?;
-    let _claim = stage.claim_alone(&nodes).await?;
+pub(super) async fn reconnect(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let nodes: Vec<u8> = fault.cluster().ids().collect();
+    let (key, leader, term) = fault.pick_partition().await?;
+    let _claim = fault.claim_exclusive(&nodes).await?;
     let others: Vec<u8> = nodes.iter().copied().filter(|node| *node != leader).collect();
     let pairs: Vec<_> = others
         .iter()
         .map(|other| (Host::Node(leader), Host::Node(*other)))
         .flat_map(|(leader, other)| [(leader, other), (other, leader)])
         .collect();
-    stage.begins(&nodes, &[key]);
-    let before = stage.cluster().links.traffic(&pairs);
-    stage.impose(&pairs, Layer::CUT);
-    let mut effect = Effect::default().with("terms_advanced", stage.terms_since(key, term).await);
+    fault.record_start(&nodes, &[key]);
+    let before = fault.cluster().links.traffic(&pairs);
+    fault.add_layer(&pairs, Layer::CUT);
+    let mut effect = Effect::default().with("terms_advanced", fault.wait_new_term(key, term).await);
     // Let the successor acknowledge writes that the deposed leader does not have.
-    stage.hold().await;
+    fault.hold().await;
     for other in &others {
-        stage.cluster().kill(*other).await?;
+        fault.cluster().kill(*other).await?;
         effect.add("processes_killed", 1);
     }
-    let after = stage.cluster().links.traffic(&pairs);
+    let after = fault.cluster().links.traffic(&pairs);
     effect.add("packets_dropped", after.dropped - before.dropped);
-    stage.lift();
-    stage.revive(&others).await?;
+    fault.remove_layers();
+    fault.restart(&others).await?;
     Ok(effect)
 }

@@ -7,121 +7,133 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 use crate::cluster::Cluster;
 use crate::environment::Volume;
-use crate::history::Promise;
-use crate::timeouts::Patience;
+use crate::history::Guarantee;
+use crate::timeouts::ScaledDeadline;
 
 /// The free space at which writes must be rejected: below the server's threshold, but enough for it to reclaim space.
-const REFUSED_BYTES: u64 = 15 << 20;
+const REJECTING_FREE_BYTES: u64 = 15 << 20;
 /// The free space on a completely full disk, which is less than one batch.
-const LAST_BYTES: u64 = 64 << 10;
+const FULL_FREE_BYTES: u64 = 64 << 10;
 /// How long the server may take to detect a full disk.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(6);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long stopped replicas may take to recover after a shortage ends.
-const PASSES_PATIENCE: Duration = Duration::from_secs(20);
+const SELF_HEAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The error code of a write that is rejected because the disk is full.
-const REFUSAL_CODE: u64 = 50701;
+const DISK_FULL_CODE: u64 = 50701;
 
 /// Fills one node's disk completely.
-pub(super) async fn one(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    fill(stage, &[node], LAST_BYTES).await
+pub(super) async fn one(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    fill(fault, &[node], FULL_FREE_BYTES).await
 }
 
 /// Fills the disks of a majority, which affects every partition: first until writes are rejected, then completely.
-pub(super) async fn majority(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let mut nodes = stage.shuffled();
-    nodes.truncate(stage.cluster().minority() + 1);
-    let _claim = stage.claim_alone(&nodes).await?;
-    fill(stage, &nodes, REFUSED_BYTES).await
+pub(super) async fn majority(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let mut nodes = fault.shuffled_nodes();
+    nodes.truncate(fault.cluster().minority() + 1);
+    let _claim = fault.claim_exclusive(&nodes).await?;
+    fill(fault, &nodes, REJECTING_FREE_BYTES).await
 }
 
-async fn fill(stage: &mut Strike, nodes: &[u8], first: u64) -> Result<Effect, Trouble> {
-    let cluster = Arc::clone(&stage.arena.cluster);
+async fn fill(
+    fault: &mut FaultInjection,
+    nodes: &[u8],
+    free_bytes: u64,
+) -> Result<Effect, InjectionError> {
+    let cluster = Arc::clone(&fault.context.cluster);
     let mut volumes = Vec::new();
     for node in nodes {
         let volume = cluster.node(*node).site.volume.as_ref();
-        let lacks = || Trouble::Impossible("the node has no volume".to_owned());
-        volumes.push(volume.ok_or_else(lacks)?);
+        let no_volume = || InjectionError::Impossible("the node has no volume".to_owned());
+        volumes.push(volume.ok_or_else(no_volume)?);
     }
     // Use a separate topic, because every operation on the main topic must be in the history.
-    let topic = format!("full-{}", stage.id);
-    let made = cluster.admin.create_topic(&topic, 1, cluster.nodes.len().min(3)).await;
-    made.map_err(Trouble::Skipped)?;
-    stage.begins(nodes, &[]);
+    let topic = format!("full-{}", fault.id);
+    let created = cluster.admin.create_topic(&topic, 1, cluster.nodes.len().min(3)).await;
+    created.map_err(InjectionError::Skipped)?;
+    fault.record_start(nodes, &[]);
     let mut effect = Effect::default();
-    effect.add("bytes_taken", fill_all(&volumes, first)?);
-    if first > LAST_BYTES {
-        match until_refused(&cluster, &topic).await {
+    effect.add("bytes_taken", fill_all(&volumes, free_bytes)?);
+    if free_bytes > FULL_FREE_BYTES {
+        match append_until_rejected(&cluster, &topic).await {
             Ok(()) => effect.add("refusals", 1),
-            Err(why) => stage.broke(Promise::RoomKept, format!("with {first} bytes free, {why}")),
+            Err(reason) => fault.add_violation(
+                Guarantee::RoomKept,
+                format!("with {free_bytes} bytes free, {reason}"),
+            ),
         }
-        stage.hold().await;
-        let stopped = stopped(&cluster, nodes).await;
+        fault.hold().await;
+        let stopped = stopped_replicas(&cluster, nodes).await;
         if !stopped.is_empty() {
-            stage.broke(
-                Promise::RoomKept,
-                format!("with {first} bytes free, {}", stopped.join("; ")),
+            fault.add_violation(
+                Guarantee::RoomKept,
+                format!("with {free_bytes} bytes free, {}", stopped.join("; ")),
             );
         }
-        effect.add("bytes_taken", fill_all(&volumes, LAST_BYTES)?);
+        effect.add("bytes_taken", fill_all(&volumes, FULL_FREE_BYTES)?);
     }
-    stage.hold().await;
-    let stopped = stopped(&cluster, nodes).await.len();
+    fault.hold().await;
+    let stopped = stopped_replicas(&cluster, nodes).await.len();
     effect.add("replicas_stopped", u64::try_from(stopped).unwrap_or(u64::MAX));
     for volume in volumes {
         volume.drain()?;
     }
-    heals(stage, nodes).await?;
-    let gone = cluster.admin.delete_topic(&topic).await;
-    gone.map_err(|why| Trouble::Lasting(format!("{topic} cannot be deleted: {why}")))?;
+    check_self_heals(fault, nodes).await?;
+    let deleted = cluster.admin.delete_topic(&topic).await;
+    deleted.map_err(|reason| {
+        InjectionError::Lasting(format!("{topic} cannot be deleted: {reason}"))
+    })?;
     Ok(effect)
 }
 
-fn fill_all(volumes: &[&Volume], left: u64) -> io::Result<u64> {
-    volumes.iter().map(|volume| volume.fill(left)).sum()
+fn fill_all(volumes: &[&Volume], free_bytes: u64) -> io::Result<u64> {
+    volumes.iter().map(|volume| volume.fill(free_bytes)).sum()
 }
 
 /// Appends until a write is rejected because the disk is full. On timeout, returns the last outcome as the error.
-async fn until_refused(cluster: &Cluster, topic: &str) -> Result<(), String> {
-    let mut patience = Patience::of(NOTICE_PATIENCE);
-    let refused = patience.until(async || match cluster.admin.append(topic).await {
+async fn append_until_rejected(cluster: &Cluster, topic: &str) -> Result<(), String> {
+    let mut deadline = ScaledDeadline::after(DETECTION_TIMEOUT);
+    let rejected = deadline.until(async || match cluster.admin.append(topic).await {
         Ok(()) => Err("writes are accepted".to_owned()),
-        Err((Some(REFUSAL_CODE), _)) => Ok(()),
-        Err((_, why)) => Err(format!("the response is {why}")),
+        Err((Some(DISK_FULL_CODE), _)) => Ok(()),
+        Err((_, reason)) => Err(format!("the response is {reason}")),
     });
-    refused.await
+    rejected.await
 }
 
 /// Returns the stopped replicas that each of `nodes` reports for itself.
-async fn stopped(cluster: &Cluster, nodes: &[u8]) -> Vec<String> {
+async fn stopped_replicas(cluster: &Cluster, nodes: &[u8]) -> Vec<String> {
     let mut stopped = Vec::new();
     for node in nodes {
-        let words = format!("on node {node}:");
-        let of_node = cluster.admin.broken(*node).await.into_iter();
-        stopped.extend(of_node.filter(|what| what.contains(&words)));
+        let marker = format!("on node {node}:");
+        let reported = cluster.admin.stopped_replicas(*node).await.into_iter();
+        stopped.extend(reported.filter(|replica| replica.contains(&marker)));
     }
     stopped
 }
 
 /// Checks that all replicas on `nodes` recover on their own after a resource shortage ends. If they do not, records the
 /// violation and restarts the nodes, so that the run can continue.
-pub(super) async fn heals(stage: &mut Strike, nodes: &[u8]) -> Result<(), Trouble> {
-    let cluster = Arc::clone(&stage.arena.cluster);
-    let mut patience = Patience::of(PASSES_PATIENCE);
-    let whole = patience.until(async || {
-        let stopped = stopped(&cluster, nodes).await;
+pub(super) async fn check_self_heals(
+    fault: &mut FaultInjection,
+    nodes: &[u8],
+) -> Result<(), InjectionError> {
+    let cluster = Arc::clone(&fault.context.cluster);
+    let mut deadline = ScaledDeadline::after(SELF_HEAL_TIMEOUT);
+    let recovered = deadline.until(async || {
+        let stopped = stopped_replicas(&cluster, nodes).await;
         if stopped.is_empty() { Ok(()) } else { Err(stopped.join("; ")) }
     });
-    if let Err(why) = whole.await {
-        stage.broke(Promise::ShortagePasses, why);
+    if let Err(reason) = recovered.await {
+        fault.add_violation(Guarantee::ShortagePasses, reason);
         for node in nodes {
             cluster.kill(*node).await?;
         }
-        return stage.revive(nodes).await;
+        return fault.restart(nodes).await;
     }
-    stage.until_whole().await
+    fault.wait_in_sync().await
 }

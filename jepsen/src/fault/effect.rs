@@ -51,17 +51,31 @@ impl Effect {
     }
 
     /// Returns a counter's value, or 0 if it was not measured.
-    pub fn of(&self, name: &str) -> u64 {
+    pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
     /// Returns whether any counter is nonzero.
-    pub fn is_any(&self) -> bool {
+    pub fn is_nonzero(&self) -> bool {
         self.0.values().any(|amount| *amount > 0)
     }
 
     /// Returns the counters in the form that the history stores.
     pub fn amounts(&self) -> BTreeMap<String, u64> {
         self.0.iter().map(|(name, amount)| ((*name).to_owned(), *amount)).collect()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Effect {
+    #[deprecated(note = "renamed to `get`")]
+    pub fn of(&self, name: &str) -> u64 {
+        self.get(name)
+    }
+
+    #[deprecated(note = "renamed to `is_nonzero`")]
+    pub fn is_any(&self) -> bool {
+        self.is_nonzero()
     }
 }

@@ -1,6 +1,6 @@
 //! The table of faults. Each fault is injected and healed, and its effect is measured.
 //!
-//! A `Strike` is one injection of a fault. It claims the affected nodes from the [`Budget`], records its start and end
+//! A `FaultInjection` is one injection of a fault. It claims the affected nodes from the [`Budget`], records its start and end
 //! in the history, and measures its effect externally: terms advanced, bytes lost, packets dropped or system calls
 //! failed. A fault without a measured effect proves nothing.
 
@@ -38,15 +38,15 @@ use std::str::FromStr;
 pub use budget::{Budget, Claim};
 pub use effect::Effect;
 pub(crate) use effect::describe_counter;
-pub use injection::{FaultContext, Strike, Trouble};
-pub use non_member::speak_as_stranger;
-pub use security_target::{Attacked, Broke, Login};
-pub use unauthorized::trespass;
+pub use injection::{FaultContext, FaultInjection, InjectionError};
+pub use non_member::send_forged_requests;
+pub use security_target::{AttackTarget, Login, ViolationCallback};
+pub use unauthorized::attempt_unauthorized;
 
-use crate::doctor::Need;
+use crate::doctor::Prerequisite;
 
 macro_rules! kinds {
-    ($(#[doc = $about:literal] $kind:ident = $name:literal $class:literal [$($need:ident)*] $strike:expr;)*) => {
+    ($(#[doc = $about:literal] $kind:ident = $name:literal $class:literal [$($need:ident)*] $inject:expr;)*) => {
         /// A kind of fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Kind { $(#[doc = $about] $kind,)* }
@@ -71,13 +71,13 @@ macro_rules! kinds {
             }
 
             /// Returns the fault's prerequisites.
-            pub const fn needs(self) -> &'static [Need] {
-                match self { $(Self::$kind => &[$(Need::$need),*],)* }
+            pub const fn needs(self) -> &'static [Prerequisite] {
+                match self { $(Self::$kind => &[$(Prerequisite::$need),*],)* }
             }
 
             /// Injects the fault, heals it, and returns its measured effect.
-            pub(crate) async fn strike(self, stage: &mut Strike) -> Result<Effect, Trouble> {
-                match self { $(Self::$kind => Box::pin($strike(stage)).await,)* }
+            pub(crate) async fn inject(self, injection: &mut FaultInjection) -> Result<Effect, InjectionError> {
+                match self { $(Self::$kind => Box::pin($inject(injection)).await,)* }
             }
         }
     };
@@ -115,7 +115,7 @@ kinds! {
     /// Every node can reach a majority, but no two nodes reach the same majority.
     Ring              = "ring"                "partition" [FiveNodes] partition::ring;
     /// A deposed leader reconnects to voters that were killed and restarted.
-    DeposedReturns    = "deposed-returns"     "partition" []          deposed::returns;
+    DeposedReturns    = "deposed-returns"     "partition" []          deposed::reconnect;
     /// Clients cannot reach a leader, but the other nodes can.
     ClientCut         = "client-cut"          "partition" []          partition::client_cut;
     /// A leader receives client requests, but its responses do not reach the clients.
@@ -129,7 +129,7 @@ kinds! {
     /// A node's links lose packets.
     LossyLink         = "lossy-link"          "link"      [Packets]   link::lossy;
     /// A node's links duplicate packets.
-    DoublingLink      = "doubling-link"       "link"      [Packets]   link::doubling;
+    DoublingLink      = "doubling-link"       "link"      [Packets]   link::duplicating;
     /// One node loses power.
     PowerOne          = "power-cut"           "power"     [Volumes]   power::one;
     /// The nodes lose power one after another, without waiting for the previous one to catch up.
@@ -161,29 +161,29 @@ kinds! {
     /// A node runs out of file descriptors for a while.
     Descriptors       = "descriptors"         "disk"      []          descriptors::shortage;
     /// Garbage is written past the end of a killed node's logs, as a torn write would leave it.
-    TornTail          = "torn-tail"           "data"      [Segments]  torn::strike;
+    TornTail          = "torn-tail"           "data"      [Segments]  torn::inject;
     /// A bit is flipped in a log of a killed follower.
-    BitFlip           = "bit-flip"            "data"      [Segments]  bit_flip::strike;
+    BitFlip           = "bit-flip"            "data"      [Segments]  bit_flip::inject;
     /// A node restarts with an empty disk under its old id.
-    Wipe              = "wipe"                "data"      []          wipe::strike;
+    Wipe              = "wipe"                "data"      []          wipe::inject;
     /// A node's clock jumps forward and back.
     ClockJump         = "clock-jump"          "clock"     [Clock]     clock::jump;
     /// Hundreds of partitions are left idle, without any fault; none may change its leader.
-    Rest              = "rest"                "rest"      []          idle::strike;
+    Rest              = "rest"                "rest"      []          idle::inject;
     /// A non-member that knows the cluster secret sends vote requests, appends and malformed messages.
-    Stranger          = "stranger"            "stranger"  [Open]      non_member::speaks;
+    Stranger          = "stranger"            "stranger"  [Open]      non_member::inject;
     /// Clients of a secured cluster attempt operations that they are not authorized for.
-    Trespass          = "trespass"            "trespass"  [Closed]    unauthorized::tries;
+    Trespass          = "trespass"            "trespass"  [Closed]    unauthorized::inject;
     /// A partition moves from node to node while nodes involved in the move are killed.
-    Move              = "move"                "moves"     []          moves::strike;
+    Move              = "move"                "moves"     []          moves::inject;
     /// A partition is reassigned before its previous move completes, over slow links, while its leaders are killed.
-    MoveAgain         = "move-again"          "moves"     []          moves::again;
+    MoveAgain         = "move-again"          "moves"     []          moves::reassign_repeatedly;
     /// A node joins, receives a replica while paused, leaves permanently, and tries to rejoin.
-    Guest             = "guest"               "moves"     [Open]      temporary_node::strike;
+    Guest             = "guest"               "moves"     [Open]      temporary_node::inject;
     /// A node's partitions and coordinators move to other nodes while it and another node are killed.
-    Empty             = "empty-node"          "moves"     [FiveNodes] moves::empty;
+    Empty             = "empty-node"          "moves"     [FiveNodes] moves::drain_node;
     /// A partition is copied to another topic, each chunk twice, while the destination's leader is killed.
-    Copy              = "copy"                "copies"    []          copies::strike;
+    Copy              = "copy"                "copies"    []          copies::inject;
     /// Topics are repeatedly created, expanded and deleted.
     TopicChurn        = "topic-churn"         "topics"    []          topics::churn;
     /// SIGSTOP and SIGCONT of a majority, while the remaining node keeps its leaderships.
@@ -206,16 +206,17 @@ impl Kind {
 
     /// Resolves the name of a fault or of a class to the matching faults.
     pub fn named(name: &str) -> Result<Vec<Self>, String> {
-        let meant: Vec<Self> = Self::ALL
+        let matching: Vec<Self> = Self::ALL
             .iter()
             .copied()
             .filter(|kind| kind.name() == name || kind.class() == name)
             .collect();
         // A fault may have the same name as its class; the class takes precedence.
-        let exact: Vec<Self> = meant.iter().copied().filter(|kind| kind.class() == name).collect();
-        match (exact.is_empty(), meant.is_empty()) {
-            (false, _) => Ok(exact),
-            (true, false) => Ok(meant),
+        let in_class: Vec<Self> =
+            matching.iter().copied().filter(|kind| kind.class() == name).collect();
+        match (in_class.is_empty(), matching.is_empty()) {
+            (false, _) => Ok(in_class),
+            (true, false) => Ok(matching),
             (true, true) => Err(format!(
                 "unknown fault {name:?}; the classes are {}",
                 Self::classes().join(", ")
@@ -238,6 +239,14 @@ impl FromStr for Kind {
         kind.ok_or_else(|| format!("unknown fault {name:?}"))
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AttackTarget as Attacked, FaultInjection as Strike, InjectionError as Trouble,
+    ViolationCallback as Broke, attempt_unauthorized as trespass,
+    send_forged_requests as speak_as_stranger,
+};
 
 #[cfg(test)]
 mod tests {

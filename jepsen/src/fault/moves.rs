@@ -5,16 +5,16 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::time::sleep;
 
-use super::injection::RECOVERY_PATIENCE;
-use super::{Effect, Strike, Trouble};
+use super::injection::RECOVERY_TIMEOUT;
+use super::{Effect, FaultInjection, InjectionError};
 use crate::environment::{Host, Layer};
 use crate::history::Key;
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
 /// The number of reassignments that `move-again` requests.
-const ORDERS: u32 = 8;
+const REASSIGNMENTS: u32 = 8;
 /// A link delay that slows each step of a move enough for the next reassignment or a kill to interrupt it.
-const SLOW: Layer = Layer {
+const SLOW_LINK: Layer = Layer {
     delay: Duration::from_millis(40),
     jitter: Duration::from_millis(40),
     cut: false,
@@ -25,95 +25,106 @@ const SLOW: Layer = Layer {
 
 /// Moves a partition to one node, then to another, then back to all nodes. Each move kills one node: the source leader,
 /// a target, or the controller.
-pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (key, leader, _) = stage.a_led_partition().await?;
-    let all = stage.shuffled();
+pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (key, leader, _) = fault.pick_partition().await?;
+    let all = fault.shuffled_nodes();
     // The partition temporarily has a single replica, so no other fault may run concurrently.
-    let _claim = stage.claim_alone(&all).await?;
-    stage.begins(&all, &[key]);
+    let _claim = fault.claim_exclusive(&all).await?;
+    fault.record_start(&all, &[key]);
     let others = all.iter().filter(|node| **node != leader).take(2);
-    let mut places: Vec<Vec<u8>> = others.map(|node| vec![*node]).collect();
-    places.push(all.clone());
+    let mut placements: Vec<Vec<u8>> = others.map(|node| vec![*node]).collect();
+    placements.push(all.clone());
     let mut effect = Effect::default();
-    for replicas in places {
-        go(stage, key, &replicas).await?;
+    for replicas in placements {
+        move_and_kill(fault, key, &replicas).await?;
         effect.add("replicas_moved", 1);
         effect.add("processes_killed", 1);
     }
-    stage.until_whole().await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
 /// Reduces each partition from five replicas to three, then moves all remaining replicas and coordinators off one node.
 /// That node is killed during the move, followed by another one. Finally restores five replicas per partition.
-pub(super) async fn empty(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let all = stage.shuffled();
-    let [emptied, other, ..] = *all else {
-        return Err(Trouble::Impossible("requires five nodes".to_owned()));
+pub(super) async fn drain_node(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let all = fault.shuffled_nodes();
+    let [drained, other, ..] = *all else {
+        return Err(InjectionError::Impossible("requires five nodes".to_owned()));
     };
-    let _claim = stage.claim_alone(&all).await?;
-    stage.begins(&all, &[]);
-    let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-    order(stage, "reduce replicas", async || cluster.admin.set_replicas(topic, 3).await).await?;
-    until_nothing_moves(stage).await?;
-    order(stage, "empty a node", async || cluster.admin.move_away_from(emptied).await).await?;
+    let _claim = fault.claim_exclusive(&all).await?;
+    fault.record_start(&all, &[]);
+    let (cluster, topic) = (fault.cluster(), &fault.cluster().product.topic);
+    retry_admin(fault, "reduce replicas", async || cluster.admin.set_replicas(topic, 3).await)
+        .await?;
+    wait_for_moves(fault).await?;
+    retry_admin(fault, "empty a node", async || cluster.admin.move_away_from(drained).await)
+        .await?;
     let mut effect = Effect::default().with("replicas_moved", 1);
-    for node in [emptied, other] {
-        stage.hold().await;
-        stage.cluster().kill(node).await?;
-        stage.cluster().start(node).await?;
+    for node in [drained, other] {
+        fault.hold().await;
+        fault.cluster().kill(node).await?;
+        fault.cluster().start(node).await?;
         effect.add("processes_killed", 1);
     }
-    until_nothing_moves(stage).await?;
-    let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-    order(stage, "restore replicas", async || cluster.admin.set_replicas(topic, all.len()).await)
-        .await?;
-    until_nothing_moves(stage).await?;
-    stage.until_whole().await?;
+    wait_for_moves(fault).await?;
+    let (cluster, topic) = (fault.cluster(), &fault.cluster().product.topic);
+    retry_admin(fault, "restore replicas", async || {
+        cluster.admin.set_replicas(topic, all.len()).await
+    })
+    .await?;
+    wait_for_moves(fault).await?;
+    fault.wait_in_sync().await?;
     effect.add("replicas_moved", 1);
     Ok(effect)
 }
 
 /// Reassigns a partition repeatedly over slow links, usually before the previous move has completed, while its leaders
 /// are killed and stay down for a while. The last reassignment restores full replication.
-pub(super) async fn again(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (key, ..) = stage.a_led_partition().await?;
-    let mut all = stage.shuffled();
-    let _claim = stage.claim_alone(&all).await?;
-    stage.begins(&all, &[key]);
+pub(super) async fn reassign_repeatedly(
+    fault: &mut FaultInjection,
+) -> Result<Effect, InjectionError> {
+    let (key, ..) = fault.pick_partition().await?;
+    let mut all = fault.shuffled_nodes();
+    let _claim = fault.claim_exclusive(&all).await?;
+    fault.record_start(&all, &[key]);
     let hosts = || all.iter().copied().map(Host::Node);
     let pairs: Vec<_> = hosts().flat_map(|from| hosts().map(move |to| (from, to))).collect();
-    stage.impose(&pairs, SLOW);
+    fault.add_layer(&pairs, SLOW_LINK);
     // The replica count must be one, three or five.
     all.truncate(((all.len() - 1) | 1).min(5));
-    let wandered = wander(stage, key, &all).await;
-    stage.lift();
-    let effect = wandered?;
-    until_nothing_moves(stage).await?;
-    stage.until_whole().await?;
+    let result = run_reassignments(fault, key, &all).await;
+    fault.remove_layers();
+    let effect = result?;
+    wait_for_moves(fault).await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
-async fn wander(stage: &mut Strike, key: Key, all: &[u8]) -> Result<Effect, Trouble> {
+async fn run_reassignments(
+    fault: &mut FaultInjection,
+    key: Key,
+    all: &[u8],
+) -> Result<Effect, InjectionError> {
     let mut effect = Effect::default();
-    for turn in 1..=ORDERS {
-        let at = stage.dice.random_range(0..all.len());
-        let is_last = turn == ORDERS;
-        let to = if is_last || turn % 2 == 0 { all } else { all.get(at..=at).unwrap_or(all) };
-        let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-        order(stage, "reassign the partition", async || {
+    for round in 1..=REASSIGNMENTS {
+        let index = fault.rng.random_range(0..all.len());
+        let is_last = round == REASSIGNMENTS;
+        let to =
+            if is_last || round % 2 == 0 { all } else { all.get(index..=index).unwrap_or(all) };
+        let (cluster, topic) = (fault.cluster(), &fault.cluster().product.topic);
+        retry_admin(fault, "reassign the partition", async || {
             cluster.admin.move_partition(topic, key.0, to).await
         })
         .await?;
         effect.add("orders", 1);
-        let wait = stage.hold.mul_f64(stage.dice.random_range(0.0..=1.0));
+        let wait = fault.hold.mul_f64(fault.rng.random_range(0.0..=1.0));
         sleep(wait).await;
-        if stage.dice.random_bool(0.4)
-            && let Some((leader, _)) = stage.cluster().leader_of(key).await
+        if fault.rng.random_bool(0.4)
+            && let Some((leader, _)) = fault.cluster().leader_of(key).await
         {
-            stage.cluster().kill(leader).await?;
-            stage.hold().await;
-            stage.cluster().start(leader).await?;
+            fault.cluster().kill(leader).await?;
+            fault.hold().await;
+            fault.cluster().start(leader).await?;
             effect.add("processes_killed", 1);
         }
     }
@@ -121,38 +132,44 @@ async fn wander(stage: &mut Strike, key: Key, all: &[u8]) -> Result<Effect, Trou
 }
 
 /// Retries an admin request until it succeeds or the recovery timeout expires.
-pub(super) async fn order(
-    stage: &Strike,
-    what: &str,
-    order: impl AsyncFn() -> Result<(), String>,
-) -> Result<(), Trouble> {
-    let mut patience = Patience::of(RECOVERY_PATIENCE);
-    let done = patience.until(order).await;
-    done.map_err(|why| Trouble::Lasting(format!("{}: {what}: {why}", stage.kind)))
+pub(super) async fn retry_admin(
+    fault: &FaultInjection,
+    action: &str,
+    request: impl AsyncFn() -> Result<(), String>,
+) -> Result<(), InjectionError> {
+    let mut deadline = ScaledDeadline::after(RECOVERY_TIMEOUT);
+    let done = deadline.until(request).await;
+    done.map_err(|reason| InjectionError::Lasting(format!("{}: {action}: {reason}", fault.kind)))
 }
 
-pub(super) async fn until_nothing_moves(stage: &Strike) -> Result<(), Trouble> {
-    let mut patience = Patience::of(RECOVERY_PATIENCE);
-    let arrived = patience.until(async || stage.cluster().admin.nothing_moves().await);
-    arrived.await.map_err(|why| Trouble::Lasting(format!("{}: {why}", stage.kind)))
+pub(super) async fn wait_for_moves(fault: &FaultInjection) -> Result<(), InjectionError> {
+    let mut deadline = ScaledDeadline::after(RECOVERY_TIMEOUT);
+    let completed = deadline.until(async || fault.cluster().admin.no_pending_moves().await);
+    completed.await.map_err(|reason| InjectionError::Lasting(format!("{}: {reason}", fault.kind)))
 }
 
 /// Moves a partition to `replicas`, and kills a node involved in the move at a random time.
-async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble> {
-    let hold = stage.dice.random_range(0.0..=1.0);
-    let part = stage.dice.random_range(0..4);
-    let moment = stage.hold.mul_f64(hold);
-    let mut patience = Patience::of(RECOVERY_PATIENCE);
-    let lasting = |why| Trouble::Lasting(format!("partition {} to {replicas:?}: {why}", key.0));
-    let cluster = stage.cluster();
-    let led =
-        patience.until(async || cluster.leader_of(key).await.ok_or_else(|| "no leader".to_owned()));
-    let (leader, _) = led.await.map_err(lasting)?;
+async fn move_and_kill(
+    fault: &mut FaultInjection,
+    key: Key,
+    replicas: &[u8],
+) -> Result<(), InjectionError> {
+    let fraction = fault.rng.random_range(0.0..=1.0);
+    let victim_role = fault.rng.random_range(0..4);
+    let kill_delay = fault.hold.mul_f64(fraction);
+    let mut deadline = ScaledDeadline::after(RECOVERY_TIMEOUT);
+    let fatal =
+        |reason| InjectionError::Lasting(format!("partition {} to {replicas:?}: {reason}", key.0));
+    let cluster = fault.cluster();
+    let elected =
+        deadline.until(async || cluster.leader_of(key).await.ok_or_else(|| "no leader".to_owned()));
+    let (leader, _) = elected.await.map_err(fatal)?;
     let topic = &cluster.product.topic;
-    let asked = patience.until(async || cluster.admin.move_partition(topic, key.0, replicas).await);
-    asked.await.map_err(lasting)?;
-    sleep(moment).await;
-    let victim = match part {
+    let requested =
+        deadline.until(async || cluster.admin.move_partition(topic, key.0, replicas).await);
+    requested.await.map_err(fatal)?;
+    sleep(kill_delay).await;
+    let victim = match victim_role {
         0 => replicas.iter().copied().find(|target| *target != leader),
         1 => cluster.admin.controller().await,
         _ => None,
@@ -160,13 +177,16 @@ async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble
     let victim = victim.unwrap_or(leader);
     cluster.kill(victim).await?;
     cluster.start(victim).await?;
-    let wanted: Vec<u64> = replicas.iter().copied().map(u64::from).collect();
-    let arrived = patience.until(async || {
+    let expected: Vec<u64> = replicas.iter().copied().map(u64::from).collect();
+    let completed = deadline.until(async || {
         let view = cluster.view().await.remove(&key).ok_or("no node reports the partition")?;
-        if view.replicas == wanted && view.in_sync.len() == wanted.len() && view.leader.is_some() {
+        if view.replicas == expected
+            && view.in_sync.len() == expected.len()
+            && view.leader.is_some()
+        {
             return Ok(());
         }
         Err(format!("its replicas are on {:?}, {:?} in sync", view.replicas, view.in_sync))
     });
-    arrived.await.map_err(lasting)
+    completed.await.map_err(fatal)
 }

@@ -2,65 +2,69 @@
 
 use std::time::Instant;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 use crate::history::Key;
 
-pub(super) async fn leader(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (key, leader, term) = stage.a_led_partition().await?;
-    let _claim = stage.claim(&[leader]).await?;
-    pause(stage, leader, Some((key, term))).await
+pub(super) async fn leader(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (key, leader, term) = fault.pick_partition().await?;
+    let _claim = fault.claim(&[leader]).await?;
+    pause(fault, leader, Some((key, term))).await
 }
 
-pub(super) async fn follower(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let follower = stage.a_follower().await?;
-    let _claim = stage.claim(&[follower]).await?;
-    pause(stage, follower, None).await
+pub(super) async fn follower(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let follower = fault.pick_follower().await?;
+    let _claim = fault.claim(&[follower]).await?;
+    pause(fault, follower, None).await
 }
 
 /// Pauses a majority that does not include the leader of some partition.
-pub(super) async fn majority(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (_, leader, _) = stage.a_led_partition().await?;
-    let mut nodes = stage.shuffled();
-    let _claim = stage.claim_alone(&nodes).await?;
+pub(super) async fn majority(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (_, leader, _) = fault.pick_partition().await?;
+    let mut nodes = fault.shuffled_nodes();
+    let _claim = fault.claim_exclusive(&nodes).await?;
     nodes.sort_by_key(|node| *node == leader);
-    nodes.truncate(stage.cluster().minority() + 1);
-    stall(stage, &nodes).await
+    nodes.truncate(fault.cluster().minority() + 1);
+    stall(fault, &nodes).await
 }
 
 /// Pauses a leader for the planned time. Unlike [`leader`], it does not wait for a failover.
-pub(super) async fn stall_leader(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (_, leader, _) = stage.a_led_partition().await?;
-    let _claim = stage.claim(&[leader]).await?;
-    stall(stage, &[leader]).await
+pub(super) async fn stall_leader(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (_, leader, _) = fault.pick_partition().await?;
+    let _claim = fault.claim(&[leader]).await?;
+    stall(fault, &[leader]).await
 }
 
-async fn stall(stage: &mut Strike, nodes: &[u8]) -> Result<Effect, Trouble> {
-    stage.begins(nodes, &[]);
+async fn stall(fault: &mut FaultInjection, nodes: &[u8]) -> Result<Effect, InjectionError> {
+    fault.record_start(nodes, &[]);
     for node in nodes {
-        stage.cluster().pause(*node).await?;
+        fault.cluster().pause(*node).await?;
     }
-    let began = Instant::now();
-    stage.hold().await;
-    let paused_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let started = Instant::now();
+    fault.hold().await;
+    let paused_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     for node in nodes {
-        stage.cluster().resume(*node).await?;
+        fault.cluster().resume(*node).await?;
     }
-    stage.until_whole().await?;
+    fault.wait_in_sync().await?;
     Ok(Effect::default().with("ms_stopped", paused_ms))
 }
 
-async fn pause(stage: &mut Strike, node: u8, led: Option<(Key, u64)>) -> Result<Effect, Trouble> {
-    let keys: Vec<Key> = led.iter().map(|(key, _)| *key).collect();
-    stage.begins(&[node], &keys);
-    stage.cluster().pause(node).await?;
-    let began = Instant::now();
+async fn pause(
+    fault: &mut FaultInjection,
+    node: u8,
+    watched: Option<(Key, u64)>,
+) -> Result<Effect, InjectionError> {
+    let keys: Vec<Key> = watched.iter().map(|(key, _)| *key).collect();
+    fault.record_start(&[node], &keys);
+    fault.cluster().pause(node).await?;
+    let started = Instant::now();
     let mut effect = Effect::default();
-    if let Some((key, term)) = led {
-        effect.add("terms_advanced", stage.terms_since(key, term).await);
+    if let Some((key, term)) = watched {
+        effect.add("terms_advanced", fault.wait_new_term(key, term).await);
     }
-    stage.hold().await;
-    effect.add("ms_stopped", u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
-    stage.cluster().resume(node).await?;
-    stage.until_whole().await?;
+    fault.hold().await;
+    effect.add("ms_stopped", u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
+    fault.cluster().resume(node).await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }

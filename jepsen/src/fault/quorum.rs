@@ -4,46 +4,46 @@
 
 use std::time::Duration;
 
-use super::{Effect, Strike, Trouble};
-use crate::history::Promise;
-use crate::timeouts::Patience;
+use super::{Effect, FaultInjection, InjectionError};
+use crate::history::Guarantee;
+use crate::timeouts::ScaledDeadline;
 
 /// How long a node may take to detect the loss of quorum. The server's own tests check the tighter bound of two seconds
 /// on an idle machine.
-const NOTICE_PATIENCE: Duration = Duration::from_secs(6);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
-pub(super) async fn lost(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let nodes = stage.shuffled();
-    let (gone, left) = nodes.split_at(stage.cluster().minority() + 1);
-    let _claim = stage.claim_alone(&nodes).await?;
-    stage.begins(gone, &[]);
+pub(super) async fn lost(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let nodes = fault.shuffled_nodes();
+    let (paused, remaining) = nodes.split_at(fault.cluster().minority() + 1);
+    let _claim = fault.claim_exclusive(&nodes).await?;
+    fault.record_start(paused, &[]);
     let mut effect = Effect::default();
-    for node in gone {
-        stage.cluster().pause(*node).await?;
+    for node in paused {
+        fault.cluster().pause(*node).await?;
         effect.add("processes_stopped", 1);
     }
-    let mut patience = Patience::of(NOTICE_PATIENCE);
-    for node in left {
-        let told = patience.until(async || {
-            let admin = &stage.cluster().admin;
+    let mut deadline = ScaledDeadline::after(DETECTION_TIMEOUT);
+    for node in remaining {
+        let reported = deadline.until(async || {
+            let admin = &fault.cluster().admin;
             match (admin.ready(*node).await, admin.healthy(*node).await) {
                 (Err(_), Err(_)) => Ok(()),
                 (Ok(()), _) => Err("reports that it is ready".to_owned()),
                 (_, Ok(())) => Err("reports a healthy cluster".to_owned()),
             }
         });
-        match told.await {
+        match reported.await {
             Ok(()) => effect.add("nodes_told", 1),
-            Err(why) => {
-                let seen = format!("n{node} has no quorum but {why}");
-                stage.broke(Promise::QuorumLossTold, seen);
+            Err(reason) => {
+                let detail = format!("n{node} has no quorum but {reason}");
+                fault.add_violation(Guarantee::QuorumLossTold, detail);
             }
         }
     }
-    stage.hold().await;
-    for node in gone {
-        stage.cluster().resume(*node).await?;
+    fault.hold().await;
+    for node in paused {
+        fault.cluster().resume(*node).await?;
     }
-    stage.until_whole().await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }

@@ -2,46 +2,47 @@
 //!
 //! Measured effect: clean shutdowns and terms advanced.
 
-use super::injection::RECOVERY_PATIENCE;
-use super::{Effect, Strike, Trouble};
+use super::injection::RECOVERY_TIMEOUT;
+use super::{Effect, FaultInjection, InjectionError};
 use crate::cluster::name_of;
-use crate::timeouts::Patience;
+use crate::timeouts::ScaledDeadline;
 
-pub(super) async fn leader(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (key, leader, term) = stage.a_led_partition().await?;
-    let _claim = stage.claim(&[leader]).await?;
-    stage.begins(&[leader], &[key]);
-    end(stage, leader).await?;
+pub(super) async fn leader(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (key, leader, term) = fault.pick_partition().await?;
+    let _claim = fault.claim(&[leader]).await?;
+    fault.record_start(&[leader], &[key]);
+    shut_down(fault, leader).await?;
     let effect = Effect::default().with("clean_ends", 1);
-    let effect = effect.with("terms_advanced", stage.terms_since(key, term).await);
-    stage.revive(&[leader]).await?;
+    let effect = effect.with("terms_advanced", fault.wait_new_term(key, term).await);
+    fault.restart(&[leader]).await?;
     Ok(effect)
 }
 
-pub(super) async fn rolling(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let nodes = stage.shuffled();
+pub(super) async fn rolling(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let nodes = fault.shuffled_nodes();
     let mut effect = Effect::default();
-    let _claim = stage.claim_alone(&nodes).await?;
-    stage.begins(&nodes, &[]);
+    let _claim = fault.claim_exclusive(&nodes).await?;
+    fault.record_start(&nodes, &[]);
     for node in &nodes {
-        until_safe(stage, *node).await?;
-        end(stage, *node).await?;
+        wait_safe_to_stop(fault, *node).await?;
+        shut_down(fault, *node).await?;
         effect.add("clean_ends", 1);
-        stage.revive(&[*node]).await?;
+        fault.restart(&[*node]).await?;
     }
     Ok(effect)
 }
 
 /// Polls the cluster until it reports that `node` is safe to stop, as an operator would.
-async fn until_safe(stage: &Strike, node: u8) -> Result<(), Trouble> {
-    let mut patience = Patience::of(RECOVERY_PATIENCE);
-    let safe = patience.until(async || stage.cluster().admin.safe_to_stop(node).await);
-    safe.await
-        .map_err(|why| Trouble::Lasting(format!("{} cannot be stopped: {why}", name_of(node))))
+async fn wait_safe_to_stop(fault: &FaultInjection, node: u8) -> Result<(), InjectionError> {
+    let mut deadline = ScaledDeadline::after(RECOVERY_TIMEOUT);
+    let safe = deadline.until(async || fault.cluster().admin.safe_to_stop(node).await);
+    safe.await.map_err(|reason| {
+        InjectionError::Lasting(format!("{} cannot be stopped: {reason}", name_of(node)))
+    })
 }
 
 /// Shuts a node down gracefully. An unclean shutdown counts as a server failure, not a harness failure.
-async fn end(stage: &Strike, node: u8) -> Result<(), Trouble> {
-    let ended = stage.cluster().terminate(node).await;
-    ended.map_err(|error| Trouble::Lasting(error.to_string()))
+async fn shut_down(fault: &FaultInjection, node: u8) -> Result<(), InjectionError> {
+    let result = fault.cluster().terminate(node).await;
+    result.map_err(|error| InjectionError::Lasting(error.to_string()))
 }

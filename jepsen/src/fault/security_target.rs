@@ -5,22 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raft::ClusterSecret;
-use raft::transport::{Hello, Lane, PeerTls, Probe};
+use raft::transport::{ConnectionClass, Hello, PeerTls, Probe};
 use reqwest::{Method, Response, StatusCode};
 use serde_json::Value;
 
-use crate::cluster::{CLUSTER_SECRET, Cluster, security_folder};
-use crate::history::Promise;
+use crate::cluster::{CLUSTER_SECRET, Cluster, security_dir};
+use crate::history::Guarantee;
 
 /// A user name and its password.
 pub type Login<'a> = (&'a str, &'a str);
 
 /// A callback that receives a violated guarantee and a description of what was observed.
-pub type Broke<'a> = &'a mut (dyn FnMut(Promise, String) + Send);
+pub type ViolationCallback<'a> = &'a mut (dyn FnMut(Guarantee, String) + Send);
 
 /// Access to the HTTP and peer ports of a cluster.
 #[expect(async_fn_in_trait, reason = "callers that spawn an attack know the concrete cluster type")]
-pub trait Attacked {
+pub trait AttackTarget {
     /// Sends a request as the administrator.
     async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String>;
 
@@ -42,7 +42,7 @@ pub trait Attacked {
     async fn greet(
         &self,
         node: u8,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
     ) -> io::Result<Result<Probe, String>>;
@@ -51,9 +51,9 @@ pub trait Attacked {
     fn certificates_of(&self, node: u8) -> PathBuf;
 }
 
-impl Attacked for Cluster {
+impl AttackTarget for Cluster {
     async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String> {
-        self.admin.order(method, path, body).await
+        self.admin.execute(method, path, body).await
     }
 
     async fn status(
@@ -67,22 +67,22 @@ impl Attacked for Cluster {
     }
 
     async fn follow(&self, login: Login<'_>, node: u8, path: &str) -> Result<Response, String> {
-        self.as_user(Some(login)).map_err(|why| why.to_string())?.follow(node, path).await
+        self.as_user(Some(login)).map_err(|reason| reason.to_string())?.follow(node, path).await
     }
 
     async fn greet(
         &self,
         node: u8,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
     ) -> io::Result<Result<Probe, String>> {
         let address = self.node(node).site.peer_bind.to_string();
         let secret = ClusterSecret::new(CLUSTER_SECRET.as_bytes());
-        Probe::greet_by(tls, &address, lane, hello, &secret).await
+        Probe::connect_with_tls(tls, &address, class, hello, &secret).await
     }
 
     fn certificates_of(&self, node: u8) -> PathBuf {
-        security_folder(&self.node(node).site).join(format!("node-{node}"))
+        security_dir(&self.node(node).site).join(format!("node-{node}"))
     }
 }

@@ -8,96 +8,101 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Effect, Strike, Trouble};
-use crate::environment::{Injector, Tampering, tool};
+use super::{Effect, FaultInjection, InjectionError};
+use crate::environment::{Injector, SyscallFault, tool};
 
 /// The delay of each sync on a slow disk.
-const SLOW: Duration = Duration::from_millis(150);
+const SLOW_SYNC_DELAY: Duration = Duration::from_millis(150);
 /// The delay of each sync on a stalled disk, which exceeds the election timeout.
-const STALLED: Duration = Duration::from_millis(1200);
+const STALLED_SYNC_DELAY: Duration = Duration::from_millis(1200);
 
-pub(super) async fn error(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (key, leader, term) = stage.a_led_partition().await?;
-    let _claim = stage.claim(&[leader]).await?;
-    let said = stage.cluster().log_text(leader).len();
-    let mut effect = tamper(stage, leader, Tampering::SyncFails).await?;
-    effect.add("terms_advanced", stage.terms_since(key, term).await);
-    effect.add("errors_told", errors_told(stage, leader, said));
-    again(stage, leader).await?;
+pub(super) async fn error(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (key, leader, term) = fault.pick_partition().await?;
+    let _claim = fault.claim(&[leader]).await?;
+    let log_len = fault.cluster().log_text(leader).len();
+    let mut effect = inject_syscall_fault(fault, leader, SyscallFault::SyncFails).await?;
+    effect.add("terms_advanced", fault.wait_new_term(key, term).await);
+    effect.add("errors_told", count_errors(fault, leader, log_len));
+    kill_and_restart(fault, leader).await?;
     Ok(effect)
 }
 
-pub(super) async fn no_space(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    let said = stage.cluster().log_text(node).len();
-    let mut effect = tamper(stage, node, Tampering::NoSpace).await?;
-    effect.add("errors_told", errors_told(stage, node, said));
-    again(stage, node).await?;
+pub(super) async fn no_space(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    let log_len = fault.cluster().log_text(node).len();
+    let mut effect = inject_syscall_fault(fault, node, SyscallFault::NoSpace).await?;
+    effect.add("errors_told", count_errors(fault, node, log_len));
+    kill_and_restart(fault, node).await?;
     Ok(effect)
 }
 
-pub(super) async fn lie(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    let effect = tamper(stage, node, Tampering::SyncLies).await?;
-    tool::run("sync", &["-f", tool::argument(&stage.cluster().node(node).site.data)?])?;
-    stage.until_whole().await?;
+pub(super) async fn lie(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    let effect = inject_syscall_fault(fault, node, SyscallFault::SyncLies).await?;
+    tool::run("sync", &["-f", tool::argument(&fault.cluster().node(node).site.data)?])?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
-pub(super) async fn slow(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let (_, leader, _) = stage.a_led_partition().await?;
-    let _claim = stage.claim(&[leader]).await?;
-    let effect = tamper(stage, leader, Tampering::SyncSlow(SLOW)).await?;
-    stage.until_whole().await?;
+pub(super) async fn slow(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let (_, leader, _) = fault.pick_partition().await?;
+    let _claim = fault.claim(&[leader]).await?;
+    let effect =
+        inject_syscall_fault(fault, leader, SyscallFault::SyncSlow(SLOW_SYNC_DELAY)).await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
 /// Stalls the disks of a majority, so that no write can be committed without one of them.
-pub(super) async fn slow_majority(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let mut nodes = stage.shuffled();
-    let _claim = stage.claim_alone(&nodes).await?;
-    nodes.truncate(stage.cluster().minority() + 1);
-    stage.begins(&nodes, &[]);
+pub(super) async fn slow_majority(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let mut nodes = fault.shuffled_nodes();
+    let _claim = fault.claim_exclusive(&nodes).await?;
+    nodes.truncate(fault.cluster().minority() + 1);
+    fault.record_start(&nodes, &[]);
     let mut injectors = Vec::new();
     for node in &nodes {
-        let process = stage.cluster().process(*node).await?;
-        let output = stage.arena.dir.join(format!("strace-{}-{node}", stage.id));
+        let process = fault.cluster().process(*node).await?;
+        let output = fault.context.dir.join(format!("strace-{}-{node}", fault.id));
         let (tampering, janitor) =
-            (Tampering::SyncSlow(STALLED), Arc::clone(&stage.cluster().janitor));
+            (SyscallFault::SyncSlow(STALLED_SYNC_DELAY), Arc::clone(&fault.cluster().janitor));
         injectors.push(Injector::attach(process, tampering, Vec::new(), output, janitor).await?);
     }
     // A delayed call is counted when it returns.
-    tokio::time::sleep(stage.hold + STALLED).await;
+    tokio::time::sleep(fault.hold + STALLED_SYNC_DELAY).await;
     let mut effect = Effect::default();
     for injector in injectors {
         effect.add("syscalls_tampered", injector.detach().await?);
     }
-    stage.until_whole().await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
-async fn tamper(stage: &mut Strike, node: u8, tampering: Tampering) -> Result<Effect, Trouble> {
-    let process = stage.cluster().process(node).await?;
-    let output = stage.arena.dir.join(format!("strace-{}", stage.id));
-    let janitor = Arc::clone(&stage.cluster().janitor);
-    stage.begins(&[node], &[]);
+async fn inject_syscall_fault(
+    fault: &mut FaultInjection,
+    node: u8,
+    tampering: SyscallFault,
+) -> Result<Effect, InjectionError> {
+    let process = fault.cluster().process(node).await?;
+    let output = fault.context.dir.join(format!("strace-{}", fault.id));
+    let janitor = Arc::clone(&fault.cluster().janitor);
+    fault.record_start(&[node], &[]);
     let injector = Injector::attach(process, tampering, Vec::new(), output, janitor).await?;
-    stage.hold().await;
-    let tampered = injector.detach().await?;
-    Ok(Effect::default().with("syscalls_tampered", tampered))
+    fault.hold().await;
+    let injected = injector.detach().await?;
+    Ok(Effect::default().with("syscalls_tampered", injected))
 }
 
 /// Restarts a node, because a node does not use its disk again after a failure until it is restarted.
-async fn again(stage: &Strike, node: u8) -> Result<(), Trouble> {
-    stage.cluster().kill(node).await?;
-    stage.revive(&[node]).await
+async fn kill_and_restart(fault: &FaultInjection, node: u8) -> Result<(), InjectionError> {
+    fault.cluster().kill(node).await?;
+    fault.restart(&[node]).await
 }
 
 /// Returns the number of error lines after byte `since` of a node's log.
-fn errors_told(stage: &Strike, node: u8, since: usize) -> u64 {
-    let text = stage.cluster().log_text(node);
+fn count_errors(fault: &FaultInjection, node: u8, since: usize) -> u64 {
+    let text = fault.cluster().log_text(node);
     let lines = text.get(since..).unwrap_or_default().lines();
     u64::try_from(lines.filter(|line| line.contains("ERROR")).count()).unwrap_or(u64::MAX)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 
 /// The initial partition count of each topic.
 const PARTITIONS: u32 = 2;
@@ -14,16 +14,16 @@ const PARTITIONS_ADDED: u32 = 2;
 /// The pause between admin requests.
 const PAUSE: Duration = Duration::from_millis(300);
 
-pub(super) async fn churn(stage: &mut Strike) -> Result<Effect, Trouble> {
-    stage.begins(&[], &[]);
-    let began = Instant::now();
+pub(super) async fn churn(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    fault.record_start(&[], &[]);
+    let started = Instant::now();
     let mut effect = Effect::default();
     let mut number = 0;
-    while began.elapsed() < stage.hold || number == 0 {
-        let topic = format!("churn-{}-{number}", stage.id);
+    while started.elapsed() < fault.hold || number == 0 {
+        let topic = format!("churn-{}-{number}", fault.id);
         number += 1;
-        let admin = &stage.cluster().admin;
-        let replicas = stage.cluster().nodes.len().min(3);
+        let admin = &fault.cluster().admin;
+        let replicas = fault.cluster().nodes.len().min(3);
         // Concurrent faults may make requests fail, so count only those that succeed.
         effect.add(
             "topics_created",

@@ -9,44 +9,44 @@ use std::path::{Path, PathBuf};
 
 use rand::RngExt;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 
 /// The maximum number of garbage bytes per log.
-const TEAR_BYTES_MAX: usize = 3000;
+const GARBAGE_BYTES_MAX: usize = 3000;
 
-pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    stage.begins(&[node], &[]);
-    stage.cluster().kill(node).await?;
+pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    fault.record_start(&[node], &[]);
+    fault.cluster().kill(node).await?;
     let mut effect = Effect::default();
-    for segment in last_segments(&stage.cluster().node(node).site.data)? {
+    for segment in last_segments(&fault.cluster().node(node).site.data)? {
         let bytes = fs::read(&segment)?;
         let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        let length = stage.dice.random_range(1..=TEAR_BYTES_MAX);
-        let mut tear = vec![0; length];
-        stage.dice.fill(tear.as_mut_slice());
+        let length = fault.rng.random_range(1..=GARBAGE_BYTES_MAX);
+        let mut garbage = vec![0; length];
+        fault.rng.fill(garbage.as_mut_slice());
         let file = OpenOptions::new().write(true).open(&segment)?;
         // Skip eight bytes, because the last frame may end in that many zeros.
-        file.write_all_at(&tear, u64::try_from(end + 8).unwrap_or(0))?;
+        file.write_all_at(&garbage, u64::try_from(end + 8).unwrap_or(0))?;
         file.sync_all()?;
         effect.add("bytes_torn", u64::try_from(length).unwrap_or(0));
     }
-    stage.hold().await;
-    stage.revive(&[node]).await?;
+    fault.hold().await;
+    fault.restart(&[node]).await?;
     Ok(effect)
 }
 
 /// Returns the newest segment of each log under a node's data directory.
 pub(super) fn last_segments(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut last = Vec::new();
-    let mut folders = vec![data.to_owned()];
-    while let Some(folder) = folders.pop() {
+    let mut pending = vec![data.to_owned()];
+    while let Some(dir) = pending.pop() {
         let mut segments = Vec::new();
-        for entry in fs::read_dir(&folder)? {
+        for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             if path.is_dir() {
-                folders.push(path);
+                pending.push(path);
             } else if path.extension().is_some_and(|extension| extension == "log") {
                 segments.push(path);
             }

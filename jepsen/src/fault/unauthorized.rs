@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::NodeId;
-use raft::transport::{Lane, PeerTls};
+use raft::transport::{ConnectionClass, PeerTls};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -20,122 +20,131 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::non_member::hello_to;
-use super::{Attacked, Broke, Effect, Strike, Trouble};
-use crate::client::tls::trusting;
+use super::{AttackTarget, Effect, FaultInjection, InjectionError, ViolationCallback};
+use crate::client::tls::builder_with_ca;
 use crate::cluster::name_of;
-use crate::history::Promise;
-use crate::timeouts::stretched;
+use crate::history::Guarantee;
+use crate::timeouts::scaled_by_load;
 
 /// The password of the test users.
 const PASSWORD: &str = "a password of the harness";
 /// A user that replaces a deleted one. Its own password keeps it out of nodes that have not applied the deletion yet.
 const SUCCESSOR: (&str, &str) = ("replaced", "the password of the successor");
 /// How long a stream may continue after its reader's permission is revoked.
-const END_PATIENCE: Duration = Duration::from_secs(20);
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A user, its ACLs, and the request that it attempts.
 struct AccessAttempt {
     user: &'static str,
     /// For each ACL: whether it allows, the operation, a suffix for the topic name, and whether it is a prefix ACL.
-    rules: &'static [(bool, &'static str, &'static str, bool)],
+    acls: &'static [(bool, &'static str, &'static str, bool)],
     method: Method,
-    what: &'static str,
+    description: &'static str,
 }
 
 const ATTEMPTS: [AccessAttempt; 3] = [
     AccessAttempt {
         user: "no-rights",
-        rules: &[],
+        acls: &[],
         method: Method::GET,
-        what: "read without an ACL",
+        description: "read without an ACL",
     },
     AccessAttempt {
         user: "denied",
-        rules: &[(true, "all", "", false), (false, "write", "", false)],
+        acls: &[(true, "all", "", false), (false, "write", "", false)],
         method: Method::POST,
-        what: "wrote despite a deny ACL",
+        description: "wrote despite a deny ACL",
     },
     AccessAttempt {
         user: "neighbour",
-        rules: &[(true, "all", "-", true)],
+        acls: &[(true, "all", "-", true)],
         method: Method::GET,
-        what: "read a topic that its prefix ACL does not match",
+        description: "read a topic that its prefix ACL does not match",
     },
 ];
 
-pub(super) async fn tries(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let nodes = stage.shuffled();
-    let _claim = stage.claim_alone(&nodes).await?;
-    let cluster = Arc::clone(&stage.arena.cluster);
-    stage.begins(&nodes, &[]);
-    let broke = &mut |promise, seen| stage.broke(promise, seen);
-    let effect = trespass(&*cluster, &nodes, &cluster.product.topic, broke).await?;
-    stage.until_whole().await?;
+pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let nodes = fault.shuffled_nodes();
+    let _claim = fault.claim_exclusive(&nodes).await?;
+    let cluster = Arc::clone(&fault.context.cluster);
+    fault.record_start(&nodes, &[]);
+    let on_violation = &mut |guarantee, detail| fault.add_violation(guarantee, detail);
+    let effect =
+        attempt_unauthorized(&*cluster, &nodes, &cluster.product.topic, on_violation).await?;
+    fault.wait_in_sync().await?;
     Ok(effect)
 }
 
 /// Runs every unauthorized attempt against `topic` on each of `nodes`.
-pub async fn trespass(
-    cluster: &impl Attacked,
+pub async fn attempt_unauthorized(
+    cluster: &impl AttackTarget,
     nodes: &[u8],
     topic: &str,
-    broke: Broke<'_>,
-) -> Result<Effect, Trouble> {
+    on_violation: ViolationCallback<'_>,
+) -> Result<Effect, InjectionError> {
     let mut effect = Effect::default();
-    let records = format!("/v1/topics/{topic}/partitions/0/records");
+    let records_path = format!("/v1/topics/{topic}/partitions/0/records");
     for node in nodes {
-        let status = cluster.status(None, *node, (Method::GET, &records), &Value::Null).await?;
-        judge(broke, &mut effect, &status, &format!("{} allowed anonymous reads", name_of(*node)));
+        let status =
+            cluster.status(None, *node, (Method::GET, &records_path), &Value::Null).await?;
+        let detail = format!("{} allowed anonymous reads", name_of(*node));
+        record_attempt(on_violation, &mut effect, &status, &detail);
     }
-    for AccessAttempt { user, rules, method, what } in &ATTEMPTS {
-        let rules: Vec<Value> = rules
+    for AccessAttempt { user, acls, method, description } in &ATTEMPTS {
+        let acls: Vec<Value> = acls
             .iter()
-            .map(|(allows, operation, end, is_prefix)| {
-                rule(user, *allows, operation, &format!("{topic}{end}"), *is_prefix)
+            .map(|(allows, operation, suffix, is_prefix)| {
+                acl_json(user, *allows, operation, &format!("{topic}{suffix}"), *is_prefix)
             })
             .collect();
-        make(cluster, user, &rules).await?;
+        create_user(cluster, user, &acls).await?;
         for node in nodes {
             let body = json!({ "records": [{ "value": "unauthorized" }] });
             let status = cluster
-                .status(Some((user, PASSWORD)), *node, (method.clone(), &records), &body)
+                .status(Some((user, PASSWORD)), *node, (method.clone(), &records_path), &body)
                 .await?;
-            judge(broke, &mut effect, &status, &format!("on {} {user} {what}", name_of(*node)));
+            record_attempt(
+                on_violation,
+                &mut effect,
+                &status,
+                &format!("on {} {user} {description}", name_of(*node)),
+            );
         }
     }
     if replace_user(cluster, topic).await? {
         for node in nodes {
             let status = cluster
-                .status(Some(SUCCESSOR), *node, (Method::GET, &records), &Value::Null)
+                .status(Some(SUCCESSOR), *node, (Method::GET, &records_path), &Value::Null)
                 .await?;
-            let seen = format!("on {} a user inherited a deleted user's ACL", name_of(*node));
-            judge(broke, &mut effect, &status, &seen);
+            let detail = format!("on {} a user inherited a deleted user's ACL", name_of(*node));
+            record_attempt(on_violation, &mut effect, &status, &detail);
         }
     }
-    uses_up_his_quota(cluster, nodes, topic, &records, broke).await?;
+    check_quota_isolation(cluster, nodes, topic, &records_path, on_violation).await?;
     for node in nodes {
         // Present another node's certificate while claiming an id that the certificate is not for.
         let other = nodes.iter().find(|other| *other != node).copied().unwrap_or(*node);
         effect.add("attempts", 1);
-        if greets_as_another(cluster, *node, other).await? {
-            let seen = format!("{} accepted n{other}'s certificate for another id", name_of(*node));
-            broke(Promise::RightsKept, seen);
+        if accepts_impersonation(cluster, *node, other).await? {
+            let detail =
+                format!("{} accepted n{other}'s certificate for another id", name_of(*node));
+            on_violation(Guarantee::RightsKept, detail);
         } else {
             effect.add("refused", 1);
         }
     }
     for node in nodes {
         effect.add("attempts", 1);
-        match follows_without_right(cluster, *node, topic, &records).await {
+        match stream_ends_on_revocation(cluster, *node, topic, &records_path).await {
             Ok(true) => effect.add("refused", 1),
             Ok(false) => {
-                let seen = format!(
+                let detail = format!(
                     "{} kept streaming to a reader whose permission was revoked",
                     name_of(*node)
                 );
-                broke(Promise::RightsKept, seen);
+                on_violation(Guarantee::RightsKept, detail);
             }
-            Err(why) => return Err(Trouble::Harness(io::Error::other(why))),
+            Err(reason) => return Err(InjectionError::Harness(io::Error::other(reason))),
         }
     }
     Ok(effect)
@@ -143,59 +152,68 @@ pub async fn trespass(
 
 /// Deletes a user that may read the topic, and creates [`SUCCESSOR`] under its name. Returns whether both steps are known to
 /// have succeeded.
-async fn replace_user(cluster: &impl Attacked, topic: &str) -> Result<bool, Trouble> {
+async fn replace_user(cluster: &impl AttackTarget, topic: &str) -> Result<bool, InjectionError> {
     let (user, password) = SUCCESSOR;
-    make(cluster, user, &[rule(user, true, "read", topic, false)]).await?;
+    create_user(cluster, user, &[acl_json(user, true, "read", topic, false)]).await?;
     let path = format!("/v1/users/{user}");
     Ok(cluster.order(Method::DELETE, &path, &Value::Null).await.is_ok()
         && cluster.order(Method::PUT, &path, &json!({ "password": password })).await.is_ok())
 }
 
 /// Counts an attempt, and reports a violation if it succeeded. No response counts as a rejection.
-fn judge(broke: Broke<'_>, effect: &mut Effect, status: &Result<StatusCode, String>, what: &str) {
+fn record_attempt(
+    on_violation: ViolationCallback<'_>,
+    effect: &mut Effect,
+    status: &Result<StatusCode, String>,
+    description: &str,
+) {
     effect.add("attempts", 1);
     match status {
-        Ok(status) if status.is_success() => broke(Promise::RightsKept, what.to_owned()),
+        Ok(status) if status.is_success() => {
+            on_violation(Guarantee::RightsKept, description.to_owned());
+        }
         Ok(_) | Err(_) => effect.add("refused", 1),
     }
 }
 
 /// Checks that two users with the same client id have separate quotas: exhausting one must not throttle the other user.
-async fn uses_up_his_quota(
-    cluster: &impl Attacked,
+async fn check_quota_isolation(
+    cluster: &impl AttackTarget,
     nodes: &[u8],
     topic: &str,
-    records: &str,
-    broke: Broke<'_>,
-) -> Result<(), Trouble> {
+    records_path: &str,
+    on_violation: ViolationCallback<'_>,
+) -> Result<(), InjectionError> {
     /// The quota of each user, in bytes per second.
     const LIMIT: usize = 1024;
-    const SENT: usize = 300 * LIMIT;
-    let users = [("greedy", SENT), ("modest", 1)];
+    const FLOOD_BYTES: usize = 300 * LIMIT;
+    let users = [("greedy", FLOOD_BYTES), ("modest", 1)];
     for (user, _) in users {
-        make(cluster, user, &[rule(user, true, "write", topic, false)]).await?;
+        create_user(cluster, user, &[acl_json(user, true, "write", topic, false)]).await?;
         let quota = json!({ "user": user, "client_id": "*", "produce_bytes_per_second": LIMIT });
-        let set = cluster.order(Method::PUT, "/v1/quotas", &quota).await;
-        set.map_err(|why| Trouble::Lasting(format!("cannot set a quota for {user}: {why}")))?;
+        let result = cluster.order(Method::PUT, "/v1/quotas", &quota).await;
+        result.map_err(|reason| {
+            InjectionError::Lasting(format!("cannot set a quota for {user}: {reason}"))
+        })?;
     }
     for node in nodes {
         // The body counts towards the quota but holds no valid record, so the topic is unchanged.
         for (user, bytes) in users {
             let body = json!({ "records": "x".repeat(bytes) });
             let status = cluster
-                .status(Some((user, PASSWORD)), *node, (Method::POST, records), &body)
+                .status(Some((user, PASSWORD)), *node, (Method::POST, records_path), &body)
                 .await?;
             if bytes == 1 && status == Ok(StatusCode::TOO_MANY_REQUESTS) {
-                let seen =
+                let detail =
                     format!("{} throttled a user for another user's traffic", name_of(*node));
-                broke(Promise::QuotasApart, seen);
+                on_violation(Guarantee::QuotasApart, detail);
             }
         }
     }
     Ok(())
 }
 
-fn rule(user: &str, allows: bool, operation: &str, name: &str, is_prefix: bool) -> Value {
+fn acl_json(user: &str, allows: bool, operation: &str, name: &str, is_prefix: bool) -> Value {
     json!({
         "principal": format!("User:{user}"), "host": "*",
         "permission": if allows { "allow" } else { "deny" }, "operation": operation,
@@ -203,34 +221,46 @@ fn rule(user: &str, allows: bool, operation: &str, name: &str, is_prefix: bool) 
     })
 }
 
-async fn make(cluster: &impl Attacked, user: &str, rules: &[Value]) -> Result<(), Trouble> {
-    let failed = |why: String| Trouble::Lasting(format!("cannot create user {user}: {why}"));
+async fn create_user(
+    cluster: &impl AttackTarget,
+    user: &str,
+    acls: &[Value],
+) -> Result<(), InjectionError> {
+    let failed =
+        |reason: String| InjectionError::Lasting(format!("cannot create user {user}: {reason}"));
     let path = format!("/v1/users/{user}");
     cluster.order(Method::PUT, &path, &json!({ "password": PASSWORD })).await.map_err(failed)?;
-    cluster.order(Method::POST, "/v1/acls", &json!({ "add": rules })).await.map_err(failed)
+    cluster.order(Method::POST, "/v1/acls", &json!({ "add": acls })).await.map_err(failed)
 }
 
 /// Opens a stream with read permission, revokes the permission, and returns whether the stream ends.
-async fn follows_without_right(
-    cluster: &impl Attacked,
+async fn stream_ends_on_revocation(
+    cluster: &impl AttackTarget,
     node: u8,
     topic: &str,
-    records: &str,
+    records_path: &str,
 ) -> Result<bool, String> {
-    let rule = rule("follower", true, "read", topic, false);
-    make(cluster, "follower", std::slice::from_ref(&rule)).await.map_err(|why| why.to_string())?;
-    let mut stream = cluster.follow(("follower", PASSWORD), node, records).await?;
-    cluster.order(Method::POST, "/v1/acls", &json!({ "remove": [rule] })).await?;
+    let acl = acl_json("follower", true, "read", topic, false);
+    create_user(cluster, "follower", std::slice::from_ref(&acl))
+        .await
+        .map_err(|reason| reason.to_string())?;
+    let mut stream = cluster.follow(("follower", PASSWORD), node, records_path).await?;
+    cluster.order(Method::POST, "/v1/acls", &json!({ "remove": [acl] })).await?;
     let ended = async { while let Ok(Some(_)) = stream.chunk().await {} };
-    Ok(timeout(stretched(END_PATIENCE), ended).await.is_ok())
+    Ok(timeout(scaled_by_load(REVOCATION_TIMEOUT), ended).await.is_ok())
 }
 
-/// Returns whether `node` accepts a handshake that uses the certificate of node `of` but claims another node id.
-async fn greets_as_another(cluster: &impl Attacked, node: u8, of: u8) -> Result<bool, Trouble> {
+/// Returns whether `node` accepts a handshake that uses the certificate of node `cert_owner` but claims another node id.
+async fn accepts_impersonation(
+    cluster: &impl AttackTarget,
+    node: u8,
+    cert_owner: u8,
+) -> Result<bool, InjectionError> {
     let to = NodeId(u64::from(node));
-    let tls: Arc<dyn PeerTls> = Arc::new(ImpersonatingClient::read(cluster, of, to)?);
-    let greeted = cluster.greet(node, Lane::Control, &hello_to(node), Some(&tls)).await;
-    Ok(matches!(greeted, Ok(Ok(_))))
+    let tls: Arc<dyn PeerTls> = Arc::new(ImpersonatingClient::load(cluster, cert_owner, to)?);
+    let handshake =
+        cluster.greet(node, ConnectionClass::Control, &hello_to(node), Some(&tls)).await;
+    Ok(matches!(handshake, Ok(Ok(_))))
 }
 
 /// A TLS client that presents one node's certificate and does not check the node id in the peer's certificate.
@@ -241,13 +271,13 @@ struct ImpersonatingClient {
 }
 
 impl ImpersonatingClient {
-    fn read(cluster: &impl Attacked, of: u8, to: NodeId) -> io::Result<Self> {
-        let folder = cluster.certificates_of(of);
-        let read = |name: &str| fs::read(folder.join(name));
-        let (authority, certificate, key) = (read("ca.crt")?, read("node.crt")?, read("node.key")?);
+    fn load(cluster: &impl AttackTarget, cert_owner: u8, to: NodeId) -> io::Result<Self> {
+        let dir = cluster.certificates_of(cert_owner);
+        let read = |name: &str| fs::read(dir.join(name));
+        let (ca, certificate, key) = (read("ca.crt")?, read("node.crt")?, read("node.key")?);
         let certificate = CertificateDer::from_pem_slice(&certificate).map_err(io::Error::other)?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(io::Error::other)?;
-        let config = trusting(&authority)?.with_client_auth_cert(vec![certificate], key);
+        let config = builder_with_ca(&ca)?.with_client_auth_cert(vec![certificate], key);
         Ok(Self { config: Arc::new(config.map_err(io::Error::other)?), to })
     }
 }

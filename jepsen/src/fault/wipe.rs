@@ -6,32 +6,32 @@
 use std::fs;
 use std::time::Duration;
 
-use super::{Effect, Strike, Trouble};
+use super::{Effect, FaultInjection, InjectionError};
 
 /// How long a rejected node may take to exit.
-const REFUSAL_PATIENCE: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
-    let node = stage.a_node()?;
-    let _claim = stage.claim(&[node]).await?;
-    let cluster = std::sync::Arc::clone(&stage.arena.cluster);
+pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, InjectionError> {
+    let node = fault.pick_node()?;
+    let _claim = fault.claim(&[node]).await?;
+    let cluster = std::sync::Arc::clone(&fault.context.cluster);
     let data = &cluster.node(node).site.data;
-    let aside = data.with_extension("aside");
-    stage.begins(&[node], &[]);
+    let backup = data.with_extension("aside");
+    fault.record_start(&[node], &[]);
     cluster.kill(node).await?;
-    fs::rename(data, &aside)?;
+    fs::rename(data, &backup)?;
     cluster.start(node).await?;
-    let refused = cluster.ends_within(node, REFUSAL_PATIENCE).await;
+    let rejected = cluster.exits_within(node, EXIT_TIMEOUT).await;
     cluster.kill(node).await?;
     fs::remove_dir_all(data)?;
-    fs::rename(&aside, data)?;
+    fs::rename(&backup, data)?;
     // Make the renames durable, or a later power cut would lose the node's data because of the harness.
     rustix::fs::syncfs(fs::File::open(data)?).map_err(std::io::Error::from)?;
-    if !refused {
+    if !rejected {
         cluster.start(node).await?;
-        let why = "a node with a wiped disk was not rejected under its old id";
-        return Err(Trouble::Lasting(why.to_owned()));
+        let reason = "a node with a wiped disk was not rejected under its old id";
+        return Err(InjectionError::Lasting(reason.to_owned()));
     }
-    stage.revive(&[node]).await?;
+    fault.restart(&[node]).await?;
     Ok(Effect::default().with("refusals", 1))
 }

@@ -21,7 +21,7 @@ use std::io::{self, BufRead, Write};
 
 use super::header::SubscribedBy;
 use super::{
-    Event, Header, Key, Kind, Micro, Operation, Process, Reader, ReaderError, Replica, Seen,
+    Event, Header, Key, Kind, Micro, Operation, Process, ReadRecord, Reader, ReaderError, Replica,
 };
 
 /// The first process number used for final reads.
@@ -44,10 +44,11 @@ pub fn export<R: BufRead, W: Write>(
     found: &BTreeSet<&str>,
     out: W,
 ) -> Result<u64, ExportError> {
-    let mut exporter = Exporter { out, next: 0, finals: BTreeMap::new(), text: String::new() };
-    exporter.head(reader.header(), found)?;
+    let mut exporter =
+        Exporter { out, next: 0, final_processes: BTreeMap::new(), buffer: String::new() };
+    exporter.write_header(reader.header(), found)?;
     for event in reader {
-        exporter.event(&event?)?;
+        exporter.write_event(&event?)?;
     }
     exporter.out.flush()?;
     Ok(exporter.next)
@@ -57,8 +58,8 @@ struct Exporter<W> {
     out: W,
     next: u64,
     /// The process number assigned to each replica's final read.
-    finals: BTreeMap<(String, Key, u32), u32>,
-    text: String,
+    final_processes: BTreeMap<(String, Key, u32), u32>,
+    buffer: String,
 }
 
 /// The fields at the start of every exported line.
@@ -70,7 +71,7 @@ struct EdnLineHeader<'a> {
 }
 
 impl<W: Write> Exporter<W> {
-    fn head(&mut self, header: &Header, found: &BTreeSet<&str>) -> io::Result<()> {
+    fn write_header(&mut self, header: &Header, found: &BTreeSet<&str>) -> io::Result<()> {
         let sub_via = match header.subscribed_by {
             SubscribedBy::Assign => ":assign",
             SubscribedBy::Subscribe => ":subscribe",
@@ -84,16 +85,16 @@ impl<W: Write> Exporter<W> {
         )
     }
 
-    fn event(&mut self, event: &Event) -> io::Result<()> {
+    fn write_event(&mut self, event: &Event) -> io::Result<()> {
         if let Operation::FinalRead(replica) = &event.operation {
-            return self.final_read(event, replica);
+            return self.write_final_read(event, replica);
         }
-        let mut value = std::mem::take(&mut self.text);
+        let mut value = std::mem::take(&mut self.buffer);
         value.clear();
         let f = event.operation.name();
-        let wanted = match (&event.operation, event.process) {
+        let is_exported = match (&event.operation, event.process) {
             (Operation::Fault(fault), _) => {
-                fault_value(&mut value, fault);
+                write_fault(&mut value, fault);
                 true
             }
             (
@@ -102,7 +103,7 @@ impl<W: Write> Exporter<W> {
                 | Operation::DebugTopicPartitions(keys),
                 Process::Client(_),
             ) => {
-                keys_value(&mut value, keys);
+                write_keys(&mut value, keys);
                 true
             }
             (Operation::Crash, Process::Client(_)) => {
@@ -110,48 +111,51 @@ impl<W: Write> Exporter<W> {
                 true
             }
             (operation, Process::Client(_)) => {
-                operation.micros().inspect(|micros| micros_value(&mut value, micros)).is_some()
+                operation.micros().inspect(|micros| write_micros(&mut value, micros)).is_some()
             }
             _ => false,
         };
-        if wanted {
-            extras(&mut value, event);
+        if is_exported {
+            write_extras(&mut value, event);
             let process = match event.process {
                 Process::Client(number) => number.to_string(),
                 Process::Nemesis | Process::Observer => ":nemesis".to_owned(),
             };
-            let head = EdnLineHeader { time: event.time, process: &process, kind: event.kind, f };
-            self.line(&head, &value)?;
+            let header = EdnLineHeader { time: event.time, process: &process, kind: event.kind, f };
+            self.write_line(&header, &value)?;
         }
-        self.text = value;
+        self.buffer = value;
         Ok(())
     }
 
     /// Exports a final read as a dedicated process that seeks to the beginning of the partition and polls.
-    fn final_read(&mut self, event: &Event, replica: &Replica) -> io::Result<()> {
+    fn write_final_read(&mut self, event: &Event, replica: &Replica) -> io::Result<()> {
         if event.kind != Kind::Ok {
             return Ok(());
         }
-        let count = u32::try_from(self.finals.len()).unwrap_or(u32::MAX);
-        let copy = (replica.node.clone(), replica.key, replica.round);
-        let known = self.finals.contains_key(&copy);
-        let process = *self.finals.entry(copy).or_insert(FINAL_PROCESS_FIRST.saturating_add(count));
+        let count = u32::try_from(self.final_processes.len()).unwrap_or(u32::MAX);
+        let replica_key = (replica.node.clone(), replica.key, replica.round);
+        let known = self.final_processes.contains_key(&replica_key);
+        let process = *self
+            .final_processes
+            .entry(replica_key)
+            .or_insert(FINAL_PROCESS_FIRST.saturating_add(count));
         let process = process.to_string();
         let line = |kind, f| EdnLineHeader { time: event.time, process: &process, kind, f };
         if !known {
             let assigned = format!("[{}] :seek-to-beginning? true", replica.key);
-            self.line(&line(Kind::Invoke, "assign"), &assigned)?;
-            self.line(&line(Kind::Ok, "assign"), &assigned)?;
+            self.write_line(&line(Kind::Invoke, "assign"), &assigned)?;
+            self.write_line(&line(Kind::Ok, "assign"), &assigned)?;
         }
-        self.line(&line(Kind::Invoke, "poll"), "[[:poll]]")?;
+        self.write_line(&line(Kind::Invoke, "poll"), "[[:poll]]")?;
         let mut value = "[[:poll {".to_owned();
-        records_value(&mut value, replica.key, &replica.records);
+        write_records(&mut value, replica.key, &replica.records);
         value.push_str("}]]");
-        self.line(&line(Kind::Ok, "poll"), &value)
+        self.write_line(&line(Kind::Ok, "poll"), &value)
     }
 
-    fn line(&mut self, head: &EdnLineHeader<'_>, value: &str) -> io::Result<()> {
-        let EdnLineHeader { time, process, kind, f } = head;
+    fn write_line(&mut self, header: &EdnLineHeader<'_>, value: &str) -> io::Result<()> {
+        let EdnLineHeader { time, process, kind, f } = header;
         let (index, kind) = (self.next, kind.name());
         self.next += 1;
         writeln!(
@@ -168,18 +172,18 @@ macro_rules! put {
     };
 }
 
-fn keys_value(text: &mut String, keys: &[Key]) {
+fn write_keys(text: &mut String, keys: &[Key]) {
     text.push('[');
-    for (place, key) in keys.iter().enumerate() {
-        put!(text, "{}{key}", if place == 0 { "" } else { " " });
+    for (index, key) in keys.iter().enumerate() {
+        put!(text, "{}{key}", if index == 0 { "" } else { " " });
     }
     text.push(']');
 }
 
-fn micros_value(text: &mut String, micros: &[Micro]) {
+fn write_micros(text: &mut String, micros: &[Micro]) {
     text.push('[');
-    for (place, micro) in micros.iter().enumerate() {
-        if place > 0 {
+    for (index, micro) in micros.iter().enumerate() {
+        if index > 0 {
             text.push(' ');
         }
         match micro {
@@ -190,11 +194,11 @@ fn micros_value(text: &mut String, micros: &[Micro]) {
             Micro::Poll(None) => text.push_str("[:poll]"),
             Micro::Poll(Some(polled)) => {
                 text.push_str("[:poll {");
-                for (place, (key, records)) in polled.iter().enumerate() {
-                    if place > 0 {
+                for (index, (key, records)) in polled.iter().enumerate() {
+                    if index > 0 {
                         text.push_str(", ");
                     }
-                    records_value(text, *key, records);
+                    write_records(text, *key, records);
                 }
                 text.push_str("}]");
             }
@@ -203,19 +207,19 @@ fn micros_value(text: &mut String, micros: &[Micro]) {
     text.push(']');
 }
 
-fn records_value(text: &mut String, key: Key, records: &[Seen]) {
+fn write_records(text: &mut String, key: Key, records: &[ReadRecord]) {
     put!(text, "{key} [");
-    for (place, seen) in records.iter().enumerate() {
-        let space = if place == 0 { "" } else { " " };
-        put!(text, "{space}[{} {}]", seen.offset, seen.value);
+    for (index, record) in records.iter().enumerate() {
+        let space = if index == 0 { "" } else { " " };
+        put!(text, "{space}[{} {}]", record.offset, record.value);
     }
     text.push(']');
 }
 
-fn fault_value(text: &mut String, fault: &super::Fault) {
+fn write_fault(text: &mut String, fault: &super::Fault) {
     text.push_str("{:nodes [");
-    for (place, node) in fault.nodes.iter().enumerate() {
-        put!(text, "{}{}", if place == 0 { "" } else { " " }, quoted(node));
+    for (index, node) in fault.nodes.iter().enumerate() {
+        put!(text, "{}{}", if index == 0 { "" } else { " " }, quoted(node));
     }
     text.push(']');
     for (name, amount) in &fault.effect {
@@ -224,14 +228,14 @@ fn fault_value(text: &mut String, fault: &super::Fault) {
     text.push('}');
 }
 
-fn extras(text: &mut String, event: &Event) {
+fn write_extras(text: &mut String, event: &Event) {
     let detail = &event.detail;
     if detail.seek_to_beginning {
         text.push_str(" :seek-to-beginning? true");
     }
     if !detail.rebalanced.is_empty() {
         text.push_str(" :rebalance-log [{:keys ");
-        keys_value(text, &detail.rebalanced);
+        write_keys(text, &detail.rebalanced);
         text.push_str("}]");
     }
     if let Some(error) = &detail.error {
@@ -240,11 +244,11 @@ fn extras(text: &mut String, event: &Event) {
 }
 
 /// Returns an EDN string literal, with `"`, `\` and control characters escaped.
-fn quoted(words: &str) -> String {
-    let mut text = String::with_capacity(words.len() + 2);
+fn quoted(raw: &str) -> String {
+    let mut text = String::with_capacity(raw.len() + 2);
     text.push('"');
-    for letter in words.chars() {
-        match letter {
+    for character in raw.chars() {
+        match character {
             '"' => text.push_str("\\\""),
             '\\' => text.push_str("\\\\"),
             '\n' => text.push_str("\\n"),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{Alien, Key, Operation};
+use super::{InvalidRecord, Key, Operation};
 
 /// The originator of an event. A client process has at most one operation in flight, and is never reused after `info`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -111,7 +111,7 @@ pub struct Detail {
     /// For `assign`, whether the consumer starts at the beginning of the log.
     pub seek_to_beginning: bool,
     /// The records that were read but failed payload validation.
-    pub aliens: Vec<Alien>,
+    pub aliens: Vec<InvalidRecord>,
 }
 
 /// One line of a history.
@@ -189,8 +189,8 @@ impl de::Visitor<'_> for ProcessVisitor {
         }
     }
 
-    fn visit_str<E: de::Error>(self, word: &str) -> Result<Process, E> {
-        match word {
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<Process, E> {
+        match name {
             "nemesis" => Ok(Process::Nemesis),
             "observer" => Ok(Process::Observer),
             other => Err(E::invalid_value(de::Unexpected::Str(other), &self)),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Key;
 
 /// The version of the format that this crate writes.
-pub(super) const FORMAT: u32 = 1;
+pub(super) const FORMAT_VERSION: u32 = 1;
 
 /// The topic partition that a key identifies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub enum GroupProtocol {
 /// The mechanisms that may delete records during a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kept {
+pub enum RetentionMode {
     /// Both retention and trims delete records, so a log may start at any offset.
     #[default]
     Limited,
@@ -53,7 +53,7 @@ pub enum Kept {
     UntilTrimmed,
 }
 
-impl Kept {
+impl RetentionMode {
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
     fn is_limited(&self) -> bool {
         *self == Self::Limited
@@ -96,8 +96,8 @@ pub struct Header {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compacted: Option<u64>,
     /// The mechanisms that may delete records.
-    #[serde(skip_serializing_if = "Kept::is_limited")]
-    pub kept: Kept,
+    #[serde(skip_serializing_if = "RetentionMode::is_limited")]
+    pub kept: RetentionMode,
     /// How many replicas of each partition are read at the end; 0 if the run plans no final reads.
     pub final_replicas: u32,
 }
@@ -105,7 +105,7 @@ pub struct Header {
 impl Default for Header {
     fn default() -> Header {
         Header {
-            history: FORMAT,
+            history: FORMAT_VERSION,
             seed: 0,
             workload: "log".to_owned(),
             environment: BTreeMap::new(),
@@ -117,7 +117,7 @@ impl Default for Header {
             ww_deps: true,
             required_faults: Vec::new(),
             compacted: None,
-            kept: Kept::Limited,
+            kept: RetentionMode::Limited,
             final_replicas: 0,
         }
     }

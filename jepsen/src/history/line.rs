@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::event::{Attempt, Detail, Event, Kind, Process, ProducerStamp, ReadMode};
-use super::{Alien, Fault, Key, Operation};
+use super::{Fault, InvalidRecord, Key, Operation};
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -57,7 +57,7 @@ struct Line<'a> {
     #[serde(default, skip_serializing_if = "is_default")]
     seek_to_beginning: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    aliens: Vec<Alien>,
+    aliens: Vec<InvalidRecord>,
 }
 
 /// Serializes an event, without a trailing newline.
@@ -156,9 +156,9 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (Process::Observer, "state") => Operation::State(parse(v)?),
         (_, "assign") => Operation::Assign(parse(v)?),
         (_, "subscribe") => Operation::Subscribe(parse(v)?),
-        (_, "send") => Operation::Send(micros(v)?),
-        (_, "poll") => Operation::Poll(micros(v)?),
-        (_, "txn") => Operation::Txn(micros(v)?),
+        (_, "send") => Operation::Send(parse_micros(v)?),
+        (_, "poll") => Operation::Poll(parse_micros(v)?),
+        (_, "txn") => Operation::Txn(parse_micros(v)?),
         (_, "crash") => Operation::Crash,
         (_, "debug-topic-partitions") => Operation::DebugTopicPartitions(parse(v)?),
         (_, "latest") => Operation::Latest(parse(v)?),
@@ -188,6 +188,6 @@ fn parse<T: DeserializeOwned>(v: Option<&RawValue>) -> serde_json::Result<T> {
     serde_json::from_str(v.map_or("null", RawValue::get))
 }
 
-fn micros(v: Option<&RawValue>) -> serde_json::Result<Vec<super::Micro>> {
+fn parse_micros(v: Option<&RawValue>) -> serde_json::Result<Vec<super::Micro>> {
     serde_json::from_str(v.map_or("null", RawValue::get))
 }

@@ -29,7 +29,7 @@ impl fmt::Display for Key {
 
 /// One record that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SentRecord {
     /// The offset that the broker reported, if any.
     pub offset: Option<u64>,
     /// The record's value, which is unique within its partition.
@@ -40,7 +40,7 @@ pub struct Sent {
 
 /// One record that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReadRecord {
     /// The offset of the record.
     pub offset: u64,
     /// The value of the record.
@@ -50,11 +50,11 @@ pub struct Seen {
 }
 
 /// The result of a poll: the records of each partition, in the order received.
-pub type Polled = BTreeMap<Key, Vec<Seen>>;
+pub type Polled = BTreeMap<Key, Vec<ReadRecord>>;
 
 /// A record that was read but failed validation, because it is corrupted or was written for another partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alien {
+pub struct InvalidRecord {
     /// The partition it was read from.
     pub key: Key,
     /// The offset of the record.
@@ -67,12 +67,12 @@ pub struct Alien {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Micro {
     /// Append one record to a key.
-    Send(Key, Sent),
+    Send(Key, SentRecord),
     /// Read the next records. The result is `None` until the poll completes.
     Poll(Option<Polled>),
 }
 
-impl Serialize for Seen {
+impl Serialize for ReadRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut tuple = serializer.serialize_tuple(if self.crc.is_some() { 3 } else { 2 })?;
         tuple.serialize_element(&self.offset)?;
@@ -84,30 +84,30 @@ impl Serialize for Seen {
     }
 }
 
-struct SeenVisitor;
+struct ReadRecordVisitor;
 
-impl<'de> Visitor<'de> for SeenVisitor {
-    type Value = Seen;
+impl<'de> Visitor<'de> for ReadRecordVisitor {
+    type Value = ReadRecord;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[offset, value] or [offset, value, crc]")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Seen, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<ReadRecord, A::Error> {
         let offset = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))?;
         let value = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(1, &self))?;
         let crc = seq.next_element()?;
-        Ok(Seen { offset, value, crc })
+        Ok(ReadRecord { offset, value, crc })
     }
 }
 
-impl<'de> Deserialize<'de> for Seen {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Seen, D::Error> {
-        deserializer.deserialize_seq(SeenVisitor)
+impl<'de> Deserialize<'de> for ReadRecord {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReadRecord, D::Error> {
+        deserializer.deserialize_seq(ReadRecordVisitor)
     }
 }
 
-impl Serialize for Sent {
+impl Serialize for SentRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.offset.is_none() && self.crc.is_none() {
             return serializer.serialize_u64(self.value);
@@ -122,30 +122,30 @@ impl Serialize for Sent {
     }
 }
 
-struct SentVisitor;
+struct SentRecordVisitor;
 
-impl<'de> Visitor<'de> for SentVisitor {
-    type Value = Sent;
+impl<'de> Visitor<'de> for SentRecordVisitor {
+    type Value = SentRecord;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("value, [offset, value] or [offset, value, crc]")
     }
 
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Sent, E> {
-        Ok(Sent { offset: None, value, crc: None })
+    fn visit_u64<E: Error>(self, value: u64) -> Result<SentRecord, E> {
+        Ok(SentRecord { offset: None, value, crc: None })
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Sent, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<SentRecord, A::Error> {
         let offset = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))?;
         let value = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(1, &self))?;
         let crc = seq.next_element()?;
-        Ok(Sent { offset, value, crc })
+        Ok(SentRecord { offset, value, crc })
     }
 }
 
-impl<'de> Deserialize<'de> for Sent {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Sent, D::Error> {
-        deserializer.deserialize_any(SentVisitor)
+impl<'de> Deserialize<'de> for SentRecord {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SentRecord, D::Error> {
+        deserializer.deserialize_any(SentRecordVisitor)
     }
 }
 
@@ -174,8 +174,8 @@ impl<'de> Visitor<'de> for MicroVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Micro, A::Error> {
-        let word: &str = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))?;
-        match word {
+        let tag: &str = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))?;
+        match tag {
             "send" => {
                 let key = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(1, &self))?;
                 let sent = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(2, &self))?;

@@ -26,10 +26,17 @@ mod writer;
 
 pub use event::{Attempt, Detail, Event, Kind, Outcome, Process, ProducerStamp, ReadMode};
 pub use group::{Commit, Committed, GroupView, Membership};
-pub use header::{GroupProtocol, Header, Kept, Partition, SubscribedBy};
-pub use micro::{Alien, Key, Micro, Polled, Seen, Sent};
-pub use nemesis::{Fault, FaultStage, Leadership, NodeState, Promise, State};
+pub use header::{GroupProtocol, Header, Partition, RetentionMode, SubscribedBy};
+pub use micro::{InvalidRecord, Key, Micro, Polled, ReadRecord, SentRecord};
+pub use nemesis::{Fault, FaultStage, Guarantee, Leadership, NodeState, State};
 pub use operation::{Operation, Setting, Topic};
 pub use reader::{Reader, ReaderError, Tail};
 pub use replica::{Replica, TermStart};
 pub use writer::Writer;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    Guarantee as Promise, InvalidRecord as Alien, ReadRecord as Seen, RetentionMode as Kept,
+    SentRecord as Sent,
+};

@@ -42,7 +42,7 @@ pub struct Fault {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<Key>,
     /// The measured effects, with the unit in the name: `terms_advanced`, `bytes_discarded`, `packets_dropped`,
-    /// `syscalls_failed`. They are recorded in the `heal` event, or in the `once` event of an instantaneous fault.
+    /// `syscalls_tampered`. They are recorded in the `heal` event, or in the `once` event of an instantaneous fault.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub effect: BTreeMap<String, u64>,
     /// The reason why the fault was skipped.
@@ -50,14 +50,14 @@ pub struct Fault {
     pub why: String,
     /// The guarantees that the cluster violated during this fault, each with what was observed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub broken: BTreeMap<Promise, String>,
+    pub broken: BTreeMap<Guarantee, String>,
 }
 
 /// A guarantee that a cluster makes during a fault. Clients cannot observe it, so the code that injects the fault
 /// checks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Promise {
+pub enum Guarantee {
     /// Idle partitions keep their leaders while no node is disrupted.
     NoElectionAtRest,
     /// Nodes report that they have lost their quorum.

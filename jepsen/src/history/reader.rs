@@ -50,7 +50,7 @@ pub enum ReaderError {
         source: serde_json::Error,
     },
     /// The header specifies an unsupported format version.
-    #[error("this history has format version {0}, but this program reads version {max}", max = super::header::FORMAT)]
+    #[error("this history has format version {0}, but this program reads version {max}", max = super::header::FORMAT_VERSION)]
     Format(u32),
     /// The event indices or times are out of order.
     #[error("line {line}: event {index} at {time} ns follows event {last_index} at {last_time} ns")]
@@ -97,10 +97,10 @@ impl<R: BufRead> Reader<R> {
             tail: Tail::Whole,
             done: false,
         };
-        reader.fill()?;
+        reader.read_line()?;
         reader.header = serde_json::from_slice(&reader.buffer)
             .map_err(|source| ReaderError::Line { line: 1, source })?;
-        if reader.header.history != super::header::FORMAT {
+        if reader.header.history != super::header::FORMAT_VERSION {
             return Err(ReaderError::Format(reader.header.history));
         }
         Ok(reader)
@@ -117,7 +117,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads one line into the buffer. Returns `false` at the end of the file.
-    fn fill(&mut self) -> Result<bool, ReaderError> {
+    fn read_line(&mut self) -> Result<bool, ReaderError> {
         self.buffer.clear();
         self.line += 1;
         let line = self.line;
@@ -130,7 +130,7 @@ impl<R: BufRead> Reader<R> {
         Ok(read > 0)
     }
 
-    fn torn(&mut self) -> Option<Result<Event, ReaderError>> {
+    fn mark_torn(&mut self) -> Option<Result<Event, ReaderError>> {
         self.done = true;
         self.tail = Tail::Torn { bytes: u64::try_from(self.buffer.len()).unwrap_or(u64::MAX) };
         None
@@ -148,7 +148,7 @@ impl<R: BufRead> Iterator for Reader<R> {
         if self.done {
             return None;
         }
-        match self.fill() {
+        match self.read_line() {
             Ok(true) => {}
             Ok(false) => {
                 self.done = true;
@@ -161,22 +161,23 @@ impl<R: BufRead> Iterator for Reader<R> {
         }
         // A line without its newline may be a truncated prefix that still parses, as `1` is of `12`.
         if self.buffer.last() != Some(&b'\n') {
-            return self.torn();
+            return self.mark_torn();
         }
         let parsed =
             std::str::from_utf8(&self.buffer).map_err(serde::de::Error::custom).and_then(from_line);
         let event = match parsed {
             Ok(event) => event,
             // After a power loss, the last line may have the right length but the wrong contents.
-            Err(_) if self.at_end() => return self.torn(),
+            Err(_) if self.at_end() => return self.mark_torn(),
             Err(source) => {
                 self.done = true;
                 return Some(Err(ReaderError::Line { line: self.line, source }));
             }
         };
         let (line, index, time) = (self.line, event.index, event.time);
-        let before = self.last.filter(|(last, at)| index <= *last || time < *at);
-        if let Some((last_index, last_time)) = before {
+        let out_of_order =
+            self.last.filter(|(last, previous_time)| index <= *last || time < *previous_time);
+        if let Some((last_index, last_time)) = out_of_order {
             self.done = true;
             return Some(Err(ReaderError::Order { line, index, time, last_index, last_time }));
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Seen};
+use super::{Key, ReadRecord};
 
 /// Where a term begins in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub struct Replica {
     pub high_watermark: u64,
     /// The records, in offset order.
     #[serde(default)]
-    pub records: Vec<Seen>,
+    pub records: Vec<ReadRecord>,
     /// The first offset of each term in this replica's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub terms: Vec<TermStart>,

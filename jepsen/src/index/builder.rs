@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use super::log::Evidence;
 use super::reading::push;
 use super::{
-    Act, Copy, GroupAct, GroupBody, Index, Mark, MarkKind, MetadataAct, MetadataBody, Op, OpId,
-    Reading, SendNote, SentAt, Source,
+    GroupBody, GroupOp, Index, IndexedSend, Mark, MarkKind, MetadataBody, MetadataOp, Op, OpId,
+    OpKind, Reading, ReplicaCopy, SendDetail, Source,
 };
 use crate::history::{
     Detail, Event, Header, Key, Membership, Micro, Operation, Outcome, Process, ReadMode, Replica,
@@ -26,7 +26,7 @@ struct PendingOperation {
 
 /// The invocation and completion of an operation that is not in the index yet.
 struct OperationEvents<'a> {
-    begin: Option<&'a PendingOperation>,
+    invocation: Option<&'a PendingOperation>,
     outcome: Outcome,
     completed: Option<u32>,
     time: u64,
@@ -39,12 +39,12 @@ struct OperationEvents<'a> {
 #[derive(Default)]
 pub struct Builder {
     index: Index,
-    open: HashMap<u32, PendingOperation>,
+    pending: HashMap<u32, PendingOperation>,
     /// The position in `Index::copies` of each copy, by node, key, round and source.
     copies: BTreeMap<(u32, Key, u32, Source), usize>,
 }
 
-fn position(index: u64) -> u32 {
+fn event_index(index: u64) -> u32 {
     u32::try_from(index).expect("a history has fewer than 4,294,967,296 events")
 }
 
@@ -60,33 +60,33 @@ impl Builder {
         self.index.ended = event.time;
         match (event.process, &event.operation) {
             (_, Operation::Fault(fault)) => {
-                self.index.faults.push((position(event.index), event.time, fault.clone()));
+                self.index.faults.push((event_index(event.index), event.time, fault.clone()));
             }
             (_, Operation::State(state)) => self.index.states.push((event.time, state.clone())),
-            (Process::Client(process), _) => self.client(process, event),
+            (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }
     }
 
-    fn client(&mut self, process: u32, event: &Event) {
+    fn client_event(&mut self, process: u32, event: &Event) {
         let Some(outcome) = event.kind.outcome() else {
-            let open = PendingOperation {
-                event: position(event.index),
+            let pending = PendingOperation {
+                event: event_index(event.index),
                 time: event.time,
                 operation: event.operation.clone(),
                 detail: event.detail.clone(),
             };
-            if let Some(earlier) = self.open.insert(process, open) {
+            if let Some(earlier) = self.pending.insert(process, pending) {
                 // A process that invokes a new operation has abandoned its previous one.
                 self.abandon(process, &earlier);
             }
             return;
         };
-        let begin = self.open.remove(&process);
-        self.close(&OperationEvents {
-            begin: begin.as_ref(),
+        let invocation = self.pending.remove(&process);
+        self.add_operation(&OperationEvents {
+            invocation: invocation.as_ref(),
             outcome,
-            completed: Some(position(event.index)),
+            completed: Some(event_index(event.index)),
             time: event.time,
             operation: &event.operation,
             detail: &event.detail,
@@ -95,75 +95,75 @@ impl Builder {
     }
 
     /// Records an operation that never completed as `info`, because it may have taken effect.
-    fn abandon(&mut self, process: u32, open: &PendingOperation) {
-        self.close(&OperationEvents {
-            begin: Some(open),
+    fn abandon(&mut self, process: u32, pending: &PendingOperation) {
+        self.add_operation(&OperationEvents {
+            invocation: Some(pending),
             outcome: Outcome::Info,
             completed: None,
-            time: open.time,
-            operation: &open.operation,
-            detail: &open.detail,
+            time: pending.time,
+            operation: &pending.operation,
+            detail: &pending.detail,
             process,
         });
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "`said` handles the remaining operations")]
-    fn close(&mut self, ends: &OperationEvents<'_>) {
-        let id = OpId::at(self.index.ops.len());
-        let end = ends.completed.unwrap_or_default();
+    fn add_operation(&mut self, events: &OperationEvents<'_>) {
+        let id = OpId::from_index(self.index.ops.len());
+        let end = events.completed.unwrap_or_default();
         let mut op = Op {
-            process: ends.process,
-            act: Act::of(ends.operation),
-            outcome: ends.outcome,
-            invoked: ends.begin.map_or(end, |open| open.event),
-            completed: ends.completed,
-            began: ends.begin.map_or(ends.time, |open| open.time),
-            ended: ends.time,
-            local: ends.detail.mode == ReadMode::Local,
+            process: events.process,
+            act: OpKind::of(events.operation),
+            outcome: events.outcome,
+            invoked: events.invocation.map_or(end, |pending| pending.event),
+            completed: events.completed,
+            began: events.invocation.map_or(events.time, |pending| pending.time),
+            ended: events.time,
+            local: events.detail.mode == ReadMode::Local,
             sends: self.index.sends.len()..self.index.sends.len(),
             readings: self.index.readings.len()..self.index.readings.len(),
         };
-        match ends.operation {
+        match events.operation {
             Operation::Send(micros) | Operation::Poll(micros) | Operation::Txn(micros) => {
-                self.micros(&op, ends, micros);
-                self.notes(id, ends);
+                self.add_micros(&op, events, micros);
+                self.add_details(id, events);
             }
             Operation::Assign(keys) | Operation::Subscribe(keys) => {
-                self.index.keys_of.push((id, keys.clone()));
+                self.index.op_keys.push((id, keys.clone()));
             }
-            Operation::FinalRead(replica) if ends.outcome == Outcome::Ok => {
-                op.act = Act::Poll;
-                op.process = self.copy(replica, Source::Served, end);
+            Operation::FinalRead(replica) if events.outcome == Outcome::Ok => {
+                op.act = OpKind::Poll;
+                op.process = self.add_copy_part(replica, Source::Served, end);
             }
-            Operation::ReplicaDump(replica) if ends.outcome == Outcome::Ok => {
-                self.copy(replica, Source::OnDisk, end);
+            Operation::ReplicaDump(replica) if events.outcome == Outcome::Ok => {
+                self.add_copy_part(replica, Source::OnDisk, end);
             }
-            Operation::Latest(ends_of_logs) if ends.outcome == Outcome::Ok => {
-                self.marks(id, ends_of_logs, MarkKind::HighWatermark, ends.detail);
+            Operation::Latest(end_offsets) if events.outcome == Outcome::Ok => {
+                self.add_marks(id, end_offsets, MarkKind::HighWatermark, events.detail);
             }
-            other => self.said(id, ends, other),
+            other => self.add_group_op(id, events, other),
         }
-        self.marks(id, &ends.detail.high_watermarks, MarkKind::HighWatermark, ends.detail);
-        self.marks(id, &ends.detail.log_starts, MarkKind::LogStart, ends.detail);
-        let aliens = ends.detail.aliens.iter().map(|alien| (id, alien.clone()));
-        self.index.aliens.extend(aliens);
-        let refused = ends.detail.out_of_range.iter().map(|(key, offset)| (id, *key, *offset));
-        self.index.out_of_range.extend(refused);
+        self.add_marks(id, &events.detail.high_watermarks, MarkKind::HighWatermark, events.detail);
+        self.add_marks(id, &events.detail.log_starts, MarkKind::LogStart, events.detail);
+        let invalid = events.detail.aliens.iter().map(|alien| (id, alien.clone()));
+        self.index.aliens.extend(invalid);
+        let rejected = events.detail.out_of_range.iter().map(|(key, offset)| (id, *key, *offset));
+        self.index.out_of_range.extend(rejected);
         op.sends.end = self.index.sends.len();
         op.readings.end = self.index.readings.len();
         self.index.ops.push(op);
     }
 
-    fn micros(&mut self, op: &Op, ends: &OperationEvents<'_>, micros: &[Micro]) {
-        let floor = op.readings.start;
+    fn add_micros(&mut self, op: &Op, events: &OperationEvents<'_>, micros: &[Micro]) {
+        let first_reading = op.readings.start;
         for micro in micros {
             match micro {
                 Micro::Send(key, sent) => {
-                    if let (Outcome::Ok, Some(offset)) = (ends.outcome, sent.offset) {
+                    if let (Outcome::Ok, Some(offset)) = (events.outcome, sent.offset) {
                         let log = self.index.logs.entry(*key).or_default();
-                        log.sight(offset, sent.value, None, Evidence::Acked);
+                        log.observe(offset, sent.value, None, Evidence::Acked);
                     }
-                    self.index.sends.push(SentAt {
+                    self.index.sends.push(IndexedSend {
                         key: *key,
                         crc: sent.crc,
                         value: sent.value,
@@ -171,26 +171,27 @@ impl Builder {
                     });
                 }
                 Micro::Poll(polled) => {
-                    let evidence = match (ends.outcome, ends.completed) {
+                    let evidence = match (events.outcome, events.completed) {
                         (Outcome::Ok, Some(event)) => Evidence::Read(event),
                         _ => Evidence::Polled,
                     };
                     for (key, records) in polled.iter().flatten() {
                         let log = self.index.logs.entry(*key).or_default();
-                        for seen in records {
-                            let sighting = log.sight(seen.offset, seen.value, seen.crc, evidence);
-                            if sighting.is_other_bytes() {
-                                let op = OpId::at(self.index.ops.len());
-                                self.index.clashes.push((op, *key, seen.offset));
+                        for read in records {
+                            let observation =
+                                log.observe(read.offset, read.value, read.crc, evidence);
+                            if observation.is_crc_mismatch() {
+                                let op = OpId::from_index(self.index.ops.len());
+                                self.index.clashes.push((op, *key, read.offset));
                             }
                             let readings = &mut self.index.readings;
                             push(
                                 readings,
-                                floor,
+                                first_reading,
                                 *key,
-                                seen.offset,
-                                seen.value,
-                                sighting.is_as_the_log(),
+                                read.offset,
+                                read.value,
+                                observation.is_same_value(),
                             );
                         }
                     }
@@ -201,27 +202,27 @@ impl Builder {
 
     /// Records the details of a send or poll. For an `info` send, the producer stamp and batch flag may be only in the
     /// invocation.
-    fn notes(&mut self, id: OpId, ends: &OperationEvents<'_>) {
-        let detail = ends.detail;
-        let begun = ends.begin.map(|open| &open.detail);
-        let stamp = detail.producer.or_else(|| begun.and_then(|begun| begun.producer));
-        let batch = detail.batch || begun.is_some_and(|begun| begun.batch);
+    fn add_details(&mut self, id: OpId, events: &OperationEvents<'_>) {
+        let detail = events.detail;
+        let invoked = events.invocation.map(|pending| &pending.detail);
+        let stamp = detail.producer.or_else(|| invoked.and_then(|invoked| invoked.producer));
+        let batch = detail.batch || invoked.is_some_and(|invoked| invoked.batch);
         if stamp.is_some() || batch || !detail.attempts.is_empty() {
             let attempts = detail.attempts.clone();
-            self.index.send_notes.push((id, SendNote { stamp, batch, attempts }));
+            self.index.send_details.push((id, SendDetail { stamp, batch, attempts }));
         }
         if !detail.rebalanced.is_empty() {
-            self.index.keys_of.push((id, detail.rebalanced.clone()));
+            self.index.op_keys.push((id, detail.rebalanced.clone()));
         }
         if let Some(group) = &detail.group {
             let group = self.index.names.number(group);
             let member = detail.member.as_deref().unwrap_or_default();
             let member = self.index.names.number(member);
-            self.index.members_of.push((id, group, member));
+            self.index.group_polls.push((id, group, member));
         }
     }
 
-    fn marks(&mut self, op: OpId, marks: &BTreeMap<Key, u64>, kind: MarkKind, detail: &Detail) {
+    fn add_marks(&mut self, op: OpId, marks: &BTreeMap<Key, u64>, kind: MarkKind, detail: &Detail) {
         if marks.is_empty() {
             return;
         }
@@ -232,11 +233,11 @@ impl Builder {
     }
 
     /// Adds one part of a copy. Returns the synthetic process number under which the copy counts as read.
-    fn copy(&mut self, replica: &Replica, source: Source, event: u32) -> u32 {
+    fn add_copy_part(&mut self, replica: &Replica, source: Source, event: u32) -> u32 {
         let node = self.index.names.number(&replica.node);
-        let which = (node, replica.key, replica.round, source);
-        let place = *self.copies.entry(which).or_insert_with(|| {
-            self.index.copies.push(Copy {
+        let copy_key = (node, replica.key, replica.round, source);
+        let position = *self.copies.entry(copy_key).or_insert_with(|| {
+            self.index.copies.push(ReplicaCopy {
                 node,
                 key: replica.key,
                 round: replica.round,
@@ -251,7 +252,7 @@ impl Builder {
             });
             self.index.copies.len() - 1
         });
-        let copy = self.index.copies.get_mut(place).expect("the copy was inserted above");
+        let copy = self.index.copies.get_mut(position).expect("the copy was inserted above");
         copy.high_watermark = copy.high_watermark.max(replica.high_watermark);
         copy.complete |= replica.complete;
         copy.event = event;
@@ -261,32 +262,32 @@ impl Builder {
             Source::Served => Evidence::Read(event),
             Source::OnDisk => Evidence::OnDisk,
         };
-        let floor = self.index.readings.len();
-        for seen in &replica.records {
-            let sighting = log.sight(seen.offset, seen.value, seen.crc, evidence);
-            if sighting.is_other_bytes() {
-                copy.broken.push(seen.offset);
+        let first_reading = self.index.readings.len();
+        for read in &replica.records {
+            let observation = log.observe(read.offset, read.value, read.crc, evidence);
+            if observation.is_crc_mismatch() {
+                copy.broken.push(read.offset);
             }
             push(
                 &mut copy.readings,
                 0,
                 replica.key,
-                seen.offset,
-                seen.value,
-                sighting.is_as_the_log(),
+                read.offset,
+                read.value,
+                observation.is_same_value(),
             );
             if source == Source::Served {
                 push(
                     &mut self.index.readings,
-                    floor,
+                    first_reading,
                     replica.key,
-                    seen.offset,
-                    seen.value,
-                    sighting.is_as_the_log(),
+                    read.offset,
+                    read.value,
+                    observation.is_same_value(),
                 );
             }
         }
-        FINAL_PROCESS_FIRST.saturating_add(u32::try_from(place).unwrap_or(u32::MAX))
+        FINAL_PROCESS_FIRST.saturating_add(u32::try_from(position).unwrap_or(u32::MAX))
     }
 
     /// Records an operation on a group, a topic or a setting.
@@ -294,17 +295,17 @@ impl Builder {
         clippy::wildcard_enum_match_arm,
         reason = "`metadata` handles the remaining operations"
     )]
-    fn said(&mut self, op: OpId, ends: &OperationEvents<'_>, operation: &Operation) {
-        let begun = ends.begin.map(|open| &open.operation);
+    fn add_group_op(&mut self, op: OpId, events: &OperationEvents<'_>, operation: &Operation) {
+        let invocation = events.invocation.map(|pending| &pending.operation);
         match operation {
             Operation::Join(granted) | Operation::Heartbeat(granted) => {
                 let body = GroupBody::Hold {
-                    generation: granted.generation.filter(|_| ends.outcome == Outcome::Ok),
+                    generation: granted.generation.filter(|_| events.outcome == Outcome::Ok),
                     assigned: granted.assigned.clone(),
                 };
-                self.member_said(op, granted, begun, body);
+                self.add_member_op(op, granted, invocation, body);
             }
-            Operation::Leave(left) => self.member_said(op, left, begun, GroupBody::Leave),
+            Operation::Leave(left) => self.add_member_op(op, left, invocation, GroupBody::Leave),
             Operation::DescribeGroup(view) => {
                 let group = self.index.names.number(&view.group);
                 let members = view.members.iter();
@@ -317,7 +318,7 @@ impl Builder {
                     members,
                     subscribed: view.subscribed.clone(),
                 };
-                self.index.groups.push(GroupAct { op, group, member: None, said: None, body });
+                self.index.groups.push(GroupOp { op, group, member: None, said: None, body });
             }
             Operation::Commit(commit) => {
                 let group = self.index.names.number(&commit.group);
@@ -326,56 +327,56 @@ impl Builder {
                 let offsets = commit.offsets.iter().map(|(key, offset)| (*key, *offset)).collect();
                 let body = GroupBody::Commit { offsets, reset: commit.reset };
                 let said = commit.generation;
-                self.index.groups.push(GroupAct { op, group, member, said, body });
+                self.index.groups.push(GroupOp { op, group, member, said, body });
             }
             Operation::Committed(committed) => {
                 let group = self.index.names.number(&committed.group);
                 let offsets =
                     committed.offsets.iter().map(|(key, offset)| (*key, *offset)).collect();
                 let body = GroupBody::Committed { offsets };
-                self.index.groups.push(GroupAct { op, group, member: None, said: None, body });
+                self.index.groups.push(GroupOp { op, group, member: None, said: None, body });
             }
-            other => self.metadata(op, other),
+            other => self.add_metadata_op(op, other),
         }
     }
 
-    fn member_said(
+    fn add_member_op(
         &mut self,
         op: OpId,
-        told: &Membership,
-        begun: Option<&Operation>,
+        membership: &Membership,
+        invocation: Option<&Operation>,
         body: GroupBody,
     ) {
-        let said = match begun {
+        let said = match invocation {
             Some(Operation::Join(said) | Operation::Heartbeat(said) | Operation::Leave(said)) => {
                 said.generation
             }
             _ => None,
         };
-        let group = self.index.names.number(&told.group);
-        let member = Some(self.index.names.number(&told.member));
-        self.index.groups.push(GroupAct { op, group, member, said, body });
+        let group = self.index.names.number(&membership.group);
+        let member = Some(self.index.names.number(&membership.member));
+        self.index.groups.push(GroupOp { op, group, member, said, body });
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "other operations do not involve metadata")]
-    fn metadata(&mut self, op: OpId, operation: &Operation) {
-        let mut number = |name: &str| self.index.names.number(name);
+    fn add_metadata_op(&mut self, op: OpId, operation: &Operation) {
+        let mut intern = |name: &str| self.index.names.number(name);
         let bodies: Vec<MetadataBody> = match operation {
             Operation::CreateTopic(topic) => {
-                vec![MetadataBody::Exists { topic: number(&topic.topic), exists: true }]
+                vec![MetadataBody::Exists { topic: intern(&topic.topic), exists: true }]
             }
             Operation::DeleteTopic(topic) => {
-                vec![MetadataBody::Exists { topic: number(&topic.topic), exists: false }]
+                vec![MetadataBody::Exists { topic: intern(&topic.topic), exists: false }]
             }
             Operation::DescribeTopic(topic) => {
-                vec![MetadataBody::Described { topic: number(&topic.topic), exists: topic.exists }]
+                vec![MetadataBody::Described { topic: intern(&topic.topic), exists: topic.exists }]
             }
             Operation::SetConfig(setting) => vec![MetadataBody::Set {
-                setting: number(&format!("{}:{}", setting.topic, setting.name)),
+                setting: intern(&format!("{}:{}", setting.topic, setting.name)),
                 value: setting.value,
             }],
             Operation::GetConfig(setting) => vec![MetadataBody::Got {
-                setting: number(&format!("{}:{}", setting.topic, setting.name)),
+                setting: intern(&format!("{}:{}", setting.topic, setting.name)),
                 value: setting.value,
             }],
             Operation::Trim(offsets) => offsets
@@ -384,32 +385,32 @@ impl Builder {
                 .collect(),
             _ => Vec::new(),
         };
-        self.index.metadata.extend(bodies.into_iter().map(|body| MetadataAct { op, body }));
+        self.index.metadata.extend(bodies.into_iter().map(|body| MetadataOp { op, body }));
     }
 
     /// Completes the index: records unfinished operations as `info` and computes the order of every log.
     pub fn finish(mut self, tail: Tail) -> Index {
-        let mut open: Vec<(u32, PendingOperation)> = self.open.drain().collect();
-        open.sort_by_key(|(_, open)| open.event);
-        for (process, open) in open {
-            self.abandon(process, &open);
+        let mut pending: Vec<(u32, PendingOperation)> = self.pending.drain().collect();
+        pending.sort_by_key(|(_, pending)| pending.event);
+        for (process, pending) in pending {
+            self.abandon(process, &pending);
         }
         let mut index = self.index;
         index.tail = tail;
-        for (place, op) in index.ops.iter().enumerate().filter(|(_, op)| op.act.is_micro()) {
+        for (position, op) in index.ops.iter().enumerate().filter(|(_, op)| op.act.is_micro()) {
             for sent in index.sends.get(op.sends.clone()).unwrap_or_default() {
                 let log = index.logs.entry(sent.key).or_default();
-                log.written(sent.value, OpId::at(place), op.outcome);
+                log.record_write(sent.value, OpId::from_index(position), op.outcome);
             }
         }
-        index.logs.values_mut().for_each(super::Log::settle_reads);
-        for sent in proved(&index) {
+        index.logs.values_mut().for_each(super::Log::finalize_reads);
+        for sent in committed_info_sends(&index) {
             if let Some(offset) = sent.offset {
                 let log = index.logs.entry(sent.key).or_default();
-                log.sight(offset, sent.value, None, Evidence::Proved);
+                log.observe(offset, sent.value, None, Evidence::Inferred);
             }
         }
-        index.logs.values_mut().for_each(super::Log::settle);
+        index.logs.values_mut().for_each(super::Log::finalize);
         index.find_trims();
         index.find_latest();
         index
@@ -417,7 +418,7 @@ impl Builder {
 }
 
 /// Returns the records of sends that ended with `info` but must have committed.
-fn proved(index: &Index) -> Vec<SentAt> {
+fn committed_info_sends(index: &Index) -> Vec<IndexedSend> {
     let infos = index.ops.iter().filter(|op| op.outcome == Outcome::Info && !op.sends.is_empty());
     infos
         .filter(|op| index.must_have_committed(op))

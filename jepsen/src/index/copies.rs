@@ -15,7 +15,7 @@ pub enum Source {
 
 /// One replica's copy of one partition, assembled from its parts.
 #[derive(Clone, Debug)]
-pub struct Copy {
+pub struct ReplicaCopy {
     /// The node whose copy it is.
     pub node: u32,
     /// The key of the partition.
@@ -40,7 +40,7 @@ pub struct Copy {
     pub broken: Vec<u64>,
 }
 
-impl Copy {
+impl ReplicaCopy {
     /// Returns the value at an offset, if the copy has it. Assumes that the offsets ascend, which
     /// `int-nonmonotonic-poll` checks.
     pub fn value_at(&self, log: &Log, offset: u64) -> Option<u64> {
@@ -48,13 +48,22 @@ impl Copy {
         let reading = self.readings.get(after.checked_sub(1)?)?;
         match reading {
             Reading::Run { .. } if offset <= reading.last() => log.primary(offset),
-            Reading::Odd { offset: at, value, .. } if *at == offset => Some(*value),
+            Reading::Odd { offset: odd_offset, value, .. } if *odd_offset == offset => Some(*value),
             Reading::Run { .. } | Reading::Odd { .. } => None,
         }
     }
 
     /// Returns the offset after the last record.
-    pub fn next(&self) -> u64 {
+    pub fn end_offset(&self) -> u64 {
         self.readings.last().map_or(self.log_start, |reading| reading.last() + 1)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ReplicaCopy {
+    #[deprecated(note = "renamed to `end_offset`")]
+    pub fn next(&self) -> u64 {
+        self.end_offset()
     }
 }

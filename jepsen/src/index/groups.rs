@@ -5,7 +5,7 @@ use crate::history::Key;
 
 /// A group request and its response.
 #[derive(Clone, Debug)]
-pub struct GroupAct {
+pub struct GroupOp {
     /// The operation that made the request.
     pub op: OpId,
     /// The interned name of the group.
@@ -57,7 +57,7 @@ pub enum GroupBody {
 
 /// An operation on a topic, a setting or a log start offset.
 #[derive(Clone, Debug)]
-pub struct MetadataAct {
+pub struct MetadataOp {
     /// The operation that made the request.
     pub op: OpId,
     /// What the operation did.

@@ -5,7 +5,7 @@
 //! rare and are stored separately.
 //!
 //! A value is *present* at an offset if a poll with any outcome returned it there, or if a send that must have
-//! committed reported that offset. The code calls such values and their slots *standing*. Gaps between offsets are
+//! committed reported that offset. A slot with such a value is *occupied*. Gaps between offsets are
 //! legal, so the occupied slots are also numbered consecutively by *rank*.
 
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +26,7 @@ pub(super) enum Evidence {
     /// An acknowledged send reported the offset.
     Acked,
     /// A send that ended with `info` but must have committed reported the offset.
-    Proved,
+    Inferred,
     /// A replica's disk contains it. This does not affect the order that clients observed.
     OnDisk,
 }
@@ -49,7 +49,7 @@ struct Page {
     values: [u64; 64],
     crcs: [u32; 64],
     /// For each slot, the completion event of the first `ok` poll that returned its first value.
-    seen: [u32; 64],
+    first_read: [u32; 64],
 }
 
 /// A value that conflicts with the first value of its slot.
@@ -57,21 +57,21 @@ struct Page {
 struct ConflictingValue {
     value: u64,
     /// The strongest evidence for the value, or `None` if it was found only on a disk.
-    why: Option<ConflictEvidence>,
+    evidence: Option<ConflictEvidence>,
     /// The completion event of the first `ok` poll that returned the value.
     read: Option<u32>,
 }
 
-/// The evidence for a conflicting value. A poll (`Shown`) outranks a send's response (`Told`).
+/// The evidence for a conflicting value. A poll (`Polled`) outranks a send's response (`Reported`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ConflictEvidence {
-    Told,
-    Shown,
+    Reported,
+    Polled,
 }
 
 /// The known facts about one value.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Note {
+pub struct ValueInfo {
     /// The operation that sent the value. If there were several, this is the last to complete.
     pub writer: Option<OpId>,
     /// Whether an operation that ended `ok` read it.
@@ -107,20 +107,20 @@ pub struct Slot {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ObservationResult {
     /// The observation matches the slot's first value.
-    AsTheLog,
+    Matches,
     /// The observation matches the slot's first value, but has a different CRC.
-    OtherBytes,
+    CrcMismatch,
     /// The observation has a different value.
-    Odd,
+    Conflicts,
 }
 
 impl ObservationResult {
-    pub(super) fn is_as_the_log(self) -> bool {
-        self != ObservationResult::Odd
+    pub(super) fn is_same_value(self) -> bool {
+        self != ObservationResult::Conflicts
     }
 
-    pub(super) fn is_other_bytes(self) -> bool {
-        self == ObservationResult::OtherBytes
+    pub(super) fn is_crc_mismatch(self) -> bool {
+        self == ObservationResult::CrcMismatch
     }
 }
 
@@ -128,13 +128,13 @@ impl ObservationResult {
 #[derive(Default)]
 pub struct Log {
     pages: Vec<Page>,
-    places: BTreeMap<u64, usize>,
+    page_index: BTreeMap<u64, usize>,
     hint: usize,
-    others: BTreeMap<u64, Vec<ConflictingValue>>,
-    notes: HashMap<u64, Note>,
+    conflicting: BTreeMap<u64, Vec<ConflictingValue>>,
+    value_info: HashMap<u64, ValueInfo>,
     duplicates: BTreeMap<u64, Duplicate>,
     suspects: Vec<u64>,
-    standing: u64,
+    occupied: u64,
 }
 
 impl Page {
@@ -150,11 +150,11 @@ impl Page {
             crc_known: 0,
             values: [0; 64],
             crcs: [0; 64],
-            seen: [0; 64],
+            first_read: [0; 64],
         }
     }
 
-    fn standing(&self) -> u64 {
+    fn occupied(&self) -> u64 {
         self.polled | self.sent | self.other
     }
 }
@@ -173,7 +173,7 @@ fn bit_of(outcome: Outcome) -> u8 {
     }
 }
 
-impl Note {
+impl ValueInfo {
     /// Returns whether every attempt to write the value ended with `fail`, so that it must never be read.
     pub fn aborted(&self) -> bool {
         self.outcomes == bit_of(Outcome::Fail)
@@ -189,11 +189,11 @@ impl Log {
     fn page_mut(&mut self, offset: u64) -> &mut Page {
         let number = offset / PAGE_SLOTS;
         if self.pages.get(self.hint).is_none_or(|page| page.number != number) {
-            self.hint = if let Some(place) = self.places.get(&number) {
-                *place
+            self.hint = if let Some(index) = self.page_index.get(&number) {
+                *index
             } else {
                 self.pages.push(Page::new(number));
-                self.places.insert(number, self.pages.len() - 1);
+                self.page_index.insert(number, self.pages.len() - 1);
                 self.pages.len() - 1
             };
         }
@@ -201,7 +201,7 @@ impl Log {
     }
 
     /// Records that `value` was observed at `offset`.
-    pub(super) fn sight(
+    pub(super) fn observe(
         &mut self,
         offset: u64,
         value: u64,
@@ -214,8 +214,8 @@ impl Log {
             page.filled |= bit;
             *page.values.get_mut(slot).expect("below 64") = value;
         } else if page.values.get(slot) != Some(&value) {
-            self.sight_other(offset, value, evidence);
-            return ObservationResult::Odd;
+            self.observe_conflict(offset, value, evidence);
+            return ObservationResult::Conflicts;
         }
         match evidence {
             Evidence::Polled => page.polled |= bit,
@@ -223,95 +223,95 @@ impl Log {
                 page.polled |= bit;
                 if page.read & bit == 0 {
                     page.read |= bit;
-                    *page.seen.get_mut(slot).expect("below 64") = event;
+                    *page.first_read.get_mut(slot).expect("below 64") = event;
                 }
             }
-            Evidence::Acked | Evidence::Proved => page.sent |= bit,
+            Evidence::Acked | Evidence::Inferred => page.sent |= bit,
             Evidence::OnDisk => {}
         }
-        let Some(crc) = crc else { return ObservationResult::AsTheLog };
+        let Some(crc) = crc else { return ObservationResult::Matches };
         let known = page.crcs.get_mut(slot).expect("below 64");
         if page.crc_known & bit == 0 {
             page.crc_known |= bit;
             *known = crc;
         }
-        if *known == crc { ObservationResult::AsTheLog } else { ObservationResult::OtherBytes }
+        if *known == crc { ObservationResult::Matches } else { ObservationResult::CrcMismatch }
     }
 
-    fn sight_other(&mut self, offset: u64, value: u64, evidence: Evidence) {
-        let others = self.others.entry(offset).or_default();
-        let place = others.iter().position(|other| other.value == value).unwrap_or(others.len());
-        if place == others.len() {
-            others.push(ConflictingValue { value, why: None, read: None });
+    fn observe_conflict(&mut self, offset: u64, value: u64, evidence: Evidence) {
+        let others = self.conflicting.entry(offset).or_default();
+        let index = others.iter().position(|other| other.value == value).unwrap_or(others.len());
+        if index == others.len() {
+            others.push(ConflictingValue { value, evidence: None, read: None });
         }
-        let other = others.get_mut(place).expect("pushed if it was missing");
+        let other = others.get_mut(index).expect("pushed if it was missing");
         if let Evidence::Read(event) = evidence {
             other.read.get_or_insert(event);
         }
-        let why = match evidence {
-            Evidence::Read(_) | Evidence::Polled => Some(ConflictEvidence::Shown),
-            Evidence::Acked | Evidence::Proved => Some(ConflictEvidence::Told),
+        let strength = match evidence {
+            Evidence::Read(_) | Evidence::Polled => Some(ConflictEvidence::Polled),
+            Evidence::Acked | Evidence::Inferred => Some(ConflictEvidence::Reported),
             Evidence::OnDisk => None,
         };
-        other.why = other.why.max(why);
+        other.evidence = other.evidence.max(strength);
     }
 
     /// Records the operation that sent a value, and its outcome.
-    pub(super) fn written(&mut self, value: u64, writer: OpId, outcome: Outcome) {
-        let note = self.notes.entry(value).or_default();
-        note.writer = Some(writer);
-        note.outcomes |= bit_of(outcome);
+    pub(super) fn record_write(&mut self, value: u64, writer: OpId, outcome: Outcome) {
+        let info = self.value_info.entry(value).or_default();
+        info.writer = Some(writer);
+        info.outcomes |= bit_of(outcome);
     }
 
     /// Sets `read_ok` for every value that was read. All observations by polls must have been recorded first.
-    pub(super) fn settle_reads(&mut self) {
+    pub(super) fn finalize_reads(&mut self) {
         for page in &self.pages {
-            let mut left = page.read;
-            while left != 0 {
-                let slot = usize::try_from(left.trailing_zeros()).expect("below 64");
-                left &= left - 1;
+            let mut remaining = page.read;
+            while remaining != 0 {
+                let slot = usize::try_from(remaining.trailing_zeros()).expect("below 64");
+                remaining &= remaining - 1;
                 if let Some(value) = page.values.get(slot) {
-                    self.notes.entry(*value).or_default().read_ok = true;
+                    self.value_info.entry(*value).or_default().read_ok = true;
                 }
             }
         }
-        for other in self.others.values().flatten().filter(|other| other.read.is_some()) {
-            self.notes.entry(other.value).or_default().read_ok = true;
+        for other in self.conflicting.values().flatten().filter(|other| other.read.is_some()) {
+            self.value_info.entry(other.value).or_default().read_ok = true;
         }
     }
 
     /// Computes the rank of every occupied slot and the offset of every value. All observations must have been recorded
     /// first.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn finalize(&mut self) {
         self.pages.sort_by_key(|page| page.number);
-        self.places.clear();
-        for (offset, others) in &self.others {
+        self.page_index.clear();
+        for (offset, others) in &self.conflicting {
             let (_, bit) = slot_of(*offset);
-            if others.iter().any(|other| other.why.is_some()) {
+            if others.iter().any(|other| other.evidence.is_some()) {
                 self.suspects.push(*offset);
-                let place = self.pages.partition_point(|page| page.number < offset / PAGE_SLOTS);
+                let index = self.pages.partition_point(|page| page.number < offset / PAGE_SLOTS);
                 let page =
-                    self.pages.get_mut(place).expect("a slot has a first value before others");
+                    self.pages.get_mut(index).expect("a slot has a first value before others");
                 if (page.polled | page.sent) & bit == 0 {
                     page.other |= bit;
                 }
             }
         }
         for page in &mut self.pages {
-            page.rank = self.standing;
-            self.standing += u64::from(page.standing().count_ones());
+            page.rank = self.occupied;
+            self.occupied += u64::from(page.occupied().count_ones());
         }
-        let mut places = Vec::new();
+        let mut values = Vec::new();
         for page in &self.pages {
-            let mut left = page.standing();
-            while left != 0 {
-                let offset = page.number * PAGE_SLOTS + u64::from(left.trailing_zeros());
-                left &= left - 1;
-                self.standing_at(page, offset, &mut places);
-                for value in &places {
-                    let note = self.notes.entry(*value).or_default();
-                    match note.at {
-                        None => note.at = Some(offset),
+            let mut remaining = page.occupied();
+            while remaining != 0 {
+                let offset = page.number * PAGE_SLOTS + u64::from(remaining.trailing_zeros());
+                remaining &= remaining - 1;
+                self.values_present_at(page, offset, &mut values);
+                for value in &values {
+                    let info = self.value_info.entry(*value).or_default();
+                    match info.at {
+                        None => info.at = Some(offset),
                         Some(first) => {
                             let duplicate = self.duplicates.entry(*value).or_insert_with(|| {
                                 Duplicate { value: *value, offsets: vec![first] }
@@ -320,7 +320,7 @@ impl Log {
                         }
                     }
                 }
-                places.clear();
+                values.clear();
             }
         }
         self.suspects.extend(self.duplicates.values().flat_map(|duplicate| &duplicate.offsets));
@@ -329,13 +329,15 @@ impl Log {
     }
 
     /// Appends every value that is present at `offset` of this page to `into`.
-    fn standing_at(&self, page: &Page, offset: u64, into: &mut Vec<u64>) {
+    fn values_present_at(&self, page: &Page, offset: u64, into: &mut Vec<u64>) {
         let (slot, bit) = slot_of(offset);
         if (page.polled | page.sent) & bit != 0 {
             into.extend(page.values.get(slot));
         }
-        if let Some(others) = self.others.get(&offset) {
-            into.extend(others.iter().filter(|other| other.why.is_some()).map(|other| other.value));
+        if let Some(others) = self.conflicting.get(&offset) {
+            into.extend(
+                others.iter().filter(|other| other.evidence.is_some()).map(|other| other.value),
+            );
         }
     }
 
@@ -347,8 +349,8 @@ impl Log {
         if let Some(page) = self.pages.get(guess).filter(|page| page.number == number) {
             return Some(page);
         }
-        let place = self.pages.binary_search_by_key(&number, |page| page.number).ok()?;
-        self.pages.get(place)
+        let index = self.pages.binary_search_by_key(&number, |page| page.number).ok()?;
+        self.pages.get(index)
     }
 
     /// Returns the first value that was observed at an offset, from any source.
@@ -368,23 +370,24 @@ impl Log {
         if (page.polled | page.sent) & bit != 0 {
             return page.values.get(slot).copied();
         }
-        let others = self.others.get(&offset)?;
-        others.iter().find(|other| other.why.is_some()).map(|other| other.value)
+        let others = self.conflicting.get(&offset)?;
+        others.iter().find(|other| other.evidence.is_some()).map(|other| other.value)
     }
 
     /// Returns all values that are present at an offset.
     pub fn values(&self, offset: u64) -> Vec<u64> {
         let mut values = Vec::new();
         if let Some(page) = self.page(offset) {
-            self.standing_at(page, offset, &mut values);
+            self.values_present_at(page, offset, &mut values);
         }
         values
     }
 
     /// Returns the offset and value of each polled record that differs from its slot's first value.
-    pub fn odd_reads(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.others.iter().flat_map(|(offset, others)| {
-            let polled = others.iter().filter(|other| other.why == Some(ConflictEvidence::Shown));
+    pub fn conflicting_reads(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.conflicting.iter().flat_map(|(offset, others)| {
+            let polled =
+                others.iter().filter(|other| other.evidence == Some(ConflictEvidence::Polled));
             polled.map(|other| (*offset, other.value))
         })
     }
@@ -400,23 +403,23 @@ impl Log {
     }
 
     /// Returns the completion event of the first `ok` poll that returned `value` at `offset`.
-    pub fn seen(&self, offset: u64, value: u64) -> Option<u32> {
+    pub fn first_read_event(&self, offset: u64, value: u64) -> Option<u32> {
         let (slot, bit) = slot_of(offset);
         let page = self.page(offset)?;
         if page.values.get(slot) == Some(&value) {
-            return (page.read & bit != 0).then(|| page.seen.get(slot).copied()).flatten();
+            return (page.read & bit != 0).then(|| page.first_read.get(slot).copied()).flatten();
         }
-        self.others.get(&offset)?.iter().find(|other| other.value == value)?.read
+        self.conflicting.get(&offset)?.iter().find(|other| other.value == value)?.read
     }
 
     /// Returns the number of occupied slots below an offset.
     pub fn rank(&self, offset: u64) -> u64 {
         let (_, bit) = slot_of(offset);
         if let Some(page) = self.page(offset) {
-            return page.rank + u64::from((page.standing() & (bit - 1)).count_ones());
+            return page.rank + u64::from((page.occupied() & (bit - 1)).count_ones());
         }
         let after = self.pages.partition_point(|page| page.number < offset / PAGE_SLOTS);
-        self.pages.get(after).map_or(self.standing, |page| page.rank)
+        self.pages.get(after).map_or(self.occupied, |page| page.rank)
     }
 
     /// Returns the rank of the slot whose first present value is `value`, or of the last such slot if there are
@@ -425,7 +428,7 @@ impl Log {
         let first = |offset: &u64| self.value(*offset) == Some(value);
         let offset = match self.duplicates.get(&value) {
             Some(duplicate) => duplicate.offsets.iter().rev().copied().find(first)?,
-            None => self.note(value)?.at.filter(first)?,
+            None => self.value_info(value)?.at.filter(first)?,
         };
         Some(self.rank(offset))
     }
@@ -438,8 +441,8 @@ impl Log {
     }
 
     /// Returns the known facts about a value.
-    pub fn note(&self, value: u64) -> Option<&Note> {
-        self.notes.get(&value)
+    pub fn value_info(&self, value: u64) -> Option<&ValueInfo> {
+        self.value_info.get(&value)
     }
 
     /// Returns all occupied slots in offset order.
@@ -448,17 +451,18 @@ impl Log {
     }
 
     fn slots_of<'a>(&'a self, page: &'a Page) -> impl Iterator<Item = Slot> + 'a {
-        let mut left = page.standing();
+        let mut remaining = page.occupied();
         let mut rank = page.rank;
         std::iter::from_fn(move || {
-            if left == 0 {
+            if remaining == 0 {
                 return None;
             }
-            let offset = page.number * PAGE_SLOTS + u64::from(left.trailing_zeros());
-            left &= left - 1;
+            let offset = page.number * PAGE_SLOTS + u64::from(remaining.trailing_zeros());
+            remaining &= remaining - 1;
             let (slot, bit) = slot_of(offset);
-            let first = (page.polled | page.sent) & bit != 0;
-            let value = if first { page.values.get(slot).copied() } else { self.value(offset) };
+            let is_primary = (page.polled | page.sent) & bit != 0;
+            let value =
+                if is_primary { page.values.get(slot).copied() } else { self.value(offset) };
             rank += 1;
             Some(Slot {
                 offset,
@@ -471,7 +475,7 @@ impl Log {
 
     /// Returns the offsets at which several values are present, with those values.
     pub fn conflicts(&self) -> impl Iterator<Item = (u64, Vec<u64>)> {
-        self.others
+        self.conflicting
             .keys()
             .map(|offset| (*offset, self.values(*offset)))
             .filter(|(_, values)| values.len() > 1)
@@ -501,11 +505,30 @@ impl Log {
 
     /// Returns the number of occupied slots.
     pub fn len(&self) -> u64 {
-        self.standing
+        self.occupied
     }
 
     /// Returns whether the log has no occupied slots.
     pub fn is_empty(&self) -> bool {
-        self.standing == 0
+        self.occupied == 0
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Log {
+    #[deprecated(note = "renamed to `conflicting_reads`")]
+    pub fn odd_reads(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.conflicting_reads()
+    }
+
+    #[deprecated(note = "renamed to `first_read_event`")]
+    pub fn seen(&self, offset: u64, value: u64) -> Option<u32> {
+        self.first_read_event(offset, value)
+    }
+
+    #[deprecated(note = "renamed to `value_info`")]
+    pub fn note(&self, value: u64) -> Option<&ValueInfo> {
+        self.value_info(value)
     }
 }

@@ -23,14 +23,16 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 
 pub use builder::{Builder, FINAL_PROCESS_FIRST};
-pub use copies::{Copy, Source};
-pub use groups::{GroupAct, GroupBody, MetadataAct, MetadataBody};
-pub use log::{Duplicate, Log, Note, Slot};
+pub use copies::{ReplicaCopy, Source};
+pub use groups::{GroupBody, GroupOp, MetadataBody, MetadataOp};
+pub use log::{Duplicate, Log, Slot, ValueInfo};
 pub use names::Names;
-pub use op::{Act, Mark, MarkKind, Op, OpId, SendNote, SentAt};
+pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
-use crate::history::{Alien, Fault, Header, Key, Outcome, Reader, ReaderError, State, Tail};
+use crate::history::{
+    Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
+};
 
 /// A compact in-memory form of a history.
 #[derive(Default)]
@@ -46,7 +48,7 @@ pub struct Index {
     /// All client operations. An [`OpId`] is an index into this vector.
     pub ops: Vec<Op>,
     /// The replicas' copies that were read at the end of the run.
-    pub copies: Vec<Copy>,
+    pub copies: Vec<ReplicaCopy>,
     /// The fault events, each with its event index and time.
     pub faults: Vec<(u32, u64, Fault)>,
     /// The observer's events, each with its time.
@@ -54,11 +56,11 @@ pub struct Index {
     /// The high watermarks and log start offsets in responses, in completion order.
     pub marks: Vec<Mark>,
     /// The operations on consumer groups.
-    pub groups: Vec<GroupAct>,
+    pub groups: Vec<GroupOp>,
     /// The operations on topics and settings.
-    pub metadata: Vec<MetadataAct>,
+    pub metadata: Vec<MetadataOp>,
     /// The records that were read but failed payload validation.
-    pub aliens: Vec<(OpId, Alien)>,
+    pub aliens: Vec<(OpId, InvalidRecord)>,
     /// The offsets that were rejected as out of range.
     pub out_of_range: Vec<(OpId, Key, u64)>,
     /// Names of nodes, groups and members.
@@ -69,11 +71,11 @@ pub struct Index {
     trimmed: BTreeMap<Key, u64>,
     /// The offset of the latest record for each partition and record key. It is filled only for a compacted topic.
     latest: BTreeMap<(Key, u64), u64>,
-    sends: Vec<SentAt>,
+    sends: Vec<IndexedSend>,
     readings: Vec<Reading>,
-    keys_of: Vec<(OpId, Vec<Key>)>,
-    send_notes: Vec<(OpId, SendNote)>,
-    members_of: Vec<(OpId, u32, u32)>,
+    op_keys: Vec<(OpId, Vec<Key>)>,
+    send_details: Vec<(OpId, SendDetail)>,
+    group_polls: Vec<(OpId, u32, u32)>,
 }
 
 impl Index {
@@ -88,16 +90,16 @@ impl Index {
 
     /// Returns the operation with this ID.
     pub fn op(&self, id: OpId) -> &Op {
-        self.ops.get(id.place()).expect("an operation's ID is its index in `ops`")
+        self.ops.get(id.index()).expect("an operation's ID is its index in `ops`")
     }
 
     /// Returns all operations with their IDs, in completion order.
     pub fn numbered(&self) -> impl Iterator<Item = (OpId, &Op)> {
-        self.ops.iter().enumerate().map(|(place, op)| (OpId::at(place), op))
+        self.ops.iter().enumerate().map(|(index, op)| (OpId::from_index(index), op))
     }
 
     /// Returns the records that an operation sent.
-    pub fn sends(&self, op: &Op) -> &[SentAt] {
+    pub fn sends(&self, op: &Op) -> &[IndexedSend] {
         self.sends.get(op.sends.clone()).unwrap_or_default()
     }
 
@@ -118,26 +120,26 @@ impl Index {
 
     /// Returns the keys of an assignment or subscription, or the keys that were rebalanced during a poll.
     pub fn keys_of(&self, id: OpId) -> &[Key] {
-        match self.keys_of.binary_search_by_key(&id, |(op, _)| *op) {
-            Ok(place) => self.keys_of.get(place).map_or(&[], |(_, keys)| keys.as_slice()),
+        match self.op_keys.binary_search_by_key(&id, |(op, _)| *op) {
+            Ok(index) => self.op_keys.get(index).map_or(&[], |(_, keys)| keys.as_slice()),
             Err(_) => &[],
         }
     }
 
     /// Returns the producer stamp, batch flag and attempts of a send, if it has any of them.
-    pub fn send_note(&self, id: OpId) -> Option<&SendNote> {
-        let place = self.send_notes.binary_search_by_key(&id, |(op, _)| *op).ok()?;
-        self.send_notes.get(place).map(|(_, note)| note)
+    pub fn send_detail(&self, id: OpId) -> Option<&SendDetail> {
+        let index = self.send_details.binary_search_by_key(&id, |(op, _)| *op).ok()?;
+        self.send_details.get(index).map(|(_, detail)| detail)
     }
 
     /// Returns all sends that have a producer stamp, a batch flag or recorded attempts.
-    pub fn send_notes(&self) -> &[(OpId, SendNote)] {
-        &self.send_notes
+    pub fn send_details(&self) -> &[(OpId, SendDetail)] {
+        &self.send_details
     }
 
     /// Returns the polls by group members, as operation, group and member.
     pub fn group_polls(&self) -> &[(OpId, u32, u32)] {
-        &self.members_of
+        &self.group_polls
     }
 
     /// Returns the first value that was observed at an offset of a partition.
@@ -152,15 +154,15 @@ impl Index {
             Outcome::Fail => false,
             Outcome::Info => self.sends(op).iter().any(|sent| {
                 self.log(sent.key)
-                    .and_then(|log| log.note(sent.value))
-                    .is_some_and(|note| note.read_ok)
+                    .and_then(|log| log.value_info(sent.value))
+                    .is_some_and(|info| info.read_ok)
             }),
         }
     }
 
     /// Returns the reference copy of a partition, against which all other copies and all reads are compared. Among the
     /// complete served copies of the last round, it is the one with the highest high watermark.
-    pub fn final_copy(&self, key: Key) -> Option<&Copy> {
+    pub fn final_copy(&self, key: Key) -> Option<&ReplicaCopy> {
         self.copies
             .iter()
             .filter(|copy| copy.key == key && copy.source == Source::Served && copy.complete)
@@ -175,7 +177,7 @@ impl Index {
 
     /// Returns whether a record may legitimately be missing from a log that begins at `start`. In a compacted topic the
     /// record must be superseded, whatever `start` is. In any other topic its offset must be below `start`.
-    pub fn may_be_gone(&self, key: Key, (offset, value): (u64, u64), start: u64) -> bool {
+    pub fn may_be_removed(&self, key: Key, (offset, value): (u64, u64), start: u64) -> bool {
         match self.header.compacted {
             Some(_) => self.is_superseded(key, offset, value),
             None => offset < start,
@@ -185,16 +187,16 @@ impl Index {
     /// Returns whether the topic is compacted and a later record has the same record key.
     pub fn is_superseded(&self, key: Key, offset: u64, value: u64) -> bool {
         let Some(keys) = self.header.compacted else { return false };
-        let of = value.checked_rem(keys).unwrap_or_default();
-        self.latest.get(&(key, of)).is_some_and(|latest| *latest > offset)
+        let record_key = value.checked_rem(keys).unwrap_or_default();
+        self.latest.get(&(key, record_key)).is_some_and(|latest| *latest > offset)
     }
 
     fn find_latest(&mut self) {
         let Some(keys) = self.header.compacted else { return };
         for (key, log) in &self.logs {
             for slot in log.slots() {
-                let of = slot.value.checked_rem(keys).unwrap_or_default();
-                self.latest.insert((*key, of), slot.offset);
+                let record_key = slot.value.checked_rem(keys).unwrap_or_default();
+                self.latest.insert((*key, record_key), slot.offset);
             }
         }
     }
@@ -230,3 +232,29 @@ impl Index {
         events
     }
 }
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Index {
+    #[deprecated(note = "renamed to `send_detail`")]
+    pub fn send_note(&self, id: OpId) -> Option<&SendDetail> {
+        self.send_detail(id)
+    }
+
+    #[deprecated(note = "renamed to `send_details`")]
+    pub fn send_notes(&self) -> &[(OpId, SendDetail)] {
+        self.send_details()
+    }
+
+    #[deprecated(note = "renamed to `may_be_removed`")]
+    pub fn may_be_gone(&self, key: Key, argument2: (u64, u64), start: u64) -> bool {
+        self.may_be_removed(key, argument2, start)
+    }
+}
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    GroupOp as GroupAct, IndexedSend as SentAt, MetadataOp as MetadataAct, OpKind as Act,
+    ReplicaCopy as Copy, SendDetail as SendNote, ValueInfo as Note,
+};

@@ -25,7 +25,7 @@ impl Names {
     pub fn name(&self, number: u32) -> &str {
         usize::try_from(number)
             .ok()
-            .and_then(|place| self.names.get(place))
+            .and_then(|index| self.names.get(index))
             .map_or("?", String::as_str)
     }
 }

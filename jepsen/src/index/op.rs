@@ -10,19 +10,33 @@ pub struct OpId(pub u32);
 
 impl OpId {
     /// Returns the ID for an index into `Index::ops`.
-    pub fn at(place: usize) -> OpId {
-        OpId(u32::try_from(place).expect("fewer operations than events, which are u32"))
+    pub fn from_index(index: usize) -> OpId {
+        OpId(u32::try_from(index).expect("fewer operations than events, which are u32"))
     }
 
     /// Returns this ID as an index into `Index::ops`.
-    pub fn place(self) -> usize {
+    pub fn index(self) -> usize {
         usize::try_from(self.0).expect("a u32 fits a usize here")
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl OpId {
+    #[deprecated(note = "renamed to `from_index`")]
+    pub fn at(index: usize) -> OpId {
+        Self::from_index(index)
+    }
+
+    #[deprecated(note = "renamed to `index`")]
+    pub fn place(self) -> usize {
+        self.index()
     }
 }
 
 /// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Act {
+pub enum OpKind {
     /// The operation has sends only.
     Send,
     /// The operation has polls only. Each part of a final read also counts as a poll.
@@ -43,40 +57,40 @@ pub enum Act {
     Other,
 }
 
-impl Act {
+impl OpKind {
     /// Returns the kind of `operation`.
     pub fn of(operation: &Operation) -> Self {
         match operation {
-            Operation::Send(_) => Act::Send,
-            Operation::Poll(_) => Act::Poll,
-            Operation::Txn(_) => Act::Txn,
-            Operation::Assign(_) => Act::Assign,
-            Operation::Subscribe(_) => Act::Subscribe,
-            Operation::Latest(_) => Act::Latest,
+            Operation::Send(_) => OpKind::Send,
+            Operation::Poll(_) => OpKind::Poll,
+            Operation::Txn(_) => OpKind::Txn,
+            Operation::Assign(_) => OpKind::Assign,
+            Operation::Subscribe(_) => OpKind::Subscribe,
+            Operation::Latest(_) => OpKind::Latest,
             Operation::Join(_)
             | Operation::Heartbeat(_)
             | Operation::Leave(_)
             | Operation::DescribeGroup(_)
             | Operation::Commit(_)
-            | Operation::Committed(_) => Act::Group,
+            | Operation::Committed(_) => OpKind::Group,
             Operation::CreateTopic(_)
             | Operation::DeleteTopic(_)
             | Operation::DescribeTopic(_)
             | Operation::SetConfig(_)
             | Operation::GetConfig(_)
-            | Operation::Trim(_) => Act::Metadata,
+            | Operation::Trim(_) => OpKind::Metadata,
             Operation::Crash
             | Operation::DebugTopicPartitions(_)
             | Operation::FinalRead(_)
             | Operation::ReplicaDump(_)
             | Operation::Fault(_)
-            | Operation::State(_) => Act::Other,
+            | Operation::State(_) => OpKind::Other,
         }
     }
 
     /// Returns whether this kind of operation contains micro-operations.
     pub fn is_micro(self) -> bool {
-        matches!(self, Act::Send | Act::Poll | Act::Txn)
+        matches!(self, OpKind::Send | OpKind::Poll | OpKind::Txn)
     }
 }
 
@@ -86,7 +100,7 @@ pub struct Op {
     /// The client process that performed the operation.
     pub process: u32,
     /// The kind of operation.
-    pub act: Act,
+    pub act: OpKind,
     /// The outcome, which is `Info` if the operation never completed.
     pub outcome: Outcome,
     /// The index of the invocation event.
@@ -112,7 +126,7 @@ impl Op {
 
 /// One record that was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct SentAt {
+pub struct IndexedSend {
     /// The partition that the record was sent to.
     pub key: Key,
     /// The CRC-32C of the record's bytes, if it was recorded.
@@ -125,7 +139,7 @@ pub struct SentAt {
 
 /// The optional details of a send.
 #[derive(Clone, Debug, Default)]
-pub struct SendNote {
+pub struct SendDetail {
     /// The producer ID, epoch and sequence number, if the send was idempotent.
     pub stamp: Option<ProducerStamp>,
     /// Whether the records for each partition form one atomic batch.

@@ -53,19 +53,19 @@ impl Reading {
 /// Appends one record, extending the last run in `readings[floor..]` if the record directly follows it.
 pub(super) fn push(
     readings: &mut Vec<Reading>,
-    floor: usize,
+    start: usize,
     key: Key,
     offset: u64,
     value: u64,
-    as_the_log: bool,
+    matches_log: bool,
 ) {
-    if !as_the_log {
+    if !matches_log {
         readings.push(Reading::Odd { key, offset, value });
         return;
     }
-    let last = readings.get_mut(floor..).and_then(<[Reading]>::last_mut);
-    if let Some(Reading::Run { key: of, base, count }) = last
-        && *of == key
+    let last = readings.get_mut(start..).and_then(<[Reading]>::last_mut);
+    if let Some(Reading::Run { key: run_key, base, count }) = last
+        && *run_key == key
         && base.checked_add(u64::from(*count)) == Some(offset)
         && *count < u32::MAX
     {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::{Found, Summary};
+use crate::check::{Findings, Summary};
 use crate::history::{
     Commit, Committed, Detail, Event, GroupView, Header, Key, Kind, Membership, Micro, Operation,
-    Process, Seen, Sent, Tail,
+    Process, ReadRecord, SentRecord, Tail,
 };
 use crate::index::{Builder, Index};
 
@@ -26,14 +26,18 @@ pub const fn none() -> u64 {
 /// Returns the micro-operation for one send.
 pub fn sent(key: Key, offset: u64, value: u64) -> Micro {
     let offset = Some(offset).filter(|offset| *offset != none());
-    Micro::Send(key, Sent { offset, value, crc: None })
+    Micro::Send(key, SentRecord { offset, value, crc: None })
 }
 
 /// Returns the micro-operation for one poll.
 pub fn polled(rows: &[Row]) -> Micro {
-    let mut polled = BTreeMap::<Key, Vec<Seen>>::new();
+    let mut polled = BTreeMap::<Key, Vec<ReadRecord>>::new();
     for (key, offset, value) in rows {
-        polled.entry(*key).or_default().push(Seen { offset: *offset, value: *value, crc: None });
+        polled.entry(*key).or_default().push(ReadRecord {
+            offset: *offset,
+            value: *value,
+            crc: None,
+        });
     }
     Micro::Poll(Some(polled))
 }
@@ -92,16 +96,16 @@ impl HistoryBuilder {
         self.end_with(process, kind, operation, |_| {})
     }
 
-    /// Adds the completion of an operation, with the details that `tell` sets.
+    /// Adds the completion of an operation, with the details that `set_detail` sets.
     pub fn end_with(
         self,
         process: u32,
         kind: Kind,
         operation: Operation,
-        tell: impl FnOnce(&mut Detail),
+        set_detail: impl FnOnce(&mut Detail),
     ) -> HistoryBuilder {
         let mut detail = Detail::default();
-        tell(&mut detail);
+        set_detail(&mut detail);
         self.event(Process::Client(process), kind, operation, detail)
     }
 
@@ -110,14 +114,14 @@ impl HistoryBuilder {
         self.begin(process, operation.clone()).end(process, kind, operation)
     }
 
-    /// Adds an `ok` operation, with the details that `tell` sets on its completion.
+    /// Adds an `ok` operation, with the details that `set_detail` sets on its completion.
     pub fn op_with(
         self,
         process: u32,
         operation: Operation,
-        tell: impl FnOnce(&mut Detail),
+        set_detail: impl FnOnce(&mut Detail),
     ) -> HistoryBuilder {
-        self.begin(process, operation.clone()).end_with(process, Kind::Ok, operation, tell)
+        self.begin(process, operation.clone()).end_with(process, Kind::Ok, operation, set_detail)
     }
 
     /// Adds an empty poll whose response reports `log_start` as the log start offset of `X`.
@@ -165,14 +169,14 @@ impl HistoryBuilder {
         generation: u64,
         assigned: &[Key],
     ) -> HistoryBuilder {
-        let says = Membership {
+        let request = Membership {
             group: "g".to_owned(),
             member: member.to_owned(),
             generation: Some(generation),
             assigned: Vec::new(),
         };
-        let granted = Membership { assigned: assigned.to_vec(), ..says.clone() };
-        self.begin(process, Operation::Heartbeat(says)).end(
+        let granted = Membership { assigned: assigned.to_vec(), ..request.clone() };
+        self.begin(process, Operation::Heartbeat(request)).end(
             process,
             Kind::Ok,
             Operation::Heartbeat(granted),
@@ -243,7 +247,7 @@ impl HistoryBuilder {
     }
 
     /// Adds an event of the nemesis or the observer.
-    pub fn told(self, process: Process, operation: Operation) -> HistoryBuilder {
+    pub fn info_event(self, process: Process, operation: Operation) -> HistoryBuilder {
         self.event(process, Kind::Info, operation, Detail::default())
     }
 
@@ -255,7 +259,7 @@ impl HistoryBuilder {
     }
 
     /// Runs one check and returns its anomalies, each formatted as `name key: what`.
-    pub fn found(&self, check: fn(&Index) -> Found) -> Vec<String> {
+    pub fn run_check(&self, check: fn(&Index) -> Findings) -> Vec<String> {
         let found = check(&self.index());
         let key = |key: Option<Key>| key.map_or_else(String::new, |key| format!(" {key}"));
         found
@@ -271,16 +275,30 @@ impl HistoryBuilder {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl HistoryBuilder {
+    #[deprecated(note = "renamed to `info_event`")]
+    pub fn told(self, process: Process, operation: Operation) -> HistoryBuilder {
+        self.info_event(process, operation)
+    }
+
+    #[deprecated(note = "renamed to `run_check`")]
+    pub fn found(&self, check: fn(&Index) -> Findings) -> Vec<String> {
+        self.run_check(check)
+    }
+}
+
 /// Returns a complete copy of a log with these offsets and values. The log ends after the last record.
 pub fn final_read(node: &str, key: Key, rows: &[(u64, u64)]) -> crate::history::Replica {
-    let records: Vec<Seen> = rows
+    let records: Vec<ReadRecord> = rows
         .iter()
-        .map(|(offset, value)| Seen { offset: *offset, value: *value, crc: None })
+        .map(|(offset, value)| ReadRecord { offset: *offset, value: *value, crc: None })
         .collect();
     crate::history::Replica {
         node: node.to_owned(),
         key,
-        high_watermark: records.last().map_or(0, |seen| seen.offset + 1),
+        high_watermark: records.last().map_or(0, |record| record.offset + 1),
         records,
         complete: true,
         ..crate::history::Replica::default()

@@ -7,10 +7,10 @@ use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
 
 use super::cluster::crc_of;
-use super::shape::{Shape, Workload};
+use super::shape::{ModelConfig, Workload};
 use crate::history::{
     Commit, Committed, Detail, GroupView, Key, Membership, Micro, Operation, ProducerStamp,
-    ReadMode, Sent, Setting, Topic,
+    ReadMode, SentRecord, Setting, Topic,
 };
 
 /// How an operation will end.
@@ -31,16 +31,16 @@ pub(super) enum Effect {
     /// The operation has not taken effect yet.
     Pending,
     /// The cluster rejected the operation.
-    Refused,
+    Rejected,
     /// The operation took effect and produced this response.
-    Taken(Operation, Box<Detail>),
+    Applied(Operation, Box<Detail>),
 }
 
 /// An operation in flight.
 pub(super) struct InFlightOperation {
     pub(super) intent: Operation,
     pub(super) detail: Detail,
-    pub(super) fate: PlannedOutcome,
+    pub(super) outcome: PlannedOutcome,
     pub(super) node: usize,
     pub(super) effect: Effect,
 }
@@ -49,7 +49,7 @@ pub(super) struct InFlightOperation {
 pub(super) struct Client {
     pub(super) process: u32,
     pub(super) positions: BTreeMap<Key, u64>,
-    pub(super) busy: Option<InFlightOperation>,
+    pub(super) in_flight: Option<InFlightOperation>,
     /// The producer ID and epoch, which the idempotent workload uses.
     pub(super) producer: (u64, u32),
     pub(super) seqs: BTreeMap<Key, u64>,
@@ -65,7 +65,7 @@ impl Client {
         Client {
             process,
             positions: BTreeMap::new(),
-            busy: None,
+            in_flight: None,
             producer: (u64::from(process), 0),
             seqs: BTreeMap::new(),
             member: format!("m{process}"),
@@ -75,34 +75,34 @@ impl Client {
         }
     }
 
-    fn key(shape: &Shape, rng: &mut ChaCha8Rng) -> Key {
+    fn random_key(shape: &ModelConfig, rng: &mut ChaCha8Rng) -> Key {
         Key(rng.random_range(0..shape.keys))
     }
 
     /// Chooses the client's next operation.
-    pub(super) fn intent(
+    pub(super) fn next_intent(
         &mut self,
-        shape: &Shape,
+        shape: &ModelConfig,
         value: &mut u64,
         rng: &mut ChaCha8Rng,
     ) -> (Operation, Detail) {
-        let dice = rng.random_range(0..100);
+        let roll = rng.random_range(0..100);
         match shape.workload {
-            Workload::Group if dice >= 40 => self.group_intent(dice, shape),
-            _ if dice < 45 => self.send(shape, value, rng),
+            Workload::Group if roll >= 40 => self.group_intent(roll, shape),
+            _ if roll < 45 => self.send(shape, value, rng),
             Workload::Log | Workload::Idempotent | Workload::Group | Workload::Compacted => {
-                self.log_intent(dice, shape, rng)
+                self.log_intent(roll, shape, rng)
             }
         }
     }
 
     fn send(
         &mut self,
-        shape: &Shape,
+        shape: &ModelConfig,
         value: &mut u64,
         rng: &mut ChaCha8Rng,
     ) -> (Operation, Detail) {
-        let key = Client::key(shape, rng);
+        let key = Client::random_key(shape, rng);
         let records = rng.random_range(1..=3);
         let mut detail = Detail { batch: rng.random_bool(0.3), ..Detail::default() };
         if shape.workload == Workload::Idempotent {
@@ -112,50 +112,53 @@ impl Client {
         }
         let sends = (0..records).map(|_| {
             *value += 1;
-            Micro::Send(key, Sent { offset: None, value: *value, crc: Some(crc_of(key, *value)) })
+            Micro::Send(
+                key,
+                SentRecord { offset: None, value: *value, crc: Some(crc_of(key, *value)) },
+            )
         });
         (Operation::Send(sends.collect()), detail)
     }
 
     fn log_intent(
         &mut self,
-        dice: u32,
-        shape: &Shape,
+        roll: u32,
+        shape: &ModelConfig,
         rng: &mut ChaCha8Rng,
     ) -> (Operation, Detail) {
         let detail = Detail::default();
-        let topic = |exists| Topic { topic: format!("t{}", dice % 2), exists };
+        let topic = |exists| Topic { topic: format!("t{}", roll % 2), exists };
         let setting = |value| Setting { topic: "t".to_owned(), name: "x".to_owned(), value };
-        let operation = match dice {
-            _ if self.positions.is_empty() || dice < 49 => {
+        let operation = match roll {
+            _ if self.positions.is_empty() || roll < 49 => {
                 let keys: Vec<Key> = (0..shape.keys).map(Key).collect();
-                let some = rng.random_range(1..=keys.len());
-                let mut keys: Vec<Key> = keys.sample(rng, some).copied().collect();
+                let count = rng.random_range(1..=keys.len());
+                let mut keys: Vec<Key> = keys.sample(rng, count).copied().collect();
                 keys.sort_unstable();
                 Operation::Assign(keys)
             }
-            49..51 => Operation::Latest([(Client::key(shape, rng), 0)].into()),
+            49..51 => Operation::Latest([(Client::random_key(shape, rng), 0)].into()),
             51 => Operation::CreateTopic(topic(None)),
             52 => Operation::DeleteTopic(topic(None)),
             53 => Operation::DescribeTopic(topic(None)),
             54 => Operation::SetConfig(setting(Some(rng.random_range(0..1_000_000)))),
             55 => Operation::GetConfig(setting(None)),
             56 if shape.workload != Workload::Compacted && rng.random_bool(0.1) => {
-                Operation::Trim([(Client::key(shape, rng), 0)].into())
+                Operation::Trim([(Client::random_key(shape, rng), 0)].into())
             }
             _ => {
-                let mode = if dice < 65 { ReadMode::Local } else { ReadMode::Linearizable };
+                let mode = if roll < 65 { ReadMode::Local } else { ReadMode::Linearizable };
                 return (Operation::Poll(vec![Micro::Poll(None)]), Detail { mode, ..detail });
             }
         };
         (operation, detail)
     }
 
-    fn group_intent(&mut self, dice: u32, shape: &Shape) -> (Operation, Detail) {
+    fn group_intent(&mut self, roll: u32, shape: &ModelConfig) -> (Operation, Detail) {
         let group = "g".to_owned();
         let member = self.member.clone();
         let keys = || (0..shape.keys).map(Key);
-        let operation = match (self.generation, dice) {
+        let operation = match (self.generation, roll) {
             (None, _) => Operation::Join(Membership { group, member, ..Membership::default() }),
             (Some(_), 40..42) => {
                 Operation::DescribeGroup(GroupView { group, ..GroupView::default() })
@@ -188,11 +191,11 @@ impl Client {
     }
 
     /// Applies a new generation and assignment from the coordinator.
-    pub(super) fn granted(&mut self, generation: u64, assigned: &[Key]) {
+    pub(super) fn apply_assignment(&mut self, generation: u64, assigned: &[Key]) {
         self.generation = Some(generation);
-        let changed = self.assigned.iter().filter(|key| !assigned.contains(key));
+        let revoked = self.assigned.iter().filter(|key| !assigned.contains(key));
         let gained = assigned.iter().filter(|key| !self.assigned.contains(key));
-        let moved: Vec<Key> = changed.chain(gained).copied().collect();
+        let moved: Vec<Key> = revoked.chain(gained).copied().collect();
         for key in &moved {
             self.positions.remove(key);
         }

@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 
 use super::group::Group;
-use crate::history::{Key, Seen};
+use crate::history::{Key, ReadRecord};
 
 /// The maximum number of records that a poll returns per partition.
 const POLL_RECORDS_MAX: usize = 20;
@@ -14,7 +14,7 @@ const POLL_RECORDS_MAX: usize = 20;
 /// The log of one partition.
 #[derive(Default)]
 pub(super) struct Log {
-    pub(super) records: Vec<Seen>,
+    pub(super) records: Vec<ReadRecord>,
     pub(super) next: u64,
     pub(super) start: u64,
 }
@@ -30,7 +30,7 @@ pub(super) struct Cluster {
     pub(super) settings: BTreeMap<String, u64>,
     /// The high watermark that each node knows for each partition.
     local: BTreeMap<(usize, Key), u64>,
-    taken: HashMap<ProducerSequenceKey, u64>,
+    base_offsets: HashMap<ProducerSequenceKey, u64>,
     /// The newest epoch of each producer that wrote to a key.
     epochs: HashMap<(u64, Key), u32>,
 }
@@ -48,7 +48,7 @@ impl Cluster {
             exists: BTreeMap::new(),
             settings: BTreeMap::new(),
             local: BTreeMap::new(),
-            taken: HashMap::new(),
+            base_offsets: HashMap::new(),
             epochs: HashMap::new(),
         }
     }
@@ -75,14 +75,14 @@ impl Cluster {
             *newest = epoch;
         }
         let stamp = stamp.map(|(id, epoch, seq)| (id, epoch, key, seq));
-        if let Some(base) = stamp.and_then(|stamp| self.taken.get(&stamp)) {
+        if let Some(base) = stamp.and_then(|stamp| self.base_offsets.get(&stamp)) {
             return Some(*base);
         }
         let log = self.log(key);
         log.next += u64::from(rng.random_bool(0.02));
         let base = log.next;
         for value in values {
-            log.records.push(Seen {
+            log.records.push(ReadRecord {
                 offset: log.next,
                 value: *value,
                 crc: Some(crc_of(key, *value)),
@@ -90,7 +90,7 @@ impl Cluster {
             log.next += 1;
         }
         if let Some(stamp) = stamp {
-            self.taken.insert(stamp, base);
+            self.base_offsets.insert(stamp, base);
         }
         Some(base)
     }
@@ -98,19 +98,24 @@ impl Cluster {
     /// Compacts the log below `upto`, keeping only the latest record of each record key in that range.
     pub(super) fn compact(&mut self, key: Key, keys: u64, upto: u64) {
         let log = self.log(key);
-        let below = log.records.iter().filter(|seen| seen.offset < upto);
+        let below = log.records.iter().filter(|record| record.offset < upto);
         let latest: BTreeMap<u64, u64> =
-            below.map(|seen| (seen.value % keys, seen.offset)).collect();
-        let stays = |seen: &Seen| latest.get(&(seen.value % keys)) == Some(&seen.offset);
-        log.records.retain(|seen| seen.offset >= upto || stays(seen));
+            below.map(|record| (record.value % keys, record.offset)).collect();
+        let is_latest =
+            |record: &ReadRecord| latest.get(&(record.value % keys)) == Some(&record.offset);
+        log.records.retain(|record| record.offset >= upto || is_latest(record));
     }
 
     /// Returns records from offset `from`, up to the high watermark `below`.
-    pub(super) fn read(&self, key: Key, from: u64, below: u64) -> Vec<Seen> {
+    pub(super) fn read(&self, key: Key, from: u64, below: u64) -> Vec<ReadRecord> {
         let Some(log) = self.logs.get(&key) else { return Vec::new() };
-        let place = log.records.partition_point(|seen| seen.offset < from.max(log.start));
-        let rest = log.records.get(place..).unwrap_or_default();
-        rest.iter().take(POLL_RECORDS_MAX).take_while(|seen| seen.offset < below).copied().collect()
+        let start = log.records.partition_point(|record| record.offset < from.max(log.start));
+        let rest = log.records.get(start..).unwrap_or_default();
+        rest.iter()
+            .take(POLL_RECORDS_MAX)
+            .take_while(|record| record.offset < below)
+            .copied()
+            .collect()
     }
 
     /// Returns the high watermark that a node knows. It may lag, but never decreases.

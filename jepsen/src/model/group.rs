@@ -44,22 +44,22 @@ impl Group {
         }
     }
 
-    /// Handles a heartbeat, which acknowledges the current generation if `says` equals it. Returns the partitions that
+    /// Handles a heartbeat, which acknowledges the current generation if `generation` equals it. Returns the partitions that
     /// the member may now read, or `None` for an unknown member.
-    pub(super) fn beat(
+    pub(super) fn heartbeat(
         &mut self,
         member: &str,
-        says: u64,
+        generation: u64,
         start: impl Fn(Key) -> u64,
     ) -> Option<Vec<Key>> {
         let acknowledged = self.members.get_mut(member)?;
-        if says == self.generation {
-            *acknowledged = says;
+        if generation == self.generation {
+            *acknowledged = generation;
             let target = &self.target;
             self.owner.retain(|key, owner| owner != member || target.get(key) == Some(owner));
-            for (key, meant) in target.iter().filter(|(_, meant)| *meant == member) {
+            for (key, assignee) in target.iter().filter(|(_, assignee)| *assignee == member) {
                 if !self.owner.contains_key(key) {
-                    self.owner.insert(*key, meant.clone());
+                    self.owner.insert(*key, assignee.clone());
                     let position = self.committed.get(key).copied().unwrap_or_else(|| start(*key));
                     self.positions.insert(*key, position);
                 }
@@ -67,7 +67,7 @@ impl Group {
         }
         let held = self.keys.iter().filter(|key| self.owns(member, **key));
         Some(
-            held.filter(|key| self.target.get(key).is_some_and(|meant| meant == member))
+            held.filter(|key| self.target.get(key).is_some_and(|assignee| assignee == member))
                 .copied()
                 .collect(),
         )
@@ -91,12 +91,12 @@ impl Group {
 
     /// Commits offsets if the member owns all their partitions. Returns whether the commit was accepted.
     pub(super) fn commit(&mut self, member: &str, offsets: &BTreeMap<Key, u64>) -> bool {
-        let may =
+        let allowed =
             self.members.contains_key(member) && offsets.keys().all(|key| self.owns(member, *key));
-        if may {
+        if allowed {
             self.committed.extend(offsets.iter().map(|(key, offset)| (*key, *offset)));
         }
-        may
+        allowed
     }
 
     pub(super) fn view(&self) -> GroupView {

@@ -10,4 +10,8 @@ mod run;
 mod shape;
 
 pub use run::{events, header, run};
-pub use shape::{Shape, Workload};
+pub use shape::{ModelConfig, Workload};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::ModelConfig as Shape;

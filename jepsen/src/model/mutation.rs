@@ -14,7 +14,7 @@ use groups::{
 };
 
 use crate::check::Name;
-use crate::history::{Event, Key, Kind, Micro, Operation, Polled, Seen};
+use crate::history::{Event, Key, Kind, Micro, Operation, Polled, ReadRecord};
 
 /// A defect to add to a history, and the anomaly that it must cause.
 pub struct Mutation {
@@ -54,7 +54,7 @@ mutations! {
     invent InventedRecord "a record is replaced by one that was never sent",
     dirty_read UnstableRead "a poll returns a record that is never committed",
     aborted_read G1a "a poll returns a record whose send failed",
-    foresee G1cProcess "a poll returns a record before it is sent",
+    read_before_send G1cProcess "a poll returns a record before it is sent",
     swap_in_replica ReplicaDivergence "two records of one replica are swapped",
     shift_offset Duplicate "an acknowledgement reports the next offset",
     reuse_offset NonlinearAppend "an acknowledgement reports offset 0",
@@ -62,9 +62,9 @@ mutations! {
     stale_watermark HighWatermarkBack "a read returns a lower high watermark than an earlier read",
     tear_batch TornBatch "half a batch is dropped everywhere",
     retry_elsewhere IdempotenceBroken "a retry returns a different offset",
-    outlive ZombieWrite "one batch has a newer epoch, and the old epoch continues to write",
-    start_back LogStartBack "a log start offset moves backwards",
-    refuse_inside RefusedInside "an offset within the log is rejected",
+    zombie_epoch ZombieWrite "one batch has a newer epoch, and the old epoch continues to write",
+    log_start_back LogStartBack "a log start offset moves backwards",
+    reject_valid_offset RefusedInside "an offset within the log is rejected",
     commit_back CommitBack "a committed offset moves backwards",
     commit_back NonlinearCommit "a committed offset moves backwards, which no order of commits explains",
     commit_too_far CommitTooFar "more is committed than was polled",
@@ -75,7 +75,7 @@ mutations! {
     generation_back GenerationBack "a generation decreases",
     unfence Unfenced "a commit from a previous owner is accepted",
     redeliver Redelivered "a member receives a record again",
-    forget_setting NonlinearRegister "a setting returns a value that was never written",
+    corrupt_setting NonlinearRegister "a setting returns a value that was never written",
 }
 
 fn polled(event: &Event) -> Option<&Polled> {
@@ -99,7 +99,7 @@ fn polled_mut(event: &mut Event) -> Option<&mut Polled> {
 }
 
 /// Returns the records that an event contains, by key.
-fn shown_mut(event: &mut Event) -> Vec<(Key, &mut Vec<Seen>)> {
+fn records_mut(event: &mut Event) -> Vec<(Key, &mut Vec<ReadRecord>)> {
     match &mut event.operation {
         Operation::FinalRead(replica) | Operation::ReplicaDump(replica) => {
             vec![(replica.key, &mut replica.records)]
@@ -119,11 +119,11 @@ fn shown_mut(event: &mut Event) -> Vec<(Key, &mut Vec<Seen>)> {
 /// Returns the records in send events of type `kind`, as event position, key, offset and value.
 fn sends(events: &[Event], kind: Kind) -> Vec<(usize, Key, Option<u64>, u64)> {
     let mut sends = Vec::new();
-    for (place, event) in events.iter().enumerate().filter(|(_, event)| event.kind == kind) {
+    for (position, event) in events.iter().enumerate().filter(|(_, event)| event.kind == kind) {
         if let Operation::Send(micros) = &event.operation {
             for micro in micros {
                 if let Micro::Send(key, sent) = micro {
-                    sends.push((place, *key, sent.offset, sent.value));
+                    sends.push((position, *key, sent.offset, sent.value));
                 }
             }
         }
@@ -132,30 +132,30 @@ fn sends(events: &[Event], kind: Kind) -> Vec<(usize, Key, Option<u64>, u64)> {
 }
 
 /// Returns the middle element, so that a defect has many events before and after it.
-fn middle<T: Copy>(of: &[T]) -> Option<T> {
-    of.get(of.len() / 2).copied()
+fn middle<T: Copy>(items: &[T]) -> Option<T> {
+    items.get(items.len() / 2).copied()
 }
 
 /// Returns an acknowledged send from the middle of the history whose value was polled.
-fn acked(events: &[Event]) -> Option<(usize, Key, u64)> {
+fn acked_send(events: &[Event]) -> Option<(usize, Key, u64)> {
     let mut seen = std::collections::BTreeSet::new();
     for (key, records) in events.iter().filter_map(polled).flatten() {
         seen.extend(records.iter().map(|record| (*key, record.value)));
     }
-    let trimmed = trimmed(events);
+    let trimmed = log_starts(events);
     let acked: Vec<_> = sends(events, Kind::Ok)
         .into_iter()
         .filter(|(_, key, offset, value)| {
-            let kept = *offset >= trimmed.get(key).copied();
-            kept && seen.contains(&(*key, *value))
+            let retained = *offset >= trimmed.get(key).copied();
+            retained && seen.contains(&(*key, *value))
         })
-        .map(|(place, key, _, value)| (place, key, value))
+        .map(|(position, key, _, value)| (position, key, value))
         .collect();
     middle(&acked)
 }
 
 /// Returns the log start offset of each final log.
-fn trimmed(events: &[Event]) -> BTreeMap<Key, u64> {
+fn log_starts(events: &[Event]) -> BTreeMap<Key, u64> {
     let mut starts = BTreeMap::new();
     for event in events {
         if let Operation::FinalRead(replica) = &event.operation {
@@ -165,23 +165,23 @@ fn trimmed(events: &[Event]) -> BTreeMap<Key, u64> {
     starts
 }
 
-fn forget(events: &mut [Event], key: Key, value: u64, polls: bool) {
+fn remove_record(events: &mut [Event], key: Key, value: u64, from_polls: bool) {
     for event in events.iter_mut() {
         let is_poll = matches!(event.operation, Operation::Poll(_));
-        if is_poll && !polls {
+        if is_poll && !from_polls {
             continue;
         }
-        for (of, records) in shown_mut(event) {
-            if of == key {
-                records.retain(|seen| seen.value != value);
+        for (partition, records) in records_mut(event) {
+            if partition == key {
+                records.retain(|record| record.value != value);
             }
         }
     }
 }
 
 fn drop_everywhere(events: &mut [Event]) -> bool {
-    let Some((_, key, value)) = acked(events) else { return false };
-    forget(events, key, value, false);
+    let Some((_, key, value)) = acked_send(events) else { return false };
+    remove_record(events, key, value, false);
     true
 }
 
@@ -196,7 +196,7 @@ fn drop_tail(events: &mut [Event]) -> bool {
             &mut event.operation
             && replica.key == key
         {
-            replica.records.retain(|seen| seen.offset < last);
+            replica.records.retain(|record| record.offset < last);
             replica.high_watermark = last;
         }
     }
@@ -204,60 +204,68 @@ fn drop_tail(events: &mut [Event]) -> bool {
 }
 
 fn ack_early(events: &mut [Event]) -> bool {
-    let Some((_, key, value)) = acked(events) else { return false };
-    forget(events, key, value, true);
+    let Some((_, key, value)) = acked_send(events) else { return false };
+    remove_record(events, key, value, true);
     true
 }
 
 /// Returns a poll from the middle of the history with at least `count` records of one key.
-fn poll_of(events: &[Event], count: usize) -> Option<(usize, Key)> {
-    let trimmed = trimmed(events);
+fn find_poll(events: &[Event], count: usize) -> Option<(usize, Key)> {
+    let trimmed = log_starts(events);
     let polls: Vec<(usize, Key)> = events
         .iter()
         .enumerate()
-        .filter_map(|(place, event)| {
-            let kept = |key: &Key, records: &[Seen]| {
-                records.first().is_some_and(|seen| Some(seen.offset) >= trimmed.get(key).copied())
+        .filter_map(|(position, event)| {
+            let retained = |key: &Key, records: &[ReadRecord]| {
+                records
+                    .first()
+                    .is_some_and(|record| Some(record.offset) >= trimmed.get(key).copied())
             };
-            let of = polled(event)?.iter().find(|(key, all)| all.len() >= count && kept(key, all));
-            Some((place, *of?.0))
+            let found =
+                polled(event)?.iter().find(|(key, all)| all.len() >= count && retained(key, all));
+            Some((position, *found?.0))
         })
         .collect();
     middle(&polls)
 }
 
-fn in_poll(events: &mut [Event], count: usize, spoil: impl FnOnce(&mut Vec<Seen>)) -> bool {
-    let Some((place, key)) = poll_of(events, count) else { return false };
-    let polled = events.get_mut(place).and_then(polled_mut);
-    polled.and_then(|polled| polled.get_mut(&key)).map(spoil).is_some()
+fn mutate_poll(
+    events: &mut [Event],
+    count: usize,
+    mutate: impl FnOnce(&mut Vec<ReadRecord>),
+) -> bool {
+    let Some((position, key)) = find_poll(events, count) else { return false };
+    let polled = events.get_mut(position).and_then(polled_mut);
+    polled.and_then(|polled| polled.get_mut(&key)).map(mutate).is_some()
 }
 
 fn drop_in_poll(events: &mut [Event]) -> bool {
-    in_poll(events, 3, |records| {
+    mutate_poll(events, 3, |records| {
         records.remove(1);
     })
 }
 
 fn swap_in_poll(events: &mut [Event]) -> bool {
-    in_poll(events, 2, |records| records.swap(0, 1))
+    mutate_poll(events, 2, |records| records.swap(0, 1))
 }
 
 /// Returns two consecutive polls of the same key by one process, with no assignment between them.
 fn two_polls(events: &[Event]) -> Option<(usize, usize, Key)> {
-    let trimmed = trimmed(events);
+    let trimmed = log_starts(events);
     let mut last: BTreeMap<(crate::history::Process, Key), usize> = BTreeMap::new();
     let mut pairs = Vec::new();
-    for (place, event) in events.iter().enumerate().filter(|(_, event)| event.kind != Kind::Invoke)
+    for (position, event) in
+        events.iter().enumerate().filter(|(_, event)| event.kind != Kind::Invoke)
     {
         if matches!(event.operation, Operation::Assign(_)) {
             last.retain(|(process, _), _| *process != event.process);
         }
         for (key, records) in polled(event).into_iter().flatten() {
-            let kept = records.first().map(|seen| seen.offset) >= trimmed.get(key).copied();
-            if let Some(before) = last.insert((event.process, *key), place)
-                && kept
+            let retained = records.first().map(|record| record.offset) >= trimmed.get(key).copied();
+            if let Some(before) = last.insert((event.process, *key), position)
+                && retained
             {
-                pairs.push((before, place, *key));
+                pairs.push((before, position, *key));
             }
         }
     }
@@ -287,7 +295,7 @@ fn repeat_poll(events: &mut [Event]) -> bool {
 }
 
 fn replace_in_poll(events: &mut [Event]) -> bool {
-    in_poll(events, 2, |records| {
+    mutate_poll(events, 2, |records| {
         if let [first, second, ..] = records.as_mut_slice() {
             first.value = second.value;
             first.crc = None;
@@ -296,12 +304,14 @@ fn replace_in_poll(events: &mut [Event]) -> bool {
 }
 
 fn invent(events: &mut [Event]) -> bool {
-    let Some((_, key, value)) = acked(events) else { return false };
+    let Some((_, key, value)) = acked_send(events) else { return false };
     for event in events.iter_mut() {
-        for (of, records) in shown_mut(event) {
-            for seen in records.iter_mut().filter(|seen| of == key && seen.value == value) {
-                seen.value = u64::MAX - 1;
-                seen.crc = None;
+        for (partition, records) in records_mut(event) {
+            for record in
+                records.iter_mut().filter(|record| partition == key && record.value == value)
+            {
+                record.value = u64::MAX - 1;
+                record.crc = None;
             }
         }
     }
@@ -312,21 +322,21 @@ fn invent(events: &mut [Event]) -> bool {
 fn append_to_poll(events: &mut [Event], key: Key, value: u64) -> bool {
     let last = |event: &Event| Some(polled(event)?.get(&key)?.last()?.offset);
     let Some(end) = events.iter().filter_map(last).max() else { return false };
-    let place = events.iter().position(|event| last(event) == Some(end));
-    let polled = place.and_then(|place| events.get_mut(place)).and_then(polled_mut);
+    let position = events.iter().position(|event| last(event) == Some(end));
+    let polled = position.and_then(|position| events.get_mut(position)).and_then(polled_mut);
     let Some(records) = polled.and_then(|polled| polled.get_mut(&key)) else { return false };
-    records.push(Seen { offset: end + 1_000, value, crc: None });
+    records.push(ReadRecord { offset: end + 1_000, value, crc: None });
     true
 }
 
 fn never_written(events: &[Event], kind: Kind) -> Option<(Key, u64)> {
-    let mut kept = std::collections::BTreeSet::new();
+    let mut observed = std::collections::BTreeSet::new();
     let mut copy = events.to_vec();
-    for (key, records) in copy.iter_mut().flat_map(shown_mut) {
-        kept.extend(records.iter().map(|seen| (key, seen.value)));
+    for (key, records) in copy.iter_mut().flat_map(records_mut) {
+        observed.extend(records.iter().map(|record| (key, record.value)));
     }
     let sends = sends(events, kind).into_iter().map(|(_, key, _, value)| (key, value));
-    sends.rev().find(|send| !kept.contains(send))
+    sends.rev().find(|send| !observed.contains(send))
 }
 
 fn dirty_read(events: &mut [Event]) -> bool {
@@ -337,14 +347,14 @@ fn aborted_read(events: &mut [Event]) -> bool {
     never_written(events, Kind::Fail).is_some_and(|(key, value)| append_to_poll(events, key, value))
 }
 
-fn foresee(events: &mut [Event]) -> bool {
-    let Some((place, key)) = poll_of(events, 1) else { return false };
+fn read_before_send(events: &mut [Event]) -> bool {
+    let Some((position, key)) = find_poll(events, 1) else { return false };
     let later =
         sends(events, Kind::Ok).into_iter().filter(|send| send.1 == key && send.2.is_some());
     let Some((.., Some(offset), value)) = later.max_by_key(|send| send.2) else { return false };
-    let polled = events.get_mut(place).and_then(polled_mut);
+    let polled = events.get_mut(position).and_then(polled_mut);
     let Some(records) = polled.and_then(|polled| polled.get_mut(&key)) else { return false };
-    records.push(Seen { offset, value, crc: None });
+    records.push(ReadRecord { offset, value, crc: None });
     true
 }
 
@@ -360,15 +370,15 @@ fn swap_in_replica(events: &mut [Event]) -> bool {
     })
 }
 
-fn tell_offset(events: &mut [Event], to: impl Fn(u64) -> u64) -> bool {
-    let Some((place, key, value)) = acked(events) else { return false };
-    let Some(Operation::Send(micros)) = events.get_mut(place).map(|event| &mut event.operation)
+fn rewrite_acked_offset(events: &mut [Event], rewrite: impl Fn(u64) -> u64) -> bool {
+    let Some((position, key, value)) = acked_send(events) else { return false };
+    let Some(Operation::Send(micros)) = events.get_mut(position).map(|event| &mut event.operation)
     else {
         return false;
     };
     micros.iter_mut().any(|micro| match micro {
-        Micro::Send(of, sent) if *of == key && sent.value == value => {
-            sent.offset = sent.offset.map(&to);
+        Micro::Send(partition, sent) if *partition == key && sent.value == value => {
+            sent.offset = sent.offset.map(&rewrite);
             true
         }
         Micro::Send(..) | Micro::Poll(_) => false,
@@ -376,11 +386,11 @@ fn tell_offset(events: &mut [Event], to: impl Fn(u64) -> u64) -> bool {
 }
 
 fn shift_offset(events: &mut [Event]) -> bool {
-    tell_offset(events, |offset| offset + 1)
+    rewrite_acked_offset(events, |offset| offset + 1)
 }
 
 fn reuse_offset(events: &mut [Event]) -> bool {
-    tell_offset(events, |_| 0)
+    rewrite_acked_offset(events, |_| 0)
 }
 
 fn stale_watermark(events: &mut [Event]) -> bool {
@@ -389,18 +399,20 @@ fn stale_watermark(events: &mut [Event]) -> bool {
         event.kind == Kind::Ok && event.detail.mode == crate::history::ReadMode::Linearizable
     });
     late.find_map(|event| event.detail.high_watermarks.values_mut().next())
-        .map(|told| *told = 1)
+        .map(|watermark| *watermark = 1)
         .is_some()
 }
 
 fn tear_batch(events: &mut [Event]) -> bool {
-    let trimmed = trimmed(events);
+    let trimmed = log_starts(events);
     let batch = events.iter().rev().find_map(|event| match &event.operation {
         Operation::Send(micros)
             if event.kind == Kind::Ok && event.detail.batch && micros.len() > 1 =>
         {
             match micros.last() {
-                Some(Micro::Send(key, sent)) if sent.offset > trimmed.get(key).map(|at| at + 5) => {
+                Some(Micro::Send(key, sent))
+                    if sent.offset > trimmed.get(key).map(|start| start + 5) =>
+                {
                     Some((*key, sent.value))
                 }
                 _ => None,
@@ -409,7 +421,7 @@ fn tear_batch(events: &mut [Event]) -> bool {
         _ => None,
     });
     let Some((key, value)) = batch else { return false };
-    forget(events, key, value, true);
+    remove_record(events, key, value, true);
     true
 }
 
@@ -418,28 +430,31 @@ fn retry_elsewhere(events: &mut [Event]) -> bool {
     bases.flat_map(|attempt| attempt.bases.values_mut()).next().map(|base| *base += 1).is_some()
 }
 
-fn outlive(events: &mut [Event]) -> bool {
+fn zombie_epoch(events: &mut [Event]) -> bool {
     let mut last: BTreeMap<(u64, Key), usize> = BTreeMap::new();
     let mut pairs = Vec::new();
-    for (place, key, ..) in sends(events, Kind::Ok) {
-        let stamp = events.get(place).and_then(|event| event.detail.producer);
+    for (position, key, ..) in sends(events, Kind::Ok) {
+        let stamp = events.get(position).and_then(|event| event.detail.producer);
         let Some(stamp) = stamp else { continue };
-        if let Some(before) = last.insert((stamp.id, key), place).filter(|at| *at != place) {
+        if let Some(before) =
+            last.insert((stamp.id, key), position).filter(|previous| *previous != position)
+        {
             pairs.push(before);
         }
     }
-    let stamp = middle(&pairs).and_then(|place| events.get_mut(place)?.detail.producer.as_mut());
+    let stamp =
+        middle(&pairs).and_then(|position| events.get_mut(position)?.detail.producer.as_mut());
     stamp.map(|stamp| stamp.epoch += 1_000).is_some()
 }
 
-fn start_back(events: &mut [Event]) -> bool {
+fn log_start_back(events: &mut [Event]) -> bool {
     let late = events.iter_mut().filter(|event| event.kind == Kind::Ok).rev();
     let mut starts = late.flat_map(|event| event.detail.log_starts.values_mut());
     starts.find(|start| **start > 0).map(|start| *start = 0).is_some()
 }
 
-fn refuse_inside(events: &mut [Event]) -> bool {
-    let trimmed = trimmed(events);
+fn reject_valid_offset(events: &mut [Event]) -> bool {
+    let trimmed = log_starts(events);
     let Some((_, key, Some(offset), _)) =
         middle(&sends(events, Kind::Ok)).filter(|send| send.2 >= trimmed.get(&send.1).copied())
     else {
@@ -456,9 +471,9 @@ fn refuse_inside(events: &mut [Event]) -> bool {
     .is_some()
 }
 
-fn forget_setting(events: &mut [Event]) -> bool {
-    let mut answers = events.iter_mut().filter(|event| event.kind == Kind::Ok).rev();
-    answers
+fn corrupt_setting(events: &mut [Event]) -> bool {
+    let mut responses = events.iter_mut().filter(|event| event.kind == Kind::Ok).rev();
+    responses
         .find_map(|event| match &mut event.operation {
             Operation::GetConfig(setting) => setting.value.as_mut(),
             _ => None,

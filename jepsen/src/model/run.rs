@@ -11,11 +11,11 @@ use rand::{RngExt, SeedableRng};
 
 use super::client::{Client, Effect, InFlightOperation, PlannedOutcome};
 use super::cluster::Cluster;
-use super::shape::{Shape, Workload};
+use super::shape::{ModelConfig, Workload};
 use crate::history::{
     Attempt, Commit, Committed, Detail, Event, Fault, FaultStage, Header, Key, Kind, Leadership,
-    Membership, Micro, NodeState, Operation, Process, ReadMode, Replica, Sent, State, SubscribedBy,
-    TermStart,
+    Membership, Micro, NodeState, Operation, Process, ReadMode, Replica, SentRecord, State,
+    SubscribedBy, TermStart,
 };
 
 /// The number of records in each part of a copy.
@@ -25,7 +25,7 @@ const NODES: usize = 3;
 const RECORD_KEYS: u64 = 7;
 
 struct Run<'a> {
-    shape: Shape,
+    shape: ModelConfig,
     rng: ChaCha8Rng,
     cluster: Cluster,
     clients: Vec<Client>,
@@ -46,7 +46,7 @@ struct Run<'a> {
 }
 
 /// Returns the header of the history that `shape` describes.
-pub fn header(shape: &Shape) -> Header {
+pub fn header(shape: &ModelConfig) -> Header {
     let group = shape.workload == Workload::Group;
     Header {
         seed: shape.seed,
@@ -61,14 +61,14 @@ pub fn header(shape: &Shape) -> Header {
 }
 
 /// Returns all events of the history that `shape` describes.
-pub fn events(shape: &Shape) -> Vec<Event> {
+pub fn events(shape: &ModelConfig) -> Vec<Event> {
     let mut events = Vec::new();
     run(shape, &mut |event| events.push(event));
     events
 }
 
 /// Generates the history that `shape` describes, passing each event to `sink`.
-pub fn run(shape: &Shape, sink: &mut dyn FnMut(Event)) {
+pub fn run(shape: &ModelConfig, sink: &mut dyn FnMut(Event)) {
     let mut run = Run {
         shape: *shape,
         rng: ChaCha8Rng::seed_from_u64(shape.seed),
@@ -86,7 +86,7 @@ pub fn run(shape: &Shape, sink: &mut dyn FnMut(Event)) {
         down: None,
         sink,
     };
-    run.go();
+    run.execute();
 }
 
 fn node_name(node: usize) -> String {
@@ -94,7 +94,7 @@ fn node_name(node: usize) -> String {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "callers use `None` for a rejected operation")]
-fn answer(operation: Operation) -> Option<(Operation, Detail)> {
+fn respond(operation: Operation) -> Option<(Operation, Detail)> {
     Some((operation, Detail::default()))
 }
 
@@ -105,27 +105,27 @@ impl Run<'_> {
         (self.sink)(event);
     }
 
-    fn go(&mut self) {
-        self.see_all_up();
+    fn execute(&mut self) {
+        self.emit_initial_state();
         for _ in 0..self.shape.clients {
             self.processes += 1;
             self.clients.push(Client::new(self.processes));
         }
-        let mut begun = 0;
-        let mut busy = 0;
-        while begun < self.shape.operations || busy > 0 {
+        let mut started = 0;
+        let mut in_flight = 0;
+        while started < self.shape.operations || in_flight > 0 {
             self.time += self.rng.random_range(20_000..500_000);
-            let place = self.rng.random_range(0..self.clients.len());
-            let mut client = self.clients.swap_remove(place);
-            if client.busy.is_none() {
-                if begun < self.shape.operations {
+            let position = self.rng.random_range(0..self.clients.len());
+            let mut client = self.clients.swap_remove(position);
+            if client.in_flight.is_none() {
+                if started < self.shape.operations {
                     self.begin(&mut client);
-                    begun += 1;
-                    busy += 1;
-                    self.harm(begun);
+                    started += 1;
+                    in_flight += 1;
+                    self.step_faults(started);
                 }
-            } else if self.proceed(&mut client) {
-                busy -= 1;
+            } else if self.advance(&mut client) {
+                in_flight -= 1;
             }
             self.clients.push(client);
             self.settle_late();
@@ -133,12 +133,12 @@ impl Run<'_> {
         }
         self.heal();
         self.late.clear();
-        self.copies();
+        self.emit_copies();
     }
 
     fn begin(&mut self, client: &mut Client) {
-        let (intent, mut detail) = client.intent(&self.shape, &mut self.value, &mut self.rng);
-        let fate = match self.rng.random_range(0..100) {
+        let (intent, mut detail) = client.next_intent(&self.shape, &mut self.value, &mut self.rng);
+        let outcome = match self.rng.random_range(0..100) {
             0..94 => PlannedOutcome::Ok,
             94..97 => PlannedOutcome::Fail,
             97 | 98 => PlannedOutcome::Lost,
@@ -147,40 +147,41 @@ impl Run<'_> {
         let node = self.rng.random_range(0..NODES);
         detail.node = Some(node_name(node));
         self.emit(Process::Client(client.process), Kind::Invoke, intent.clone(), detail.clone());
-        client.busy =
-            Some(InFlightOperation { intent, detail, fate, node, effect: Effect::Pending });
+        client.in_flight =
+            Some(InFlightOperation { intent, detail, outcome, node, effect: Effect::Pending });
     }
 
     /// Advances a client's operation by one step: applies its effect or completes it. Returns whether it completed.
-    fn proceed(&mut self, client: &mut Client) -> bool {
-        let Some(mut busy) = client.busy.take() else { return false };
-        let held_up = busy.intent.micros().into_iter().flatten().any(|micro| match micro {
+    fn advance(&mut self, client: &mut Client) -> bool {
+        let Some(mut op) = client.in_flight.take() else { return false };
+        let is_blocked = op.intent.micros().into_iter().flatten().any(|micro| match micro {
             Micro::Send(key, _) => self.blocked.get(key).is_some_and(|until| *until > self.time),
             Micro::Poll(_) => false,
         });
-        let acts = matches!(busy.fate, PlannedOutcome::Ok | PlannedOutcome::Lost);
-        if acts && matches!(busy.effect, Effect::Pending) {
-            if !held_up {
-                busy.effect = match self.effect(client, &busy) {
-                    Some((operation, detail)) => Effect::Taken(operation, Box::new(detail)),
-                    None => Effect::Refused,
+        let takes_effect = matches!(op.outcome, PlannedOutcome::Ok | PlannedOutcome::Lost);
+        if takes_effect && matches!(op.effect, Effect::Pending) {
+            if !is_blocked {
+                op.effect = match self.apply(client, &op) {
+                    Some((operation, detail)) => Effect::Applied(operation, Box::new(detail)),
+                    None => Effect::Rejected,
                 };
             }
-            client.busy = Some(busy);
+            client.in_flight = Some(op);
             return false;
         }
         let process = Process::Client(client.process);
-        let effect = std::mem::replace(&mut busy.effect, Effect::Pending);
-        match (busy.fate, effect) {
-            (PlannedOutcome::Ok, Effect::Taken(operation, detail)) => {
-                self.heard(client, &operation, &detail);
-                let detail = Detail { node: Some(node_name(busy.node)), ..*detail };
+        let effect = std::mem::replace(&mut op.effect, Effect::Pending);
+        match (op.outcome, effect) {
+            (PlannedOutcome::Ok, Effect::Applied(operation, detail)) => {
+                self.handle_response(client, &operation, &detail);
+                let detail = Detail { node: Some(node_name(op.node)), ..*detail };
                 self.emit(process, Kind::Ok, operation, detail);
             }
             (PlannedOutcome::Ok | PlannedOutcome::Fail, _) => {
                 let error = Some("refused".to_owned());
-                self.emit(process, Kind::Fail, busy.intent, Detail { error, ..busy.detail });
-                if matches!(self.shape.workload, Workload::Group) && busy.fate == PlannedOutcome::Ok
+                self.emit(process, Kind::Fail, op.intent, Detail { error, ..op.detail });
+                if matches!(self.shape.workload, Workload::Group)
+                    && op.outcome == PlannedOutcome::Ok
                 {
                     // The coordinator rejected the request, so the client stops acting as this member.
                     self.retire(client);
@@ -188,11 +189,11 @@ impl Run<'_> {
             }
             (PlannedOutcome::Lost | PlannedOutcome::Late, _) => {
                 let error = Some("timed out".to_owned());
-                let detail = Detail { error, ..busy.detail.clone() };
-                self.emit(process, Kind::Info, busy.intent.clone(), detail);
-                let gone = self.retire(client);
-                if busy.fate == PlannedOutcome::Late {
-                    self.late.push((gone, busy));
+                let detail = Detail { error, ..op.detail.clone() };
+                self.emit(process, Kind::Info, op.intent.clone(), detail);
+                let retired = self.retire(client);
+                if op.outcome == PlannedOutcome::Late {
+                    self.late.push((retired, op));
                 }
             }
         }
@@ -207,9 +208,9 @@ impl Run<'_> {
         if self.shape.workload == Workload::Idempotent && self.rng.random_bool(0.5) {
             next.producer = (client.producer.0, client.producer.1 + 1);
         }
-        let gone = std::mem::replace(client, next);
-        self.zombies.push(gone.member.clone());
-        gone
+        let retired = std::mem::replace(client, next);
+        self.zombies.push(retired.member.clone());
+        retired
     }
 
     /// Occasionally compacts a random log up to a random offset.
@@ -224,9 +225,9 @@ impl Run<'_> {
     /// Occasionally applies or drops a timed-out operation, and evicts group members.
     fn settle_late(&mut self) {
         if !self.late.is_empty() && self.rng.random_bool(0.05) {
-            let (mut client, busy) = self.late.swap_remove(0);
+            let (mut client, op) = self.late.swap_remove(0);
             if self.rng.random_bool(0.5) {
-                self.effect(&mut client, &busy);
+                self.apply(&mut client, &op);
             }
         }
         if !self.zombies.is_empty() && self.rng.random_bool(0.05) {
@@ -244,7 +245,7 @@ impl Run<'_> {
     }
 
     /// Updates a client's state from a response.
-    fn heard(&mut self, client: &mut Client, operation: &Operation, detail: &Detail) {
+    fn handle_response(&mut self, client: &mut Client, operation: &Operation, detail: &Detail) {
         match operation {
             Operation::Assign(keys) => {
                 client.positions.retain(|key, _| keys.contains(key));
@@ -270,129 +271,130 @@ impl Run<'_> {
                     }
                 }
             }
-            Operation::Join(told) | Operation::Heartbeat(told) => {
-                client.granted(told.generation.unwrap_or_default(), &told.assigned);
+            Operation::Join(response) | Operation::Heartbeat(response) => {
+                client
+                    .apply_assignment(response.generation.unwrap_or_default(), &response.assigned);
             }
             _ => {}
         }
     }
 
     /// Applies an operation to the cluster atomically. Returns the response, or `None` if the operation is rejected.
-    fn effect(
+    fn apply(
         &mut self,
         client: &mut Client,
-        busy: &InFlightOperation,
+        op: &InFlightOperation,
     ) -> Option<(Operation, Detail)> {
-        match &busy.intent {
-            Operation::Send(micros) => self.send(micros, &busy.detail),
-            Operation::Poll(_) => self.poll(client, busy),
+        match &op.intent {
+            Operation::Send(micros) => self.send(micros, &op.detail),
+            Operation::Poll(_) => self.poll(client, op),
             Operation::Latest(keys) => {
                 let ends = keys.keys().map(|key| (*key, self.cluster.log(*key).next));
-                answer(Operation::Latest(ends.collect()))
+                respond(Operation::Latest(ends.collect()))
             }
             Operation::Trim(keys) => {
-                let mut to = BTreeMap::new();
+                let mut starts = BTreeMap::new();
                 for key in keys.keys() {
                     let log = self.cluster.log(*key);
                     log.start = log.start.max(self.rng.random_range(0..=log.next / 2));
                     let start = log.start;
                     log.records.retain(|seen| seen.offset >= start);
-                    to.insert(*key, start);
+                    starts.insert(*key, start);
                 }
-                answer(Operation::Trim(to))
+                respond(Operation::Trim(starts))
             }
             Operation::CreateTopic(topic) => {
                 let exists = self.cluster.exists.entry(topic.topic.clone()).or_default();
-                (!std::mem::replace(exists, true)).then(|| answer(busy.intent.clone())).flatten()
+                (!std::mem::replace(exists, true)).then(|| respond(op.intent.clone())).flatten()
             }
             Operation::DeleteTopic(topic) => {
                 let exists = self.cluster.exists.entry(topic.topic.clone()).or_default();
-                std::mem::replace(exists, false).then(|| answer(busy.intent.clone())).flatten()
+                std::mem::replace(exists, false).then(|| respond(op.intent.clone())).flatten()
             }
             Operation::DescribeTopic(topic) => {
                 let exists = self.cluster.exists.get(&topic.topic).copied().unwrap_or_default();
                 let mut topic = topic.clone();
                 topic.exists = Some(exists);
-                answer(Operation::DescribeTopic(topic))
+                respond(Operation::DescribeTopic(topic))
             }
             Operation::SetConfig(setting) => {
                 let name = format!("{}:{}", setting.topic, setting.name);
                 self.cluster.settings.extend(setting.value.map(|value| (name, value)));
-                answer(busy.intent.clone())
+                respond(op.intent.clone())
             }
             Operation::GetConfig(setting) => {
                 let name = format!("{}:{}", setting.topic, setting.name);
                 let mut setting = setting.clone();
                 setting.value = self.cluster.settings.get(&name).copied();
-                answer(Operation::GetConfig(setting))
+                respond(Operation::GetConfig(setting))
             }
-            _ => self.group(busy),
+            _ => self.apply_group(op),
         }
     }
 
-    fn group(&mut self, busy: &InFlightOperation) -> Option<(Operation, Detail)> {
+    fn apply_group(&mut self, op: &InFlightOperation) -> Option<(Operation, Detail)> {
         let logs = &self.cluster.logs;
         let start = |key: Key| logs.get(&key).map_or(0, |log| log.start);
         let group = &mut self.cluster.group;
-        match &busy.intent {
+        match &op.intent {
             Operation::Join(join) => {
                 group.join(&join.member);
                 let generation = Some(group.generation);
-                answer(Operation::Join(Membership { generation, ..join.clone() }))
+                respond(Operation::Join(Membership { generation, ..join.clone() }))
             }
-            Operation::Heartbeat(beat) => {
-                let says = beat.generation.unwrap_or_default();
-                let assigned = group.beat(&beat.member, says, start)?;
+            Operation::Heartbeat(heartbeat) => {
+                let claimed = heartbeat.generation.unwrap_or_default();
+                let assigned = group.heartbeat(&heartbeat.member, claimed, start)?;
                 let generation = Some(group.generation);
-                answer(Operation::Heartbeat(Membership { generation, assigned, ..beat.clone() }))
+                respond(Operation::Heartbeat(Membership {
+                    generation,
+                    assigned,
+                    ..heartbeat.clone()
+                }))
             }
             Operation::Commit(Commit { member, offsets, .. }) => {
-                group.commit(member, offsets).then(|| answer(busy.intent.clone())).flatten()
+                group.commit(member, offsets).then(|| respond(op.intent.clone())).flatten()
             }
             Operation::Committed(Committed { group: name, offsets }) => {
-                let told = offsets.keys().map(|key| (*key, group.committed.get(key).copied()));
-                let told = Committed { group: name.clone(), offsets: told.collect() };
-                answer(Operation::Committed(told))
+                let response = offsets.keys().map(|key| (*key, group.committed.get(key).copied()));
+                let response = Committed { group: name.clone(), offsets: response.collect() };
+                respond(Operation::Committed(response))
             }
-            Operation::DescribeGroup(_) => answer(Operation::DescribeGroup(group.view())),
-            other => answer(other.clone()),
+            Operation::DescribeGroup(_) => respond(Operation::DescribeGroup(group.view())),
+            other => respond(other.clone()),
         }
     }
 
-    fn send(&mut self, micros: &[Micro], asked: &Detail) -> Option<(Operation, Detail)> {
-        let mut by_key: BTreeMap<Key, Vec<Sent>> = BTreeMap::new();
+    fn send(&mut self, micros: &[Micro], request: &Detail) -> Option<(Operation, Detail)> {
+        let mut by_key: BTreeMap<Key, Vec<SentRecord>> = BTreeMap::new();
         for micro in micros {
             if let Micro::Send(key, sent) = micro {
                 by_key.entry(*key).or_default().push(*sent);
             }
         }
-        let mut told = Vec::new();
-        let mut detail = Detail { term: Some(self.term), ..asked.clone() };
+        let mut acked = Vec::new();
+        let mut detail = Detail { term: Some(self.term), ..request.clone() };
         for (key, sent) in by_key {
             let values: Vec<u64> = sent.iter().map(|sent| sent.value).collect();
-            let stamp = asked.producer.map(|stamp| (stamp.id, stamp.epoch, stamp.seq));
+            let stamp = request.producer.map(|stamp| (stamp.id, stamp.epoch, stamp.seq));
             let base = self.cluster.append(key, &values, stamp, &mut self.rng)?;
             if stamp.is_some() && self.rng.random_bool(0.3) {
                 // Simulate a retry after the first response was lost.
-                let again = self.cluster.append(key, &values, stamp, &mut self.rng)?;
+                let retry_base = self.cluster.append(key, &values, stamp, &mut self.rng)?;
                 let attempt = |kind, bases| Attempt { node: "n1".to_owned(), kind, bases };
                 detail.attempts.push(attempt(Kind::Info, BTreeMap::new()));
-                detail.attempts.push(attempt(Kind::Ok, [(key, again)].into()));
+                detail.attempts.push(attempt(Kind::Ok, [(key, retry_base)].into()));
             }
             for (sent, offset) in sent.into_iter().zip(base..) {
-                told.push(Micro::Send(key, Sent { offset: Some(offset), ..sent }));
+                acked.push(Micro::Send(key, SentRecord { offset: Some(offset), ..sent }));
             }
         }
-        Some((Operation::Send(told), detail))
+        Some((Operation::Send(acked), detail))
     }
 
-    fn poll(
-        &mut self,
-        client: &mut Client,
-        busy: &InFlightOperation,
-    ) -> Option<(Operation, Detail)> {
-        let group = busy.detail.group.is_some();
-        let positions = if group {
+    fn poll(&mut self, client: &mut Client, op: &InFlightOperation) -> Option<(Operation, Detail)> {
+        let in_group = op.detail.group.is_some();
+        let positions = if in_group {
             if !self.cluster.group.members.contains_key(&client.member) {
                 return None;
             }
@@ -402,20 +404,20 @@ impl Run<'_> {
         } else {
             client.positions.clone()
         };
-        let mut detail = busy.detail.clone();
+        let mut detail = op.detail.clone();
         let mut polled = BTreeMap::new();
         for (key, position) in positions {
-            let below = match detail.mode {
-                ReadMode::Local => self.cluster.local_high_watermark(busy.node, key, &mut self.rng),
+            let high_watermark = match detail.mode {
+                ReadMode::Local => self.cluster.local_high_watermark(op.node, key, &mut self.rng),
                 ReadMode::Linearizable => self.cluster.log(key).next,
             };
-            detail.high_watermarks.insert(key, below);
+            detail.high_watermarks.insert(key, high_watermark);
             if detail.mode == ReadMode::Linearizable {
                 detail.log_starts.insert(key, self.cluster.log(key).start);
             }
-            let records = self.cluster.read(key, position, below);
+            let records = self.cluster.read(key, position, high_watermark);
             if let Some(last) = records.last() {
-                if group {
+                if in_group {
                     self.cluster.group.advance(key, last.offset + 1);
                 }
                 polled.insert(key, records);
@@ -424,7 +426,7 @@ impl Run<'_> {
         Some((Operation::Poll(vec![Micro::Poll(Some(polled))]), detail))
     }
 
-    fn see_all_up(&mut self) {
+    fn emit_initial_state(&mut self) {
         let nodes = (0..NODES).map(|node| (node_name(node), NodeState::Up)).collect();
         let leaders = (0..self.shape.keys).map(|key| {
             let node = usize::try_from(key).unwrap_or_default() % NODES;
@@ -435,20 +437,20 @@ impl Run<'_> {
     }
 
     /// Periodically kills a leader, elects a successor and restarts the node.
-    fn harm(&mut self, begun: u64) {
+    fn step_faults(&mut self, started: u64) {
         let every = self.shape.fault_every;
         if every == 0 {
             return;
         }
-        match begun % every {
+        match started % every {
             0 => self.kill(),
-            rest if rest == every / 4 => self.elect(),
-            rest if rest == every / 2 => self.heal(),
+            phase if phase == every / 4 => self.elect(),
+            phase if phase == every / 2 => self.heal(),
             _ => {}
         }
     }
 
-    fn fault(&mut self, stage: FaultStage, node: &str, keys: &[Key], terms: u64) {
+    fn emit_fault(&mut self, stage: FaultStage, node: &str, keys: &[Key], terms: u64) {
         let effect =
             if terms > 0 { [("terms_advanced".to_owned(), terms)].into() } else { BTreeMap::new() };
         let fault = Fault {
@@ -471,7 +473,7 @@ impl Run<'_> {
         let until = self.time + self.rng.random_range(150_000_000..600_000_000);
         self.blocked = keys.iter().map(|key| (*key, until)).collect();
         self.faults += 1;
-        self.fault(FaultStage::Inject, &node_name(node), &keys, 0);
+        self.emit_fault(FaultStage::Inject, &node_name(node), &keys, 0);
         let leaders = keys.iter().map(|key| (*key, Leadership { leader: None, term: self.term }));
         let nodes = [(node_name(node), NodeState::Down)].into();
         let state = State { nodes, leaders: leaders.collect() };
@@ -492,18 +494,18 @@ impl Run<'_> {
 
     fn heal(&mut self) {
         let Some((node, _, keys)) = self.down.take() else { return };
-        self.fault(FaultStage::Heal, &node, &keys, 1);
+        self.emit_fault(FaultStage::Heal, &node, &keys, 1);
         let state = State { nodes: [(node, NodeState::Up)].into(), leaders: BTreeMap::new() };
         self.emit(Process::Observer, Kind::Info, Operation::State(state), Detail::default());
     }
 
     /// Emits the copy that each replica serves before and after a restart, and the copy on its disk.
-    fn copies(&mut self) {
+    fn emit_copies(&mut self) {
         let logs = std::mem::take(&mut self.cluster.logs);
         for (key, log) in &logs {
             for node in 0..usize::try_from(self.shape.replicas).unwrap_or_default() {
                 for round in 0..2 {
-                    let whole = Replica {
+                    let template = Replica {
                         node: node_name(node),
                         key: *key,
                         round,
@@ -517,13 +519,13 @@ impl Run<'_> {
                             log.records.chunks(PART_RECORDS).nth(part).unwrap_or_default();
                         let complete = part + 1 == parts;
                         let records = records.to_vec();
-                        let served = Replica { records, complete, ..whole.clone() };
+                        let served = Replica { records, complete, ..template.clone() };
                         let terms =
                             if part == 0 { vec![TermStart { term: 1, offset: 0 }] } else { vec![] };
                         let dump = Replica { terms, ..served.clone() };
-                        self.copy(Operation::FinalRead(served));
+                        self.emit_copy(Operation::FinalRead(served));
                         if round == 1 {
-                            self.copy(Operation::ReplicaDump(dump));
+                            self.emit_copy(Operation::ReplicaDump(dump));
                         }
                     }
                 }
@@ -531,16 +533,16 @@ impl Run<'_> {
         }
     }
 
-    fn copy(&mut self, operation: Operation) {
+    fn emit_copy(&mut self, operation: Operation) {
         self.time += 50_000;
-        let asked = match &operation {
+        let request = match &operation {
             Operation::FinalRead(replica) => {
                 Operation::FinalRead(Replica { records: Vec::new(), ..replica.clone() })
             }
             other => other.clone(),
         };
         let process = Process::Client(self.processes + 1);
-        self.emit(process, Kind::Invoke, asked, Detail::default());
+        self.emit(process, Kind::Invoke, request, Detail::default());
         self.emit(process, Kind::Ok, operation, Detail::default());
     }
 }

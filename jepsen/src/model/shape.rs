@@ -15,7 +15,7 @@ pub enum Workload {
 
 /// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct ModelConfig {
     /// The seed for all random choices.
     pub seed: u64,
     /// The number of operations.

@@ -43,16 +43,16 @@ pub(super) fn spans(index: &Index) -> Vec<FaultInterval<'_>> {
     let mut spans: Vec<FaultInterval<'_>> = Vec::new();
     let mut open: BTreeMap<(&str, u64), usize> = BTreeMap::new();
     for (_, time, fault) in &index.faults {
-        let which = (fault.name.as_str(), fault.id);
+        let fault_key = (fault.name.as_str(), fault.id);
         match fault.stage {
             FaultStage::Inject | FaultStage::Once => {
                 let to = if fault.stage == FaultStage::Once { *time } else { index.ended };
-                open.insert(which, spans.len());
+                open.insert(fault_key, spans.len());
                 let (name, nodes, keys) = (fault.name.as_str(), &fault.nodes, &fault.keys);
                 spans.push(FaultInterval { name, from: *time, to, nodes, keys });
             }
             FaultStage::Heal => {
-                let span = open.remove(&which).and_then(|place| spans.get_mut(place));
+                let span = open.remove(&fault_key).and_then(|position| spans.get_mut(position));
                 if let Some(span) = span {
                     span.to = *time;
                 }
@@ -78,46 +78,47 @@ pub(super) fn acks(index: &Index) -> BTreeMap<Key, Vec<(u64, u64)>> {
 }
 
 /// Returns the times of all sends to each partition in ascending order, whatever their outcome.
-fn asked(index: &Index) -> BTreeMap<Key, Vec<u64>> {
-    let mut asked: BTreeMap<Key, Vec<u64>> = BTreeMap::new();
+fn send_times(index: &Index) -> BTreeMap<Key, Vec<u64>> {
+    let mut by_key: BTreeMap<Key, Vec<u64>> = BTreeMap::new();
     for op in &index.ops {
         let mut keys: Vec<Key> = index.sends(op).iter().map(|sent| sent.key).collect();
         keys.dedup();
         for key in keys {
-            asked.entry(key).or_default().push(op.began);
+            by_key.entry(key).or_default().push(op.began);
         }
     }
-    for times in asked.values_mut() {
+    for times in by_key.values_mut() {
         times.sort_unstable();
     }
-    asked
+    by_key
 }
 
 /// Returns all gaps, ordered by start time.
 pub fn gaps(index: &Index) -> Vec<Gap> {
     let spans = spans(index);
     let mut gaps = Vec::new();
-    let asked = asked(index);
+    let sent_at = send_times(index);
     for (key, acks) in acks(index) {
-        let asked = asked.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let sent_at = sent_at.get(&key).map(Vec::as_slice).unwrap_or_default();
         // A gap starts at a send, so the idle time between the load phase and the final phase does not count.
-        let first_asked = |after: u64| {
-            asked.get(asked.partition_point(|began| *began < after)).copied().unwrap_or(after)
+        let first_send = |after: u64| {
+            sent_at.get(sent_at.partition_point(|time| *time < after)).copied().unwrap_or(after)
         };
         let pairs = || acks.iter().zip(acks.iter().skip(1));
-        let mut between: Vec<u64> =
-            pairs().map(|(one, next)| next.1.saturating_sub(one.1)).collect();
-        between.sort_unstable();
-        let median = between.get(between.len() / 2).copied().unwrap_or_default();
-        let floor = GAP_MIN.max(median.saturating_mul(GAP_MEDIANS));
-        let waits = pairs().map(|(one, next)| (one.1, first_asked(one.1).min(next.1), next.1));
-        for (since, from, to) in waits.filter(|(_, from, to)| to - from >= floor) {
+        let mut intervals: Vec<u64> =
+            pairs().map(|(previous, next)| next.1.saturating_sub(previous.1)).collect();
+        intervals.sort_unstable();
+        let median = intervals.get(intervals.len() / 2).copied().unwrap_or_default();
+        let threshold = GAP_MIN.max(median.saturating_mul(GAP_MEDIANS));
+        let waits = pairs()
+            .map(|(previous, next)| (previous.1, first_send(previous.1).min(next.1), next.1));
+        for (since, from, to) in waits.filter(|(_, from, to)| to - from >= threshold) {
             // Recovery from a fault may take as long again as the fault lasted, so attribute that period to the fault
             // too.
-            let near = spans.iter().filter(|span| {
+            let overlapping = spans.iter().filter(|span| {
                 span.from <= to && span.to.saturating_add(span.to - span.from).max(span.to) >= since
             });
-            let mut causes: Vec<String> = near.map(|span| span.name.to_owned()).collect();
+            let mut causes: Vec<String> = overlapping.map(|span| span.name.to_owned()).collect();
             causes.sort_unstable();
             causes.dedup();
             gaps.push(Gap { key, from, to, causes });
@@ -134,7 +135,7 @@ pub(super) mod tests {
     use crate::history::{Fault, Operation, Process};
     use crate::model::builder::{HistoryBuilder, X};
 
-    pub(in crate::report) fn tale() -> HistoryBuilder {
+    pub(in crate::report) fn sample_history() -> HistoryBuilder {
         let fault = Fault {
             name: "kill-leader".into(),
             id: 1,
@@ -145,7 +146,8 @@ pub(super) mod tests {
         };
         let mut tale = (0..20)
             .fold(HistoryBuilder::new(), |tale, value| tale.send(0, Ok, &[(X, value, value)]));
-        tale = tale.told(Process::Nemesis, Operation::Fault(fault)).send(0, Ok, &[(X, 20, 20)]);
+        tale =
+            tale.info_event(Process::Nemesis, Operation::Fault(fault)).send(0, Ok, &[(X, 20, 20)]);
         let events = tale.events.len();
         for event in &mut tale.events[events - 1..] {
             event.time += 300_000_000;
@@ -155,7 +157,7 @@ pub(super) mod tests {
 
     #[test]
     fn availability_gap_names_the_overlapping_fault() {
-        let gaps = gaps(&tale().index());
+        let gaps = gaps(&sample_history().index());
         assert_eq!(gaps.len(), 1);
         assert_eq!(gaps[0].causes, ["kill-leader"]);
         assert_eq!(gaps[0].to - gaps[0].from, 301_000_000);
@@ -163,13 +165,14 @@ pub(super) mod tests {
 
     #[test]
     fn period_without_requests_is_not_an_availability_gap() {
-        let mut tale = (0..20)
-            .fold(HistoryBuilder::new(), |tale, value| tale.send(0, Ok, &[(X, value, value)]));
-        tale = tale.send(0, Ok, &[(X, 20, 20)]);
-        let events = tale.events.len();
-        for event in &mut tale.events[events - 2..] {
+        let mut history = (0..20).fold(HistoryBuilder::new(), |history, value| {
+            history.send(0, Ok, &[(X, value, value)])
+        });
+        history = history.send(0, Ok, &[(X, 20, 20)]);
+        let events = history.events.len();
+        for event in &mut history.events[events - 2..] {
             event.time += 300_000_000;
         }
-        assert!(gaps(&tale.index()).is_empty());
+        assert!(gaps(&history.index()).is_empty());
     }
 }

@@ -39,41 +39,41 @@ impl Excerpt {
     /// Reads the lines that the anomalies in `summary` refer to.
     pub fn read<R: BufRead>(summary: &Summary, reader: Reader<R>) -> Result<Excerpt, ReaderError> {
         let mut excerpt = Excerpt::default();
-        let mut wanted = std::collections::BTreeSet::new();
+        let mut indices = std::collections::BTreeSet::new();
         for name in crate::check::Name::ALL {
             let shown = summary.shown.iter().filter(|anomaly| anomaly.name == *name);
-            wanted.extend(
+            indices.extend(
                 shown.take(ANOMALIES_MAX).flat_map(|anomaly| anomaly.events.iter().copied()),
             );
         }
-        if wanted.is_empty() {
+        if indices.is_empty() {
             return Ok(excerpt);
         }
         for event in reader {
             let event = event?;
-            if wanted.contains(&event.index) {
-                excerpt.lines.insert(event.index, line(&event));
+            if indices.contains(&event.index) {
+                excerpt.lines.insert(event.index, to_line(&event));
             }
         }
         Ok(excerpt)
     }
 }
 
-fn line(event: &Event) -> Line {
+fn to_line(event: &Event) -> Line {
     let error = event.detail.error.as_ref().map(|error| format!(" {error}")).unwrap_or_default();
     Line {
         time: event.time,
         process: event.process.to_string(),
         kind: event.kind.name(),
         f: event.operation.name().to_owned(),
-        value: words(event) + &error,
+        value: describe_event(event) + &error,
         node: event.detail.node.clone().unwrap_or_default(),
     }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other operations use a generic format")]
-fn words(event: &Event) -> String {
-    let mut words = match &event.operation {
+fn describe_event(event: &Event) -> String {
+    let mut text = match &event.operation {
         Operation::FinalRead(replica) | Operation::ReplicaDump(replica) => {
             let (node, key, round) = (&replica.node, replica.key, replica.round);
             let (count, start, end) =
@@ -88,20 +88,20 @@ fn words(event: &Event) -> String {
             }
         }
         other => match other.micros() {
-            Some(micros) => micros.iter().map(micro).collect::<Vec<_>>().join("; "),
+            Some(micros) => micros.iter().map(describe_micro).collect::<Vec<_>>().join("; "),
             None => format!("{other:?}"),
         },
     };
     if !event.detail.high_watermarks.is_empty() {
-        words.push_str("; high watermarks (partition:offset)");
+        text.push_str("; high watermarks (partition:offset)");
     }
-    for (key, told) in &event.detail.high_watermarks {
-        words.extend([" ".to_owned(), key.to_string(), ":".to_owned(), told.to_string()]);
+    for (key, watermark) in &event.detail.high_watermarks {
+        text.extend([" ".to_owned(), key.to_string(), ":".to_owned(), watermark.to_string()]);
     }
-    words
+    text
 }
 
-fn micro(micro: &Micro) -> String {
+fn describe_micro(micro: &Micro) -> String {
     match micro {
         Micro::Send(key, sent) => match sent.offset {
             Some(offset) => {

@@ -50,7 +50,7 @@ pub fn failovers(index: &Index) -> Vec<Failover> {
 
 /// Statistics of failover times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Waits {
+pub struct FailoverStats {
     /// The number of failovers.
     pub count: usize,
     /// The median, in milliseconds.
@@ -61,15 +61,15 @@ pub struct Waits {
     pub max_ms: f64,
 }
 
-impl Waits {
+impl FailoverStats {
     /// Computes the statistics of durations given in milliseconds.
-    pub fn of_millis(millis: impl IntoIterator<Item = u64>) -> Waits {
-        Waits::of(millis.into_iter().map(|millis| millis * 1_000_000).collect())
+    pub fn from_millis(millis: impl IntoIterator<Item = u64>) -> FailoverStats {
+        FailoverStats::from_nanos(millis.into_iter().map(|millis| millis * 1_000_000).collect())
     }
 
-    fn of(mut nanos: Vec<u64>) -> Waits {
+    fn from_nanos(mut nanos: Vec<u64>) -> FailoverStats {
         nanos.sort_unstable();
-        Waits {
+        FailoverStats {
             count: nanos.len(),
             p50_ms: percentile(&nanos, 50),
             p99_ms: percentile(&nanos, 99),
@@ -78,9 +78,18 @@ impl Waits {
     }
 }
 
-impl fmt::Display for Waits {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl FailoverStats {
+    #[deprecated(note = "renamed to `from_millis`")]
+    pub fn of_millis(millis: impl IntoIterator<Item = u64>) -> FailoverStats {
+        Self::from_millis(millis)
+    }
+}
+
+impl fmt::Display for FailoverStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Waits { count, p50_ms, p99_ms, max_ms } = self;
+        let FailoverStats { count, p50_ms, p99_ms, max_ms } = self;
         write!(f, "{count}, median {p50_ms:.0} ms, p99 {p99_ms:.0} ms, max {max_ms:.0} ms")
     }
 }
@@ -89,9 +98,9 @@ impl fmt::Display for Waits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Failovers {
     /// The statistics over all failovers.
-    pub all: Waits,
+    pub all: FailoverStats,
     /// The statistics for each kind of fault.
-    pub by_fault: BTreeMap<String, Waits>,
+    pub by_fault: BTreeMap<String, FailoverStats>,
 }
 
 impl Failovers {
@@ -103,42 +112,48 @@ impl Failovers {
             by_fault.entry(failover.fault.clone()).or_default().push(failover.nanos);
         }
         Failovers {
-            all: Waits::of(failovers.iter().map(|failover| failover.nanos).collect()),
-            by_fault: by_fault.into_iter().map(|(name, nanos)| (name, Waits::of(nanos))).collect(),
+            all: FailoverStats::from_nanos(
+                failovers.iter().map(|failover| failover.nanos).collect(),
+            ),
+            by_fault: by_fault
+                .into_iter()
+                .map(|(name, nanos)| (name, FailoverStats::from_nanos(nanos)))
+                .collect(),
         }
     }
 }
 
 /// Returns a percentile of sorted nanosecond durations, in milliseconds.
-fn percentile(sorted: &[u64], hundredths: usize) -> f64 {
-    let place = (sorted.len() * hundredths).div_ceil(100).saturating_sub(1);
-    sorted.get(place).copied().map_or(0.0, seconds) * 1e3
+fn percentile(sorted: &[u64], percent: usize) -> f64 {
+    let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
+    sorted.get(index).copied().map_or(0.0, seconds) * 1e3
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::availability::tests::tale;
+    use crate::report::availability::tests::sample_history;
 
     #[test]
     fn a_failover_lasts_from_the_fault_to_the_first_new_acknowledgement() {
-        let failovers = failovers(&tale().index());
+        let failovers = failovers(&sample_history().index());
         assert_eq!(failovers.len(), 1);
         assert_eq!(failovers[0].nanos, 302_000_000);
     }
 
     #[test]
     fn failovers_are_grouped_by_fault() {
-        let failovers = Failovers::of(&tale().index());
-        let waits = Waits { count: 1, p50_ms: 302.0, p99_ms: 302.0, max_ms: 302.0 };
-        assert_eq!(failovers.all, waits);
-        assert_eq!(failovers.by_fault, [("kill-leader".to_owned(), waits)].into());
+        let failovers = Failovers::of(&sample_history().index());
+        let stats = FailoverStats { count: 1, p50_ms: 302.0, p99_ms: 302.0, max_ms: 302.0 };
+        assert_eq!(failovers.all, stats);
+        assert_eq!(failovers.by_fault, [("kill-leader".to_owned(), stats)].into());
     }
 
     #[test]
     fn p99_of_a_hundred_samples_is_the_ninety_ninth() {
-        let waits = Waits::of((1..=100).rev().map(|millis| millis * 1_000_000).collect());
-        assert_eq!(waits, Waits { count: 100, p50_ms: 50.0, p99_ms: 99.0, max_ms: 100.0 });
-        assert_eq!(Waits::of(Vec::new()), Waits::default());
+        let stats =
+            FailoverStats::from_nanos((1..=100).rev().map(|millis| millis * 1_000_000).collect());
+        assert_eq!(stats, FailoverStats { count: 100, p50_ms: 50.0, p99_ms: 99.0, max_ms: 100.0 });
+        assert_eq!(FailoverStats::from_nanos(Vec::new()), FailoverStats::default());
     }
 }

@@ -9,7 +9,7 @@ use super::canvas::{
     Area, BASIS_POINTS, DrawResult, draw_axes, draw_distribution, duration_label, percent_label,
     svg, text_style,
 };
-use super::{Waits, palette, replace_control_characters};
+use super::{FailoverStats, palette, replace_control_characters};
 use crate::soak::{Entry, Intensity};
 
 /// The size of a panel in pixels. There is one panel per engine and load, two to a row.
@@ -31,7 +31,7 @@ const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#1d2329}\
 type TimesByFault<'a> = BTreeMap<&'a str, Vec<u64>>;
 
 /// Draws the cumulative distribution of failover times for each fault, with one panel per engine and load.
-pub fn failover_picture(entries: &[Entry]) -> String {
+pub fn failover_chart(entries: &[Entry]) -> String {
     let mut panels: BTreeMap<(&str, Intensity), TimesByFault<'_>> = BTreeMap::new();
     for entry in entries {
         let panel = panels.entry((&entry.engine, entry.intensity)).or_default();
@@ -52,7 +52,7 @@ pub fn failover_picture(entries: &[Entry]) -> String {
         }
         for ((fault, colour), line) in colours.iter().zip(cells(&bottom, LEGEND_LINE_HEIGHT)) {
             let times = panels.values().filter_map(|times| times.get(fault)).flatten().copied();
-            let Waits { count, p50_ms, .. } = Waits::of_millis(times);
+            let FailoverStats { count, p50_ms, .. } = FailoverStats::from_millis(times);
             let text = format!("{fault}: n = {count}, median {p50_ms:.0} ms");
             line.draw(&PathElement::new(
                 [(INDENT, 10), (INDENT + 22, 10)],
@@ -118,31 +118,31 @@ mod tests {
 
     #[test]
     fn failover_chart_plots_the_cumulative_share_by_duration() {
-        let picture = failover_picture(&[entry("segment", &[1_000, 100]), entry("sled", &[10])]);
+        let chart = failover_chart(&[entry("segment", &[1_000, 100]), entry("sled", &[10])]);
         // The plot spans x = 50 to 410 and y = 190 to 30. Half of the failovers took at most 100 ms, which is at a
         // quarter of the axis. All took at most a second.
-        assert!(picture.contains("140,190 140,110 230,110 230,30"), "{picture}");
-        assert!(picture.contains("kill-leader: n = 3, median 100 ms"), "{picture}");
+        assert!(chart.contains("140,190 140,110 230,110 230,30"), "{chart}");
+        assert!(chart.contains("kill-leader: n = 3, median 100 ms"), "{chart}");
         for panel in ["segment, heavy load", "sled, heavy load"] {
-            assert!(picture.contains(panel), "{picture}");
+            assert!(chart.contains(panel), "{chart}");
         }
     }
 
     #[test]
     fn times_outside_the_axis_are_drawn_at_its_ends() {
-        let picture = failover_picture(&[entry("segment", &[0, 3_600_000])]);
+        let picture = failover_chart(&[entry("segment", &[0, 3_600_000])]);
         assert!(picture.contains("50,190 50,110 410,110 410,30"), "{picture}");
     }
 
     #[test]
     fn names_are_escaped_for_xml() {
-        let picture = failover_picture(&[entry("<a>\u{1}", &[])]);
+        let picture = failover_chart(&[entry("<a>\u{1}", &[])]);
         assert!(picture.contains("&lt;a&gt;\u{fffd}, heavy load"), "{picture}");
     }
 
     #[test]
     fn a_soak_test_without_runs_gives_an_empty_picture() {
-        let picture = failover_picture(&[]);
+        let picture = failover_chart(&[]);
         assert!(picture.ends_with("</svg>\n") && !picture.contains("<text"), "{picture}");
     }
 }

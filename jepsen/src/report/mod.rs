@@ -13,8 +13,8 @@ mod timeline;
 
 pub use availability::{Gap, gaps};
 pub use excerpt::Excerpt;
-pub use failover::{Failover, Failovers, Waits, failovers};
-pub use failover_picture::failover_picture;
+pub use failover::{Failover, FailoverStats, Failovers, failovers};
+pub use failover_picture::failover_chart;
 
 use serde::Serialize;
 
@@ -60,16 +60,20 @@ fn replace_control_characters(markup: &str) -> String {
     markup.replace(|c: char| c < ' ' && !matches!(c, '\t' | '\n' | '\r'), "\u{fffd}")
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{FailoverStats as Waits, failover_chart as failover_picture};
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::check::check;
     use crate::history::{Reader, Writer};
-    use crate::model::{Shape, Workload, events, header};
+    use crate::model::{ModelConfig, Workload, events, header};
 
     #[test]
     fn report_page_is_self_contained_and_escapes_external_text() {
-        let shape = Shape {
+        let shape = ModelConfig {
             seed: 1,
             operations: 2_000,
             keys: 3,
@@ -78,9 +82,9 @@ mod tests {
             fault_every: 500,
             replicas: 3,
         };
-        let mut head = header(&shape);
-        head.environment.insert("commit".into(), "<script>alert(1)</script>".into());
-        let mut writer = Writer::begin(Vec::new(), &head).unwrap();
+        let mut run_header = header(&shape);
+        run_header.environment.insert("commit".into(), "<script>alert(1)</script>".into());
+        let mut writer = Writer::begin(Vec::new(), &run_header).unwrap();
         let mut events = events(&shape);
         crate::model::mutation::MUTATIONS[0].apply(&mut events);
         for event in &mut events {
@@ -92,20 +96,20 @@ mod tests {
         let excerpt = Excerpt::read(&summary, Reader::open(history.as_slice()).unwrap()).unwrap();
         let report = Report { index: &index, summary: &summary, excerpt: &excerpt };
         let page = report.html();
-        for wanted in
+        for expected in
             ["invalid", "kill-leader", "missing-acked", "&lt;script&gt;", "<svg", "terms advanced"]
         {
-            assert!(page.contains(wanted), "{wanted}");
+            assert!(page.contains(expected), "{expected}");
         }
-        for foreign in ["<script", "http://", "https://", "@import", "url("] {
-            let own = page.replace("http://www.w3.org/2000/svg", "");
-            assert!(!own.contains(foreign), "{foreign}");
+        for external in ["<script", "http://", "https://", "@import", "url("] {
+            let stripped = page.replace("http://www.w3.org/2000/svg", "");
+            assert!(!stripped.contains(external), "{external}");
         }
-        let told: serde_json::Value = serde_json::from_str(&report.json().unwrap()).unwrap();
-        assert_eq!(told["verdict"], "invalid");
-        let of_kills = &told["failovers"]["by_fault"]["kill-leader"];
-        assert!(of_kills["count"].as_u64() > Some(0), "{of_kills}");
-        let median = format!("{:.0} ms", of_kills["p50_ms"].as_f64().unwrap());
+        let json: serde_json::Value = serde_json::from_str(&report.json().unwrap()).unwrap();
+        assert_eq!(json["verdict"], "invalid");
+        let kill_stats = &json["failovers"]["by_fault"]["kill-leader"];
+        assert!(kill_stats["count"].as_u64() > Some(0), "{kill_stats}");
+        let median = format!("{:.0} ms", kill_stats["p50_ms"].as_f64().unwrap());
         assert!(page.contains(&median), "the page should show the same median: {median}");
         let junit = report.junit();
         assert!(junit.contains(r#"<failure message="missing-acked"#), "{junit}");

@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use serde::Deserialize;
 
 use crate::client::payload;
-use crate::history::{Alien, Key, Replica, TermStart};
+use crate::history::{InvalidRecord, Key, Replica, TermStart};
 
 /// The contents of a replica, and its records that the workload did not write.
-pub type Copy = (Replica, Vec<Alien>);
+pub type DumpedReplica = (Replica, Vec<InvalidRecord>);
 
 /// A line of the dump: either a log's header, or a record of the preceding log.
 #[derive(Deserialize)]
@@ -22,13 +22,18 @@ enum Line {
 
 /// Reads all replicas of the main topic from a node's disk. Each partition is identified by its records, which name the
 /// partition that they were written for.
-pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::Result<Vec<Copy>> {
-    let mut dumping = Command::new(binary)
+pub(super) fn dump(
+    binary: &Path,
+    node: &str,
+    data: &Path,
+    engine: &str,
+) -> io::Result<Vec<DumpedReplica>> {
+    let mut child = Command::new(binary)
         .args(["log", "dump", "--records", "--format", "json", "--engine", engine, "--data"])
         .arg(data)
         .stdout(Stdio::piped())
         .spawn()?;
-    let lines = BufReader::new(dumping.stdout.take().expect("standard output is piped"));
+    let lines = BufReader::new(child.stdout.take().expect("standard output is piped"));
     let mut copies = Vec::new();
     let mut copy = None;
     for line in lines.lines() {
@@ -52,7 +57,7 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
         }
     }
     copies.extend(copy.take().and_then(DumpedLog::finish));
-    let status = dumping.wait()?;
+    let status = child.wait()?;
     if !status.success() {
         return Err(io::Error::other(format!("log dump exited with {status}")));
     }
@@ -68,7 +73,7 @@ struct DumpedLog {
 
 impl DumpedLog {
     /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to another topic.
-    fn finish(self) -> Option<Copy> {
+    fn finish(self) -> Option<DumpedReplica> {
         let Self { mut replica, records } = self;
         replica.key = records.iter().find_map(|(_, text)| key_of(text))?;
         let mut aliens = Vec::new();

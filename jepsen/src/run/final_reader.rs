@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use rand::rngs::ChaCha8Rng;
 
-use super::dump::Copy;
-use crate::client::{Client, Failure, Wanted, payload};
+use super::dump::DumpedReplica;
+use crate::client::{Client, Failure, FetchOptions, payload};
 use crate::cluster::name_of;
-use crate::fault::Trouble;
+use crate::fault::InjectionError;
 use crate::history::{
-    Committed, Detail, Key, Kind, Micro, Operation, Process, ReadMode, Replica, Sent,
+    Committed, Detail, Key, Kind, Micro, Operation, Process, ReadMode, Replica, SentRecord,
 };
 use crate::recorder::Recorder;
-use crate::timeouts::Patience;
-use crate::workload::{dice, with};
+use crate::timeouts::ScaledDeadline;
+use crate::workload::{seeded_rng, with_state};
 
 /// How long a healthy partition may take to accept a write or to serve a page.
-const SERVE_PATIENCE: Duration = Duration::from_secs(30);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of records per page.
 const PAGE_RECORDS: u32 = 5000;
 /// The first process id of the final reader, far above those of the workload's clients.
 const PROCESS_FIRST: u32 = 900_000_000;
 /// The random number stream of the final reader, derived from the run's seed.
-const STREAM: u64 = 2_000_000;
+const RNG_STREAM: u64 = 2_000_000;
 
 /// The client that performs the final writes and reads of a history.
 pub struct FinalReader {
@@ -37,7 +37,7 @@ pub struct FinalReader {
     /// The groups whose committed offsets are read.
     groups: &'static [&'static str],
     keys: Vec<Key>,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     process: u32,
 }
 
@@ -51,8 +51,8 @@ impl FinalReader {
         values: Arc<AtomicU64>,
         recorder: Arc<Recorder>,
     ) -> Self {
-        let (dice, process) = (dice(seed, STREAM), PROCESS_FIRST);
-        Self { recorder, client, source, values, groups, keys, dice, process }
+        let (rng, process) = (seeded_rng(seed, RNG_STREAM), PROCESS_FIRST);
+        Self { recorder, client, source, values, groups, keys, rng, process }
     }
 
     /// Returns a new process id. Each operation uses its own, so that the checker infers no order between them.
@@ -62,23 +62,23 @@ impl FinalReader {
     }
 
     /// Writes one record to every partition, retrying until it is accepted.
-    pub async fn accept_all(&mut self) -> Result<(), Trouble> {
+    pub async fn write_all(&mut self) -> Result<(), InjectionError> {
         for key in self.keys.clone() {
-            self.accept(key).await?;
+            self.write(key).await?;
         }
         Ok(())
     }
 
-    async fn accept(&mut self, key: Key) -> Result<(), Trouble> {
-        let mut patience = Patience::of(SERVE_PATIENCE);
+    async fn write(&mut self, key: Key) -> Result<(), InjectionError> {
+        let mut deadline = ScaledDeadline::after(SERVE_TIMEOUT);
         let nodes = self.client.nodes();
-        let mut turn = nodes.iter().cycle();
-        let accepted = patience.until(async || {
-            let node = *turn.next().ok_or("there are no nodes")?;
+        let mut rotation = nodes.iter().cycle();
+        let accepted = deadline.until(async || {
+            let node = *rotation.next().ok_or("there are no nodes")?;
             let value = self.values.fetch_add(1, Ordering::Relaxed);
-            let text = payload::write(key, value, &mut self.dice);
+            let text = payload::write(key, value, &mut self.rng);
             let sent = |offset| {
-                let sent = Sent { offset, value, crc: Some(payload::crc(&text)) };
+                let sent = SentRecord { offset, value, crc: Some(payload::crc(&text)) };
                 Operation::Send(vec![Micro::Send(key, sent)])
             };
             let process = self.next_process();
@@ -89,93 +89,95 @@ impl FinalReader {
             record(Kind::Invoke, sent(None), detail.clone());
             match self.client.append(node, key, std::slice::from_ref(&text), None).await {
                 Ok(appended) => {
-                    let detail = with(detail, key, &appended.told);
+                    let detail = with_state(detail, key, &appended.told);
                     record(Kind::Ok, sent(appended.offsets.first().copied()), detail);
                     Ok(())
                 }
-                Err(Failure::Info(why)) => {
-                    let detail = Detail { error: Some(why.clone()), ..detail };
+                Err(Failure::Info(reason)) => {
+                    let detail = Detail { error: Some(reason.clone()), ..detail };
                     record(Kind::Info, sent(None), detail);
-                    self.client =
-                        self.client.fresh(self.source).map_err(|error| error.to_string())?;
-                    Err(why)
+                    self.client = self
+                        .client
+                        .with_new_connections(self.source)
+                        .map_err(|error| error.to_string())?;
+                    Err(reason)
                 }
                 Err(other) => {
-                    let why = format!("{other:?}");
-                    let detail = Detail { error: Some(why.clone()), ..detail };
+                    let reason = format!("{other:?}");
+                    let detail = Detail { error: Some(reason.clone()), ..detail };
                     record(Kind::Fail, sent(None), detail);
-                    Err(why)
+                    Err(reason)
                 }
             }
         });
-        accepted.await.map_err(|why| {
-            Trouble::Lasting(format!(
-                "partition {key} accepts no write after all faults healed: {why}"
+        accepted.await.map_err(|reason| {
+            InjectionError::Lasting(format!(
+                "partition {key} accepts no write after all faults healed: {reason}"
             ))
         })
     }
 
     /// Reads every partition and every group's committed offsets through every node.
-    pub async fn read_all(&mut self, round: u32) -> Result<(), Trouble> {
+    pub async fn read_all(&mut self, round: u32) -> Result<(), InjectionError> {
         for node in self.client.nodes() {
             for key in self.keys.clone() {
                 self.read(node, key, round).await?;
             }
             for group in self.groups {
-                self.committed(node, group).await?;
+                self.read_committed(node, group).await?;
             }
         }
         Ok(())
     }
 
     /// Reads a group's committed offsets through one node.
-    async fn committed(&mut self, node: u8, group: &str) -> Result<(), Trouble> {
-        let mut patience = Patience::of(SERVE_PATIENCE);
+    async fn read_committed(&mut self, node: u8, group: &str) -> Result<(), InjectionError> {
+        let mut deadline = ScaledDeadline::after(SERVE_TIMEOUT);
         let process = self.next_process();
         let keys = self.keys.clone();
-        let asked = Committed { group: group.to_owned(), offsets: BTreeMap::new() };
+        let request = Committed { group: group.to_owned(), offsets: BTreeMap::new() };
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        let operation = Operation::Committed(asked.clone());
+        let operation = Operation::Committed(request.clone());
         self.recorder.record(process, Kind::Invoke, operation, detail.clone());
-        let told = patience.until(async || {
-            let told = self.client.committed(node, group, &keys).await;
-            told.map_err(Failure::into_words)
+        let response = deadline.until(async || {
+            let response = self.client.committed(node, group, &keys).await;
+            response.map_err(Failure::into_message)
         });
-        let offsets = told.await.map_err(|why| {
-            Trouble::Lasting(format!(
-                "the offsets of {group} cannot be read through n{node}: {why}"
+        let offsets = response.await.map_err(|reason| {
+            InjectionError::Lasting(format!(
+                "the offsets of {group} cannot be read through n{node}: {reason}"
             ))
         })?;
-        let operation = Operation::Committed(Committed { offsets, ..asked });
+        let operation = Operation::Committed(Committed { offsets, ..request });
         self.recorder.record(process, Kind::Ok, operation, detail);
         Ok(())
     }
 
     /// Reads an entire partition through one node.
-    async fn read(&mut self, node: u8, key: Key, round: u32) -> Result<(), Trouble> {
-        let mut patience = Patience::of(SERVE_PATIENCE);
+    async fn read(&mut self, node: u8, key: Key, round: u32) -> Result<(), InjectionError> {
+        let mut deadline = ScaledDeadline::after(SERVE_TIMEOUT);
         let process = self.next_process();
         let mut from = 0;
         loop {
             let name = name_of(node);
-            let asked = Replica { node: name.clone(), key, round, ..Replica::default() };
+            let request = Replica { node: name.clone(), key, round, ..Replica::default() };
             let detail = Detail { node: Some(name), ..Detail::default() };
-            let operation = Operation::FinalRead(asked.clone());
+            let operation = Operation::FinalRead(request.clone());
             self.recorder.record(process, Kind::Invoke, operation, detail.clone());
-            let page = patience.until(async || {
-                let wanted = Wanted {
+            let page = deadline.until(async || {
+                let options = FetchOptions {
                     from,
                     records_max: PAGE_RECORDS,
                     wait: Duration::ZERO,
                     mode: ReadMode::Linearizable,
                 };
-                match self.client.fetch(node, key, wanted).await {
+                match self.client.fetch(node, key, options).await {
                     Ok(page) => Ok(Ok(page)),
                     // Retention has advanced the log start offset.
                     Err(Failure::OutOfRange { log_start: Some(start), .. }) if start > from => {
                         Ok(Err(start))
                     }
-                    Err(why) => Err(format!("{why:?}")),
+                    Err(reason) => Err(format!("{reason:?}")),
                 }
             });
             let page = match page.await {
@@ -184,15 +186,16 @@ impl FinalReader {
                     from = start;
                     continue;
                 }
-                Err(why) => {
-                    let why = format!("partition {key} cannot be read through n{node}: {why}");
-                    let detail = Detail { error: Some(why.clone()), ..detail };
-                    let operation = Operation::FinalRead(asked);
+                Err(reason) => {
+                    let reason =
+                        format!("partition {key} cannot be read through n{node}: {reason}");
+                    let detail = Detail { error: Some(reason.clone()), ..detail };
+                    let operation = Operation::FinalRead(request);
                     self.recorder.record(process, Kind::Fail, operation, detail);
-                    return Err(Trouble::Lasting(why));
+                    return Err(InjectionError::Lasting(reason));
                 }
             };
-            let mut detail = with(detail, key, &page.told);
+            let mut detail = with_state(detail, key, &page.told);
             let mut records = Vec::with_capacity(page.records.len());
             for (offset, text) in &page.records {
                 match payload::read(key, *offset, text) {
@@ -207,7 +210,7 @@ impl FinalReader {
                 high_watermark: end,
                 records,
                 complete,
-                ..asked
+                ..request
             };
             self.recorder.record(process, Kind::Ok, Operation::FinalRead(replica), detail);
             if complete {
@@ -218,14 +221,23 @@ impl FinalReader {
     }
 
     /// Records the replicas that were read from a node's disk in the history.
-    pub fn record_dumps(&mut self, id: u8, copies: Vec<Copy>) {
+    pub fn record_dumps(&mut self, id: u8, copies: Vec<DumpedReplica>) {
         for (replica, aliens) in copies {
             let detail = Detail { node: Some(name_of(id)), aliens, ..Detail::default() };
             let process = self.next_process();
-            let asked = Replica { node: name_of(id), key: replica.key, ..Replica::default() };
-            let asked = Operation::ReplicaDump(asked);
-            self.recorder.record(process, Kind::Invoke, asked, Detail::default());
+            let request = Replica { node: name_of(id), key: replica.key, ..Replica::default() };
+            let request = Operation::ReplicaDump(request);
+            self.recorder.record(process, Kind::Invoke, request, Detail::default());
             self.recorder.record(process, Kind::Ok, Operation::ReplicaDump(replica), detail);
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl FinalReader {
+    #[deprecated(note = "renamed to `write_all`")]
+    pub async fn accept_all(&mut self) -> Result<(), InjectionError> {
+        self.write_all().await
     }
 }

@@ -32,41 +32,41 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::interval;
 
-pub use dump::Copy;
+pub use dump::DumpedReplica;
 pub use final_reader::FinalReader;
 pub use profile::Profile;
 pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
 
-pub(crate) use executor::strike;
-pub(crate) use progress::say;
+pub(crate) use executor::inject;
+pub(crate) use progress::print_progress;
 
 use crate::client::{Client, Failure};
-use crate::cluster::{Cluster, Product};
+use crate::cluster::{Cluster, ServerUnderTest};
 use crate::environment::{Environment, Host, Janitor, Kind, Plan};
-use crate::fault::{self, Budget, FaultContext, Trouble};
+use crate::fault::{self, Budget, FaultContext, InjectionError};
 use crate::history::{Header, Key};
-use crate::index::Act;
+use crate::index::OpKind;
 use crate::recorder::{Recorder, Tally};
-use crate::timeouts::Patience;
-use crate::workload::{Load, Rules, Workload};
+use crate::timeouts::ScaledDeadline;
+use crate::workload::{Load, LoadConfig, Workload};
 use executor::FaultExecutor;
-use final_phase::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
-use progress::{PULSE, pulse};
+use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
+use progress::{STATUS_INTERVAL, print_status};
 
 /// The topic that the workload uses.
 const TOPIC: &str = "jepsen";
 /// The timeout for bootstrapping the cluster.
-const FOUND_PATIENCE: Duration = Duration::from_mins(1);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_mins(1);
 /// The broker-side timeout of each request, which is twice the duration of an election. A client that waited longer
 /// would observe nothing in the meantime.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of a node's volume. The image is sparse, so it only uses the space that is written.
 const VOLUME_BYTES: u64 = 1 << 30;
 /// The default server flags: small segments, to exercise segment rolls and file recycling.
-const USUAL: &[&str] = &["--segment-bytes", "1048576"];
+const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576"];
 /// The server flags for compaction: minimal segments and frequent checks, because only sealed segments are compacted.
-const COMPACTED: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
+const COMPACTION_FLAGS: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
@@ -109,7 +109,7 @@ pub struct Settings {
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Ended {
+pub struct RunOutcome {
     /// The path of the history file.
     pub history: PathBuf,
     /// The outcomes of the send operations.
@@ -119,8 +119,8 @@ pub struct Ended {
 }
 
 /// Executes a run, and returns after all its resources are released.
-pub fn run(settings: &Settings) -> io::Result<Ended> {
-    in_environment(settings, async |environment| play(settings, environment).await)
+pub fn run(settings: &Settings) -> io::Result<RunOutcome> {
+    in_environment(settings, async |environment| run_in(settings, environment).await)
 }
 
 /// Builds the environment of `settings`, runs `work` in it, and cleans it up.
@@ -139,67 +139,67 @@ pub(crate) fn in_environment<T>(
         volume_bytes: VOLUME_BYTES,
         seed: settings.seed,
     };
-    let ended = Environment::build(&plan, Arc::clone(&janitor)).and_then(|environment| {
+    let result = Environment::build(&plan, Arc::clone(&janitor)).and_then(|environment| {
         let runtime = environment.runtime()?;
-        let ended = runtime.block_on(Box::pin(work(environment)));
+        let result = runtime.block_on(Box::pin(work(environment)));
         runtime.shutdown_timeout(Duration::from_secs(5));
-        ended
+        result
     });
     // Clean up regardless of the outcome. A failed cleanup fails the run.
     janitor.finish()?;
-    ended
+    result
 }
 
-async fn play(settings: &Settings, mut environment: Environment) -> io::Result<Ended> {
+async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result<RunOutcome> {
     let _listeners = environment.open_listeners()?;
     let source = environment.source(Host::Clients);
-    let cluster = Arc::new(Cluster::prepare(&mut environment, product(settings))?);
-    cluster.found(FOUND_PATIENCE).await?;
+    let cluster = Arc::new(Cluster::prepare(&mut environment, server_under_test(settings))?);
+    cluster.bootstrap(BOOTSTRAP_TIMEOUT).await?;
 
     let history = settings.dir.join("history.ndjson");
     let recorder = Arc::new(Recorder::begin(&history, &header(settings, &environment, &cluster))?);
     let addresses = cluster.nodes.iter().map(|node| (node.site.id, node.site.http)).collect();
     let security = cluster.security.clone();
-    let client = Client::secured(addresses, TOPIC, source, REQUEST_PATIENCE, security)?
+    let client = Client::secured(addresses, TOPIC, source, REQUEST_TIMEOUT, security)?
         .with_keys(settings.workload.record_keys());
     let kafka = cluster.nodes.iter().map(|node| (node.site.id, node.site.kafka)).collect();
     if settings.workload == Workload::Compacted {
-        compact(&client).await?;
+        enable_compaction(&client).await?;
     }
     let keys: Vec<Key> = cluster.keys().collect();
-    let rules = Rules {
+    let config = LoadConfig {
         workload: settings.workload,
         clients: settings.clients,
         rate: settings.rate,
         seed: settings.seed,
     };
     let kafka = client.clone().with_kafka(kafka);
-    let load = Load::start(rules, (&client, &kafka), source, &keys, &recorder)?;
-    let mut watching = JoinSet::new();
-    watching.spawn(observer::observe(Arc::clone(&cluster), Arc::clone(&recorder)));
-    watching.spawn(pulses(Arc::clone(&recorder)));
+    let load = Load::start(config, (&client, &kafka), source, &keys, &recorder)?;
+    let mut monitors = JoinSet::new();
+    monitors.spawn(observer::observe(Arc::clone(&cluster), Arc::clone(&recorder)));
+    monitors.spawn(print_status_periodically(Arc::clone(&recorder)));
 
-    let arena = Arc::new(FaultContext {
+    let context = Arc::new(FaultContext {
         cluster: Arc::clone(&cluster),
         recorder: Arc::clone(&recorder),
-        budget: Budget::of(cluster.minority()),
+        budget: Budget::new(cluster.minority()),
         dir: settings.dir.clone(),
     });
-    let harm = Box::pin(async {
-        let lasting = FaultExecutor::new(settings, arena).carry_out().await?;
-        if lasting.is_empty() {
-            goals::until_reached(settings.workload, &recorder, &client, &keys).await;
+    let faults = Box::pin(async {
+        let failures = FaultExecutor::new(settings, context).run().await?;
+        if failures.is_empty() {
+            goals::wait_reached(settings.workload, &recorder, &client, &keys).await;
         }
-        io::Result::Ok(lasting)
+        io::Result::Ok(failures)
     });
     let interrupted = async { tokio::signal::ctrl_c().await };
-    let mut lasting = tokio::select! {
-        lasting = harm => lasting?,
+    let mut failures = tokio::select! {
+        failures = faults => failures?,
         _ = interrupted => return Err(io::Error::new(io::ErrorKind::Interrupted, "interrupted")),
     };
     let values = load.stop().await;
-    let client = (client.fresh(source)?, source);
-    let recording = Arc::clone(&recorder);
+    let client = (client.with_new_connections(source)?, source);
+    let final_recorder = Arc::clone(&recorder);
     let final_phase = FinalPhase {
         cluster: Arc::clone(&cluster),
         reader: FinalReader::new(
@@ -207,26 +207,30 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
             client,
             (keys, settings.workload.groups()),
             values,
-            recording,
+            final_recorder,
         ),
-        patience: if lasting.is_empty() { HEAL_PATIENCE } else { BROKEN_PATIENCE },
+        timeout: if failures.is_empty() { HEAL_TIMEOUT } else { DEGRADED_HEAL_TIMEOUT },
     };
-    match final_phase.play().await {
+    match final_phase.run().await {
         Ok(()) => {}
-        Err(Trouble::Harness(error)) => return Err(error),
-        Err(other) => lasting.push(other.to_string()),
+        Err(InjectionError::Harness(error)) => return Err(error),
+        Err(other) => failures.push(other.to_string()),
     }
-    drop(watching);
+    drop(monitors);
     recorder.finish()?;
-    Ok(Ended { history, tally: recorder.tally(Act::Send), lasting })
+    Ok(RunOutcome { history, tally: recorder.tally(OpKind::Send), lasting: failures })
 }
 
-pub(crate) fn product(settings: &Settings) -> Product {
-    Product {
+pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
+    ServerUnderTest {
         binary: settings.binary.clone(),
         engine: settings.engine.clone(),
         flags: if settings.flags.is_empty() {
-            let flags = if settings.workload == Workload::Compacted { COMPACTED } else { USUAL };
+            let flags = if settings.workload == Workload::Compacted {
+                COMPACTION_FLAGS
+            } else {
+                DEFAULT_FLAGS
+            };
             flags.iter().map(|flag| (*flag).to_owned()).collect()
         } else {
             settings.flags.clone()
@@ -239,15 +243,15 @@ pub(crate) fn product(settings: &Settings) -> Product {
 }
 
 /// Enables compaction on the topic, before any record is written.
-async fn compact(client: &Client) -> io::Result<()> {
+async fn enable_compaction(client: &Client) -> io::Result<()> {
     let mut nodes = client.nodes().into_iter().cycle();
-    let mut patience = Patience::of(FOUND_PATIENCE);
-    let set = patience.until(async || {
+    let mut deadline = ScaledDeadline::after(BOOTSTRAP_TIMEOUT);
+    let result = deadline.until(async || {
         let node = nodes.next().ok_or("there are no nodes")?;
-        let set = client.set(node, "cleanup.policy", "compact").await;
-        set.map_err(Failure::into_words)
+        let result = client.set(node, "cleanup.policy", "compact").await;
+        result.map_err(Failure::into_message)
     });
-    set.await.map_err(|why| io::Error::other(format!("cannot enable compaction: {why}")))
+    result.await.map_err(|reason| io::Error::other(format!("cannot enable compaction: {reason}")))
 }
 
 pub(crate) fn header(settings: &Settings, environment: &Environment, cluster: &Cluster) -> Header {
@@ -260,10 +264,14 @@ pub(crate) fn header(settings: &Settings, environment: &Environment, cluster: &C
     header
 }
 
-async fn pulses(recorder: Arc<Recorder>) {
-    let mut beat = interval(PULSE);
+async fn print_status_periodically(recorder: Arc<Recorder>) {
+    let mut ticker = interval(STATUS_INTERVAL);
     loop {
-        beat.tick().await;
-        pulse(&recorder);
+        ticker.tick().await;
+        print_status(&recorder);
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{DumpedReplica as Copy, RunOutcome as Ended};

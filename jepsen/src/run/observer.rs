@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, name_of};
-use crate::environment::{Host, Life};
+use crate::environment::{Host, ProcessState};
 use crate::history::{Detail, Key, Kind, Leadership, NodeState, Operation, Process, State};
 use crate::recorder::Recorder;
 
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Observes the cluster until the future is dropped.
 pub(super) async fn observe(cluster: Arc<Cluster>, recorder: Arc<Recorder>) {
@@ -21,30 +21,30 @@ pub(super) async fn observe(cluster: Arc<Cluster>, recorder: Arc<Recorder>) {
     loop {
         let mut changed = State::default();
         for id in cluster.ids() {
-            let (name, now) = (name_of(id), state(&cluster, id).await);
-            if nodes.insert(name.clone(), now) != Some(now) {
-                changed.nodes.insert(name, now);
+            let (name, current) = (name_of(id), node_state(&cluster, id).await);
+            if nodes.insert(name.clone(), current) != Some(current) {
+                changed.nodes.insert(name, current);
             }
         }
-        for (key, now) in cluster.leaders().await {
-            if leaders.get(&key) != Some(&now) {
-                leaders.insert(key, now.clone());
-                changed.leaders.insert(key, now);
+        for (key, current) in cluster.leaders().await {
+            if leaders.get(&key) != Some(&current) {
+                leaders.insert(key, current.clone());
+                changed.leaders.insert(key, current);
             }
         }
         if changed != State::default() {
             let operation = Operation::State(changed);
             recorder.record(Process::Observer, Kind::Info, operation, Detail::default());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn state(cluster: &Cluster, id: u8) -> NodeState {
-    match cluster.life(id).await {
-        Life::None | Life::Ended(_) => NodeState::Down,
-        Life::Paused => NodeState::Paused,
-        Life::Runs if cluster.links.touched(Host::Node(id)) => NodeState::Cut,
-        Life::Runs => NodeState::Up,
+async fn node_state(cluster: &Cluster, id: u8) -> NodeState {
+    match cluster.process_state(id).await {
+        ProcessState::None | ProcessState::Ended(_) => NodeState::Down,
+        ProcessState::Paused => NodeState::Paused,
+        ProcessState::Runs if cluster.links.is_affected(Host::Node(id)) => NodeState::Cut,
+        ProcessState::Runs => NodeState::Up,
     }
 }

@@ -23,7 +23,7 @@ impl Profile {
     }
 
     /// Returns the faults that the profile requires, in no particular order.
-    pub const fn demands(self) -> &'static [Kind] {
+    pub const fn required_faults(self) -> &'static [Kind] {
         match self {
             Self::Ci => &[
                 Kind::KillLeader,
@@ -40,5 +40,14 @@ impl Profile {
             ],
             Self::Nightly => Kind::ALL,
         }
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Profile {
+    #[deprecated(note = "renamed to `required_faults`")]
+    pub const fn demands(self) -> &'static [Kind] {
+        self.required_faults()
     }
 }

@@ -4,21 +4,24 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::index::Act;
+use crate::index::OpKind;
 use crate::recorder::Recorder;
 
 /// The interval between status lines.
-pub(super) const PULSE: Duration = Duration::from_secs(10);
+pub(super) const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints a timestamped line to standard error, ignoring write errors.
-pub(crate) fn say(recorder: &Recorder, line: impl Display) {
+pub(crate) fn print_progress(recorder: &Recorder, line: impl Display) {
     let seconds = recorder.elapsed().as_secs();
     drop(writeln!(io::stderr(), "[{seconds:>5}s] {line}"));
 }
 
 /// Prints the outcomes of the send operations so far.
-pub(super) fn pulse(recorder: &Recorder) {
-    let tally = recorder.tally(Act::Send);
+pub(super) fn print_status(recorder: &Recorder) {
+    let tally = recorder.tally(OpKind::Send);
     let (ok, fail, unknown) = (tally.ok, tally.fail, tally.unknown);
-    say(recorder, format_args!("sends: {ok} ok, {fail} not appended, {unknown} unknown"));
+    print_progress(
+        recorder,
+        format_args!("sends: {ok} ok, {fail} not appended, {unknown} unknown"),
+    );
 }

@@ -1,6 +1,6 @@
 //! Scenarios: fixed fault schedules of a kind that has broken other systems.
 
-use super::schedule::{Planned, Schedule};
+use super::schedule::{PlannedFault, Schedule};
 use crate::fault::Kind;
 
 /// A fixed fault schedule.
@@ -11,7 +11,7 @@ pub struct Scenario {
     /// A one-sentence description.
     pub about: &'static str,
     /// The start time, kind and duration of each fault. Times are in milliseconds.
-    acts: &'static [(u64, Kind, u64)],
+    faults: &'static [(u64, Kind, u64)],
 }
 
 /// All available scenarios.
@@ -19,7 +19,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rotated-quorum",
         about: "pause A; B and C acknowledge; cut C's power; resume A, pause B (NATS #7567)",
-        acts: &[
+        faults: &[
             (3_000, Kind::RotatedQuorum, 3_000),
             (4_000, Kind::RotatedQuorum, 3_000),
             (5_000, Kind::RotatedQuorum, 3_000),
@@ -28,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "isolated-leader",
         about: "isolate a leader from its followers while clients write to it, then heal",
-        acts: &[
+        faults: &[
             (3_000, Kind::IsolateLeader, 2_000),
             (4_000, Kind::IsolateLeader, 300),
             (5_000, Kind::ResponseCut, 2_000),
@@ -38,7 +38,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "replaced-tail",
         about: "isolate a leader, heal, cut its power while its successor's records replace its own",
-        acts: &[
+        faults: &[
             (3_000, Kind::PowerWhileReplaced, 500),
             (4_000, Kind::PowerWhileReplaced, 500),
             (5_000, Kind::PowerWhileReplaced, 500),
@@ -47,17 +47,17 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "wiped-node",
         about: "a node restarts with an empty disk under its old id, and must be rejected",
-        acts: &[(3_000, Kind::Wipe, 1_000)],
+        faults: &[(3_000, Kind::Wipe, 1_000)],
     },
     Scenario {
         name: "fsync-error",
         about: "a leader's fsync fails, then its power is cut",
-        acts: &[(3_000, Kind::PowerAfterError, 2_000), (4_000, Kind::PowerAfterError, 200)],
+        faults: &[(3_000, Kind::PowerAfterError, 2_000), (4_000, Kind::PowerAfterError, 200)],
     },
     Scenario {
         name: "rolling-restart",
         about: "every node shuts down gracefully and restarts, one at a time",
-        acts: &[(3_000, Kind::RollingRestart, 0), (4_000, Kind::RollingRestart, 0)],
+        faults: &[(3_000, Kind::RollingRestart, 0), (4_000, Kind::RollingRestart, 0)],
     },
 ];
 
@@ -73,12 +73,12 @@ impl Scenario {
 
     /// Returns the scenario's schedule. The seed determines only the targets of the faults.
     pub fn schedule(&self, seed: u64) -> Schedule {
-        let strikes = (0..).zip(self.acts).map(|(place, (at_ms, kind, hold_ms))| Planned {
+        let planned = (0..).zip(self.faults).map(|(index, (at_ms, kind, hold_ms))| PlannedFault {
             at_ms: *at_ms,
             kind: *kind,
             hold_ms: *hold_ms,
-            seed: seed.wrapping_add(place),
+            seed: seed.wrapping_add(index),
         });
-        Schedule { strikes: strikes.collect(), one_by_one: true }
+        Schedule { strikes: planned.collect(), one_by_one: true }
     }
 }

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Profile;
 use crate::fault::Kind;
-use crate::workload::dice;
+use crate::workload::seeded_rng;
 
 /// The random number stream of the schedule, derived from the run's seed.
-const STREAM: u64 = 1_000_000;
+const RNG_STREAM: u64 = 1_000_000;
 /// The mean time between faults over all classes. It is divided by the number of nodes that may be faulty at once.
 const GAP_MEAN: Duration = Duration::from_secs(6);
 /// The range of fault durations.
@@ -30,7 +30,7 @@ const MARGIN: Duration = Duration::from_secs(3);
 
 /// A scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Planned {
+pub struct PlannedFault {
     /// The start time, in milliseconds since the load began.
     pub at_ms: u64,
     /// The kind of fault.
@@ -46,61 +46,65 @@ pub struct Planned {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// The faults, ordered by start time.
-    pub strikes: Vec<Planned>,
+    pub strikes: Vec<PlannedFault>,
     /// Whether each fault waits for the previous one to end.
     pub one_by_one: bool,
 }
 
 impl Schedule {
     /// Schedules the profile's supported faults in random order, one at a time, spread over `time`.
-    pub fn of_profile(profile: Profile, seed: u64, time: Duration, possible: &[Kind]) -> Self {
-        let mut dice = dice(seed, STREAM);
-        let mut kinds: Vec<Kind> =
-            profile.demands().iter().copied().filter(|kind| possible.contains(kind)).collect();
-        kinds.shuffle(&mut dice);
+    pub fn for_profile(profile: Profile, seed: u64, time: Duration, supported: &[Kind]) -> Self {
+        let mut rng = seeded_rng(seed, RNG_STREAM);
+        let mut kinds: Vec<Kind> = profile
+            .required_faults()
+            .iter()
+            .copied()
+            .filter(|kind| supported.contains(kind))
+            .collect();
+        kinds.shuffle(&mut rng);
         let gap = time.saturating_sub(MARGIN) / u32::try_from(kinds.len().max(1)).unwrap_or(1);
-        let strikes = (0..).zip(kinds).map(|(place, kind)| {
-            let at = MARGIN + gap * place;
-            Planned::draw(at, kind, &mut dice)
+        let faults = (0..).zip(kinds).map(|(index, kind)| {
+            let at = MARGIN + gap * index;
+            PlannedFault::random(at, kind, &mut rng)
         });
-        Self { strikes: strikes.collect(), one_by_one: true }
+        Self { strikes: faults.collect(), one_by_one: true }
     }
 
     /// Schedules random faults. Each class recurs at exponentially distributed intervals, and faults may overlap.
     pub fn random(seed: u64, time: Duration, kinds: &[Kind], minority: u32) -> Self {
-        let mut dice = dice(seed, STREAM);
+        let mut rng = seeded_rng(seed, RNG_STREAM);
         let mut classes: Vec<&str> = kinds.iter().map(|kind| kind.class()).collect();
         classes.sort_unstable();
         classes.dedup();
-        let mut strikes = Vec::new();
+        let mut faults = Vec::new();
         let mean = GAP_MEAN * u32::try_from(classes.len()).unwrap_or(1) / minority.max(1);
         for class in classes {
-            let of_class: Vec<Kind> =
+            let in_class: Vec<Kind> =
                 kinds.iter().copied().filter(|kind| kind.class() == class).collect();
-            let mut at = MARGIN + exponential(mean / 2, &mut dice);
+            let mut at = MARGIN + exponential(mean / 2, &mut rng);
             while at + MARGIN < time {
-                if let Some(kind) = of_class.choose(&mut dice) {
-                    strikes.push(Planned::draw(at, *kind, &mut dice));
+                if let Some(kind) = in_class.choose(&mut rng) {
+                    faults.push(PlannedFault::random(at, *kind, &mut rng));
                 }
-                at += exponential(mean, &mut dice);
+                at += exponential(mean, &mut rng);
             }
         }
-        strikes.sort_by_key(|strike| strike.at_ms);
-        Self { strikes, one_by_one: false }
+        faults.sort_by_key(|fault| fault.at_ms);
+        Self { strikes: faults, one_by_one: false }
     }
 
     /// Schedules `kinds` in the given order, each starting as soon as the previous one ends.
-    pub fn in_a_row(kinds: &[Kind], dice: &mut ChaCha8Rng) -> Self {
-        let strike = |kind: &Kind| Planned {
-            hold_ms: dice.random_range(SHORT_HOLD_MS),
-            ..Planned::draw(MARGIN, *kind, dice)
+    pub fn back_to_back(kinds: &[Kind], rng: &mut ChaCha8Rng) -> Self {
+        let plan = |kind: &Kind| PlannedFault {
+            hold_ms: rng.random_range(SHORT_HOLD_MS),
+            ..PlannedFault::random(MARGIN, *kind, rng)
         };
-        Self { strikes: kinds.iter().map(strike).collect(), one_by_one: true }
+        Self { strikes: kinds.iter().map(plan).collect(), one_by_one: true }
     }
 
     /// Returns the distinct kinds of fault in the schedule.
     pub fn kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> = self.strikes.iter().map(|strike| strike.kind).collect();
+        let mut kinds: Vec<Kind> = self.strikes.iter().map(|fault| fault.kind).collect();
         kinds.sort_unstable();
         kinds.dedup();
         kinds
@@ -119,18 +123,32 @@ impl Schedule {
     }
 }
 
-impl Planned {
-    /// Schedules a fault of `kind` at time `at`, with a random duration and seed.
-    pub(super) fn draw(at: Duration, kind: Kind, dice: &mut ChaCha8Rng) -> Self {
-        let hold_ms = dice.random_range(HOLD_MS);
-        let at_ms = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
-        Self { at_ms, kind, hold_ms, seed: dice.random() }
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Schedule {
+    #[deprecated(note = "renamed to `for_profile`")]
+    pub fn of_profile(profile: Profile, seed: u64, time: Duration, supported: &[Kind]) -> Self {
+        Self::for_profile(profile, seed, time, supported)
+    }
+
+    #[deprecated(note = "renamed to `back_to_back`")]
+    pub fn in_a_row(kinds: &[Kind], rng: &mut ChaCha8Rng) -> Self {
+        Self::back_to_back(kinds, rng)
     }
 }
 
-fn exponential(mean: Duration, dice: &mut ChaCha8Rng) -> Duration {
-    let share: f64 = dice.random_range(f64::EPSILON..1.0);
-    mean.mul_f64(-share.ln())
+impl PlannedFault {
+    /// Schedules a fault of `kind` at time `at`, with a random duration and seed.
+    pub(super) fn random(at: Duration, kind: Kind, rng: &mut ChaCha8Rng) -> Self {
+        let hold_ms = rng.random_range(HOLD_MS);
+        let at_ms = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
+        Self { at_ms, kind, hold_ms, seed: rng.random() }
+    }
+}
+
+fn exponential(mean: Duration, rng: &mut ChaCha8Rng) -> Duration {
+    let uniform: f64 = rng.random_range(f64::EPSILON..1.0);
+    mean.mul_f64(-uniform.ln())
 }
 
 mod by_name {
@@ -138,14 +156,20 @@ mod by_name {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-    pub(super) fn serialize<S: Serializer>(kind: &Kind, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(kind.name())
+    pub(super) fn serialize<S: Serializer>(kind: &Kind, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(kind.name())
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Kind, D::Error> {
-        Kind::from_str(&String::deserialize(from)?).map_err(D::Error::custom)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Kind, D::Error> {
+        Kind::from_str(&String::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::PlannedFault as Planned;
 
 #[cfg(test)]
 mod tests {
@@ -155,20 +179,20 @@ mod tests {
 
     #[test]
     fn schedule_is_determined_by_the_seed_and_differs_between_seeds() {
-        let of = |seed| Schedule::random(seed, TIME, Kind::ALL, 1);
-        assert_eq!(of(1), of(1));
-        assert_ne!(of(1), of(2));
-        assert!(of(1).strikes.len() > 10);
-        let last = of(1).strikes.last().unwrap().at_ms;
+        let schedule = |seed| Schedule::random(seed, TIME, Kind::ALL, 1);
+        assert_eq!(schedule(1), schedule(1));
+        assert_ne!(schedule(1), schedule(2));
+        assert!(schedule(1).strikes.len() > 10);
+        let last = schedule(1).strikes.last().unwrap().at_ms;
         assert!(last < 120_000, "{last}");
     }
 
     #[test]
     fn profile_schedule_contains_all_required_faults() {
-        let schedule = Schedule::of_profile(Profile::Ci, 3, TIME, Kind::ALL);
-        let kills = schedule.strikes.iter().filter(|strike| strike.kind == Kind::KillLeader);
+        let schedule = Schedule::for_profile(Profile::Ci, 3, TIME, Kind::ALL);
+        let kills = schedule.strikes.iter().filter(|fault| fault.kind == Kind::KillLeader);
         assert_eq!(kills.count(), 4);
-        assert_eq!(schedule.strikes.len(), Profile::Ci.demands().len());
+        assert_eq!(schedule.strikes.len(), Profile::Ci.required_faults().len());
     }
 
     #[test]

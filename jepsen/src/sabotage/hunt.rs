@@ -5,7 +5,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::trial::{LOAD, Sign, Trial, VARIABLE};
+use super::trial::{LOAD_SECONDS, Symptom, Trial, VARIABLE};
 use crate::check::{Summary, Verdict, check};
 use crate::environment::Kind;
 use crate::fault;
@@ -21,7 +21,7 @@ const RATE: u32 = 250;
 
 /// The settings shared by all trials.
 #[derive(Clone, Debug)]
-pub struct Ground {
+pub struct TrialSetup {
     /// The kind of environment.
     pub environment: Kind,
     /// The faults that the environment supports.
@@ -40,7 +40,7 @@ pub struct Ground {
 
 /// A search for one planted bug, or a control run.
 #[derive(Clone, Copy, Debug)]
-pub enum Hunt<'a> {
+pub enum BugSearch<'a> {
     /// A search for the bug of a trial.
     Bug(&'a Trial),
     /// A control run: all faults from the trials of a workload, with no bug enabled.
@@ -49,7 +49,7 @@ pub enum Hunt<'a> {
 
 /// The result of a search for a bug, or of a control run.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Catch {
+pub struct SearchResult {
     /// The name of the bug or of the control run.
     pub name: String,
     /// Whether the result is as expected: the bug showed an expected symptom, or the control run was valid.
@@ -69,13 +69,13 @@ pub struct Catch {
 }
 
 /// The checker's result for one run.
-struct Finding {
+struct RunFindings {
     verdict: Verdict,
-    signs: Vec<(Sign, String)>,
+    symptoms: Vec<(Symptom, String)>,
     reasons: Vec<String>,
 }
 
-impl Hunt<'_> {
+impl BugSearch<'_> {
     /// Returns the name of the bug or of the control run.
     pub fn name(&self) -> String {
         match self {
@@ -92,10 +92,10 @@ impl Hunt<'_> {
     }
 
     /// Executes runs until the result is as expected or `time` has elapsed. A run in progress is completed.
-    pub fn go(&self, ground: &Ground, time: Duration) -> Catch {
-        let began = Instant::now();
+    pub fn search(&self, setup: &TrialSetup, time: Duration) -> SearchResult {
+        let started = Instant::now();
         let kinds = self.schedule(0).kinds();
-        let mut last = Catch {
+        let mut last = SearchResult {
             name: self.name(),
             good: false,
             faults: kinds.iter().map(|kind| kind.name()).collect(),
@@ -103,19 +103,19 @@ impl Hunt<'_> {
             words: String::new(),
             runs: 0,
             seconds: 0.0,
-            seed: ground.seed,
+            seed: setup.seed,
         };
-        if let Some(lacking) = kinds.iter().find(|kind| !ground.possible.contains(kind)) {
-            last.words = format!("{lacking} is not supported in this environment");
+        if let Some(unsupported) = kinds.iter().find(|kind| !setup.possible.contains(kind)) {
+            last.words = format!("{unsupported} is not supported in this environment");
             return last;
         }
         loop {
             last.runs += 1;
-            let found = self.run(ground, last.seed);
-            last.seconds = began.elapsed().as_secs_f64();
-            self.note(found, &mut last);
+            let findings = self.run(setup, last.seed);
+            last.seconds = started.elapsed().as_secs_f64();
+            self.record(findings, &mut last);
             // A control run is never retried: a correct server must pass the first time.
-            let is_over = began.elapsed() >= time || matches!(self, Self::Control(..));
+            let is_over = started.elapsed() >= time || matches!(self, Self::Control(..));
             if last.good || is_over {
                 return last;
             }
@@ -123,72 +123,81 @@ impl Hunt<'_> {
         }
     }
 
-    fn note(&self, found: io::Result<Finding>, last: &mut Catch) {
-        let found = match found {
-            Ok(found) => found,
+    fn record(&self, findings: io::Result<RunFindings>, last: &mut SearchResult) {
+        let findings = match findings {
+            Ok(findings) => findings,
             Err(error) => {
                 last.words = format!("the harness failed: {error}");
                 return;
             }
         };
-        let mut signs = found.signs;
+        let mut symptoms = findings.symptoms;
         last.good = match self {
             Self::Bug(trial) => {
-                signs.sort_by_key(|(sign, _)| !trial.signs.contains(sign));
-                signs.first().is_some_and(|(sign, _)| trial.signs.contains(sign))
+                symptoms.sort_by_key(|(symptom, _)| !trial.signs.contains(symptom));
+                symptoms.first().is_some_and(|(symptom, _)| trial.signs.contains(symptom))
             }
-            Self::Control(..) => signs.is_empty() && found.verdict == Verdict::Valid,
+            Self::Control(..) => symptoms.is_empty() && findings.verdict == Verdict::Valid,
         };
-        last.signs = signs.iter().map(|(sign, _)| sign.to_string()).collect();
-        last.words = match signs.into_iter().next() {
-            Some((_, words)) => words,
-            None => format!("{}: {}", found.verdict, found.reasons.join("; ")),
+        last.signs = symptoms.iter().map(|(symptom, _)| symptom.to_string()).collect();
+        last.words = match symptoms.into_iter().next() {
+            Some((_, description)) => description,
+            None => format!("{}: {}", findings.verdict, findings.reasons.join("; ")),
         };
     }
 
-    fn run(&self, ground: &Ground, seed: u64) -> io::Result<Finding> {
-        let nothing: &[&str] = &[];
+    fn run(&self, setup: &TrialSetup, seed: u64) -> io::Result<RunFindings> {
+        let no_flags: &[&str] = &[];
         let (workload, partitions, flags, variables, load) = match self {
             Self::Bug(trial) => {
                 let planted = (VARIABLE.to_owned(), trial.bug.to_owned());
                 (trial.workload, trial.partitions, trial.flags, vec![planted], trial.load)
             }
-            Self::Control(workload, _) => (*workload, 4, nothing, Vec::new(), LOAD),
+            Self::Control(workload, _) => (*workload, 4, no_flags, Vec::new(), LOAD_SECONDS),
         };
         let schedule = self.schedule(seed);
-        let folder = format!("{}-{seed}", self.name().replace([' ', '(', ')'], ""));
-        let ended = run(&Settings {
+        let dir_name = format!("{}-{seed}", self.name().replace([' ', '(', ')'], ""));
+        let outcome = run(&Settings {
             is_closed: schedule.kinds().contains(&fault::Kind::Trespass),
             seed,
             time: Duration::from_secs(load),
             workload,
             nodes: 3,
-            environment: ground.environment,
-            engine: ground.engine.clone(),
-            binary: ground.binary.clone(),
+            environment: setup.environment,
+            engine: setup.engine.clone(),
+            binary: setup.binary.clone(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             variables,
-            janitor: ground.janitor.clone(),
-            dir: ground.dir.join(folder),
+            janitor: setup.janitor.clone(),
+            dir: setup.dir.join(dir_name),
             partitions,
             clients: CLIENTS,
             rate: RATE,
             required: schedule.kinds(),
             schedule,
         })?;
-        let summary = judged(&ended.history)?;
-        let lasting = ended.lasting.into_iter().map(|why| (Sign::DoesNotHeal, why));
+        let summary = check_history(&outcome.history)?;
+        let failures = outcome.lasting.into_iter().map(|reason| (Symptom::DoesNotHeal, reason));
         let anomalies = summary.anomalies.keys().map(|name| {
             let first = summary.shown.iter().find(|anomaly| anomaly.name == *name);
-            let words = first.map_or_else(String::new, |anomaly| anomaly.what.clone());
-            (Sign::Anomaly(*name), words)
+            let description = first.map_or_else(String::new, |anomaly| anomaly.what.clone());
+            (Symptom::Anomaly(*name), description)
         });
-        let signs = anomalies.chain(lasting.take(1)).collect();
-        Ok(Finding { verdict: summary.verdict, signs, reasons: summary.reasons })
+        let symptoms = anomalies.chain(failures.take(1)).collect();
+        Ok(RunFindings { verdict: summary.verdict, symptoms, reasons: summary.reasons })
     }
 }
 
-fn judged(history: &Path) -> io::Result<Summary> {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl BugSearch<'_> {
+    #[deprecated(note = "renamed to `search`")]
+    pub fn go(&self, setup: &TrialSetup, time: Duration) -> SearchResult {
+        self.search(setup, time)
+    }
+}
+
+fn check_history(history: &Path) -> io::Result<Summary> {
     let reader = Reader::open(BufReader::new(File::open(history)?)).map_err(io::Error::other)?;
     Ok(check(&Index::read(reader).map_err(io::Error::other)?))
 }

@@ -1,9 +1,9 @@
 //! Validates the harness: bugs are planted in the server, and the harness must detect every one of them.
 //!
 //! ```text
-//!   Trial   a planted bug, the faults that expose it, and its expected symptoms
-//!   Hunt    repeats a trial with new seeds until the bug is detected or time runs out
-//!   Table   the results of all trials
+//!   Trial       a planted bug, the faults that expose it, and its expected symptoms
+//!   BugSearch   repeats a trial with new seeds until the bug is detected or time runs out
+//!   Table       the results of all trials
 //! ```
 //!
 //! An undetected bug reveals a blind spot in the harness, and fails the command. So does a control run that is not
@@ -13,6 +13,10 @@ mod hunt;
 mod table;
 mod trial;
 
-pub use hunt::{Catch, Ground, Hunt};
+pub use hunt::{BugSearch, SearchResult, TrialSetup};
 pub use table::Table;
-pub use trial::{Sign, TRIALS, Trial};
+pub use trial::{Symptom, TRIALS, Trial};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{BugSearch as Hunt, SearchResult as Catch, Symptom as Sign, TrialSetup as Ground};

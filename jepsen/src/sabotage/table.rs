@@ -2,22 +2,22 @@
 
 use std::fmt;
 
-use super::hunt::Catch;
+use super::hunt::SearchResult;
 
 /// The maximum number of symptoms shown per row.
-const SIGNS_SHOWN: usize = 3;
+const SYMPTOMS_SHOWN: usize = 3;
 
 /// The results of all trials and control runs.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Table {
     /// The results, in order of completion.
-    pub catches: Vec<Catch>,
+    pub catches: Vec<SearchResult>,
 }
 
 impl Table {
     /// Returns whether every bug was detected and every control run was valid.
     pub fn is_good(&self) -> bool {
-        self.catches.iter().all(|catch| catch.good)
+        self.catches.iter().all(|result| result.good)
     }
 }
 
@@ -25,23 +25,23 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "| planted | exposed by | found as | runs | seconds |")?;
         writeln!(f, "|---|---|---|---|---|")?;
-        for catch in &self.catches {
-            writeln!(f, "{catch}")?;
+        for result in &self.catches {
+            writeln!(f, "{result}")?;
         }
-        let bad = self.catches.iter().filter(|catch| !catch.good).count();
-        write!(f, "{} passed, {bad} failed", self.catches.len() - bad)
+        let failed = self.catches.iter().filter(|result| !result.good).count();
+        write!(f, "{} passed, {failed} failed", self.catches.len() - failed)
     }
 }
 
-impl fmt::Display for Catch {
+impl fmt::Display for SearchResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults =
             if self.faults.is_empty() { "load only".into() } else { self.faults.join(", ") };
         let found = match (self.good, self.signs.as_slice()) {
             (true, []) => "valid".to_owned(),
-            (true, signs) => shown(signs),
+            (true, symptoms) => summarize(symptoms),
             (false, []) => format!("**not found**: {}", self.words),
-            (false, signs) => format!("**unexpected result**: {}", shown(signs)),
+            (false, symptoms) => format!("**unexpected result**: {}", summarize(symptoms)),
         };
         let (name, runs, seconds) = (&self.name, self.runs, self.seconds);
         write!(f, "| {name} | {faults} | {found} | {runs} | {seconds:.0} |")
@@ -49,9 +49,9 @@ impl fmt::Display for Catch {
 }
 
 /// Lists only the first few symptoms, because one bug can cause many.
-fn shown(signs: &[String]) -> String {
-    let first = signs.get(..SIGNS_SHOWN).unwrap_or(signs).join(", ");
-    match signs.len().saturating_sub(SIGNS_SHOWN) {
+fn summarize(symptoms: &[String]) -> String {
+    let first = symptoms.get(..SYMPTOMS_SHOWN).unwrap_or(symptoms).join(", ");
+    match symptoms.len().saturating_sub(SYMPTOMS_SHOWN) {
         0 => first,
         more => format!("{first} and {more} more"),
     }
@@ -61,12 +61,12 @@ fn shown(signs: &[String]) -> String {
 mod tests {
     use super::*;
 
-    fn catch(name: &str, good: bool, signs: &[&str]) -> Catch {
-        Catch {
+    fn result(name: &str, good: bool, symptoms: &[&str]) -> SearchResult {
+        SearchResult {
             name: name.to_owned(),
             good,
             faults: vec!["kill-leader"],
-            signs: signs.iter().map(|sign| (*sign).to_owned()).collect(),
+            signs: symptoms.iter().map(|symptom| (*symptom).to_owned()).collect(),
             words: "valid: ".to_owned(),
             runs: 2,
             seconds: 41.6,
@@ -76,12 +76,12 @@ mod tests {
 
     #[test]
     fn undetected_bug_fails_the_table_and_is_listed() {
-        let mut table = Table { catches: vec![catch("a", true, &["missing-acked"])] };
+        let mut table = Table { catches: vec![result("a", true, &["missing-acked"])] };
         assert!(table.is_good());
         assert!(table.to_string().contains("| a | kill-leader | missing-acked | 2 | 42 |"));
-        let many = catch("c", true, &["s1", "s2", "s3", "s4", "s5"]).to_string();
+        let many = result("c", true, &["s1", "s2", "s3", "s4", "s5"]).to_string();
         assert!(many.contains("| s1, s2, s3 and 2 more |"), "{many}");
-        table.catches.push(catch("b", false, &[]));
+        table.catches.push(result("b", false, &[]));
         assert!(!table.is_good());
         let text = table.to_string();
         assert!(text.contains("| b | kill-leader | **not found**: valid:  | 2 | 42 |"), "{text}");

@@ -6,19 +6,19 @@ use std::fmt;
 
 use crate::check::Name;
 use crate::fault::Kind;
-use crate::run::schedule::{Planned, Schedule};
+use crate::run::schedule::{PlannedFault, Schedule};
 use crate::workload::Workload;
 
 /// A symptom of a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sign {
+pub enum Symptom {
     /// The checker reports this anomaly.
     Anomaly(Name),
     /// The cluster does not recover to its previous state.
     DoesNotHeal,
 }
 
-impl fmt::Display for Sign {
+impl fmt::Display for Symptom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Anomaly(name) => f.write_str(name.word()),
@@ -46,33 +46,41 @@ pub struct Trial {
     /// The start time, kind and duration of each fault, in milliseconds. The faults run one at a time.
     pub acts: &'static [(u64, Kind, u64)],
     /// The expected symptoms, any of which counts as detecting the bug.
-    pub signs: &'static [Sign],
+    pub signs: &'static [Symptom],
 }
 
 /// The default minimum load duration, in seconds.
-pub(super) const LOAD: u64 = 6;
+pub(super) const LOAD_SECONDS: u64 = 6;
 
 /// Returns a trial with the `log` workload on four partitions.
 const fn log(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
-    signs: &'static [Sign],
+    signs: &'static [Symptom],
 ) -> Trial {
-    Trial { bug, workload: Workload::Log, partitions: 4, flags: &[], load: LOAD, acts, signs }
+    Trial {
+        bug,
+        workload: Workload::Log,
+        partitions: 4,
+        flags: &[],
+        load: LOAD_SECONDS,
+        acts,
+        signs,
+    }
 }
 
 /// Returns a trial with idempotent producers on four partitions.
 const fn idempotent(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
-    signs: &'static [Sign],
+    signs: &'static [Symptom],
 ) -> Trial {
     Trial {
         bug,
         workload: Workload::Idempotent,
         partitions: 4,
         flags: &[],
-        load: LOAD,
+        load: LOAD_SECONDS,
         acts,
         signs,
     }
@@ -82,26 +90,27 @@ const fn idempotent(
 const fn group(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
-    signs: &'static [Sign],
+    signs: &'static [Symptom],
 ) -> Trial {
     Trial { bug, workload: Workload::Group, partitions: 4, flags: &[], load: 20, acts, signs }
 }
 
 /// The symptoms of acknowledged records that are lost or overwritten.
-const LOST: &[Sign] = &[Sign::Anomaly(Name::MissingAcked), Sign::Anomaly(Name::LostWrite)];
+const LOST: &[Symptom] = &[Symptom::Anomaly(Name::MissingAcked), Symptom::Anomaly(Name::LostWrite)];
 /// The symptoms of a retried batch that is appended twice.
-const TWICE: &[Sign] = &[Sign::Anomaly(Name::Duplicate), Sign::Anomaly(Name::IdempotenceBroken)];
+const DUPLICATED: &[Symptom] =
+    &[Symptom::Anomaly(Name::Duplicate), Symptom::Anomaly(Name::IdempotenceBroken)];
 
 /// The symptoms of moved replicas that lost data or diverged.
-const MOVED_BADLY: &[Sign] = &[
-    Sign::DoesNotHeal,
-    Sign::Anomaly(Name::MissingAcked),
-    Sign::Anomaly(Name::LostWrite),
-    Sign::Anomaly(Name::ReplicaDivergence),
+const MOVE_SYMPTOMS: &[Symptom] = &[
+    Symptom::DoesNotHeal,
+    Symptom::Anomaly(Name::MissingAcked),
+    Symptom::Anomaly(Name::LostWrite),
+    Symptom::Anomaly(Name::ReplicaDivergence),
 ];
 
 /// The symptom of an unauthorized operation that succeeded.
-const TRESPASSED: &[Sign] = &[Sign::Anomaly(Name::RightsExceeded)];
+const UNAUTHORIZED: &[Symptom] = &[Symptom::Anomaly(Name::RightsExceeded)];
 
 /// All trials, in execution order.
 pub const TRIALS: &[Trial] = &[
@@ -112,12 +121,12 @@ pub const TRIALS: &[Trial] = &[
         "checksum-unchecked",
         &[(5_000, Kind::BitFlip, 300), (5_500, Kind::BitFlip, 300)],
         &[
-            Sign::DoesNotHeal,
-            Sign::Anomaly(Name::InventedRecord),
-            Sign::Anomaly(Name::ReplicaDivergence),
+            Symptom::DoesNotHeal,
+            Symptom::Anomaly(Name::InventedRecord),
+            Symptom::Anomaly(Name::ReplicaDivergence),
         ],
     ),
-    log("wrong-cursor", &[], &[Sign::Anomaly(Name::PollSkip)]),
+    log("wrong-cursor", &[], &[Symptom::Anomaly(Name::PollSkip)]),
     log(
         "ack-on-leader-alone",
         &[
@@ -136,10 +145,10 @@ pub const TRIALS: &[Trial] = &[
         "vote-not-stored",
         &[(2_000, Kind::DeposedReturns, 1_000)],
         &[
-            Sign::Anomaly(Name::MissingAcked),
-            Sign::Anomaly(Name::ReplicaDivergence),
-            Sign::Anomaly(Name::UnstableRead),
-            Sign::DoesNotHeal,
+            Symptom::Anomaly(Name::MissingAcked),
+            Symptom::Anomaly(Name::ReplicaDivergence),
+            Symptom::Anomaly(Name::UnstableRead),
+            Symptom::DoesNotHeal,
         ],
     ),
     Trial {
@@ -156,26 +165,26 @@ pub const TRIALS: &[Trial] = &[
             ],
             // A debug assertion in openraft stops the replica; without the assertion, the replica diverges.
             &[
-                Sign::DoesNotHeal,
-                Sign::Anomaly(Name::ReplicaDivergence),
-                Sign::Anomaly(Name::UnstableRead),
+                Symptom::DoesNotHeal,
+                Symptom::Anomaly(Name::ReplicaDivergence),
+                Symptom::Anomaly(Name::UnstableRead),
             ],
         )
     },
     log(
         "truncate-nothing",
         &[(1_500, Kind::IsolateLeader, 300), (2_000, Kind::IsolateLeader, 300)],
-        &[Sign::Anomaly(Name::ReplicaDivergence), Sign::Anomaly(Name::MissingAcked)],
+        &[Symptom::Anomaly(Name::ReplicaDivergence), Symptom::Anomaly(Name::MissingAcked)],
     ),
     log(
         "follower-differs",
         &[],
-        &[Sign::Anomaly(Name::ReplicaDivergence), Sign::Anomaly(Name::InventedRecord)],
+        &[Symptom::Anomaly(Name::ReplicaDivergence), Symptom::Anomaly(Name::InventedRecord)],
     ),
     log(
         "serve-uncommitted",
         &[(1_500, Kind::PowerAllWhileHanging, 1_500), (2_000, Kind::PowerAllWhileHanging, 1_500)],
-        &[Sign::Anomaly(Name::UnstableRead)],
+        &[Symptom::Anomaly(Name::UnstableRead)],
     ),
     Trial {
         // Keep the load running after the pause, so that a read reaches the deposed leader.
@@ -183,29 +192,29 @@ pub const TRIALS: &[Trial] = &[
         ..log(
             "serve-deposed",
             &[(1_500, Kind::PauseLeader, 300)],
-            &[Sign::Anomaly(Name::StaleFetch)],
+            &[Symptom::Anomaly(Name::StaleFetch)],
         )
     },
     log(
         "no-read-index",
         &[(1_500, Kind::IsolateLeader, 1_500)],
-        &[Sign::Anomaly(Name::StaleFetch)],
+        &[Symptom::Anomaly(Name::StaleFetch)],
     ),
     idempotent(
         "lead-too-early",
         &[(1_500, Kind::KillLeader, 300), (2_000, Kind::KillLeader, 300)],
-        TWICE,
+        DUPLICATED,
     ),
     log(
         "offset-off-by-one",
         &[(1_500, Kind::Transfer, 300)],
-        &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
+        &[Symptom::Anomaly(Name::InconsistentOffsets), Symptom::Anomaly(Name::MissingAcked)],
     ),
-    log("stale-latest", &[], &[Sign::Anomaly(Name::StaleFetch)]),
+    log("stale-latest", &[], &[Symptom::Anomaly(Name::StaleFetch)]),
     log(
         "drop-record",
         &[],
-        &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
+        &[Symptom::Anomaly(Name::InconsistentOffsets), Symptom::Anomaly(Name::MissingAcked)],
     ),
     Trial {
         // With one partition, requests arrive while an earlier one is still in flight.
@@ -217,25 +226,25 @@ pub const TRIALS: &[Trial] = &[
                 (1_500, Kind::SlowLink, 2_000),
                 (2_000, Kind::SlowLink, 2_000),
             ],
-            &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
+            &[Symptom::Anomaly(Name::InconsistentOffsets), Symptom::Anomaly(Name::MissingAcked)],
         )
     },
     // The workload pipelines two Kafka requests on one connection.
     log(
         "answers-overtake",
         &[],
-        &[Sign::Anomaly(Name::IntNonmonotonicSend), Sign::Anomaly(Name::InconsistentOffsets)],
+        &[Symptom::Anomaly(Name::IntNonmonotonicSend), Symptom::Anomaly(Name::InconsistentOffsets)],
     ),
     log(
         "epoch-end-too-low",
         &[],
-        &[Sign::Anomaly(Name::StaleFetch), Sign::Anomaly(Name::HighWatermarkBack)],
+        &[Symptom::Anomaly(Name::StaleFetch), Symptom::Anomaly(Name::HighWatermarkBack)],
     ),
-    log("batch-in-pieces", &[], &[Sign::Anomaly(Name::TornBatch)]),
+    log("batch-in-pieces", &[], &[Symptom::Anomaly(Name::TornBatch)]),
     log(
         "wrong-partition",
         &[],
-        &[Sign::Anomaly(Name::InventedRecord), Sign::Anomaly(Name::MissingAcked)],
+        &[Symptom::Anomaly(Name::InventedRecord), Symptom::Anomaly(Name::MissingAcked)],
     ),
     log(
         "unknown-as-failed",
@@ -245,7 +254,7 @@ pub const TRIALS: &[Trial] = &[
             (2_500, Kind::KillLeader, 300),
             (3_000, Kind::OneWay, 1_500),
         ],
-        &[Sign::Anomaly(Name::G1a)],
+        &[Symptom::Anomaly(Name::G1a)],
     ),
     log(
         "retry-unknown",
@@ -255,34 +264,42 @@ pub const TRIALS: &[Trial] = &[
             (2_500, Kind::PauseLeader, 500),
             (3_000, Kind::KillLeader, 300),
         ],
-        &[Sign::Anomaly(Name::Duplicate)],
+        &[Symptom::Anomaly(Name::Duplicate)],
     ),
     Trial {
         partitions: 1,
         flags: &["--segment-bytes", "65536", "--retention-check-ms", "500"],
-        ..log("retention-too-far", &[], &[Sign::Anomaly(Name::TrimmedTooFar)])
+        ..log("retention-too-far", &[], &[Symptom::Anomaly(Name::TrimmedTooFar)])
     },
     Trial {
         workload: Workload::Compacted,
         partitions: 2,
         load: 12,
-        ..log("compact-too-far", &[], &[Sign::Anomaly(Name::MissingAcked)])
+        ..log("compact-too-far", &[], &[Symptom::Anomaly(Name::MissingAcked)])
     },
     log(
         "move-unready",
         &[(1_500, Kind::Move, 300)],
-        &[Sign::DoesNotHeal, Sign::Anomaly(Name::MissingAcked), Sign::Anomaly(Name::LostWrite)],
+        &[
+            Symptom::DoesNotHeal,
+            Symptom::Anomaly(Name::MissingAcked),
+            Symptom::Anomaly(Name::LostWrite),
+        ],
     ),
     log(
         "move-drops-source",
         &[(1_500, Kind::Move, 300)],
-        &[Sign::DoesNotHeal, Sign::Anomaly(Name::MissingAcked), Sign::Anomaly(Name::LostWrite)],
+        &[
+            Symptom::DoesNotHeal,
+            Symptom::Anomaly(Name::MissingAcked),
+            Symptom::Anomaly(Name::LostWrite),
+        ],
     ),
     // A leader must die just after a reassignment or between two of its steps, so this takes several attempts.
     log(
         "newcomer-founds",
         &[(1_500, Kind::MoveAgain, 4_000), (2_000, Kind::MoveAgain, 4_000)],
-        MOVED_BADLY,
+        MOVE_SYMPTOMS,
     ),
     log(
         "joint-stays",
@@ -291,67 +308,75 @@ pub const TRIALS: &[Trial] = &[
             (2_000, Kind::MoveAgain, 1_000),
             (2_500, Kind::MoveAgain, 1_000),
         ],
-        MOVED_BADLY,
+        MOVE_SYMPTOMS,
     ),
-    log("given-up-early", &[(1_500, Kind::MoveAgain, 1_000)], MOVED_BADLY),
-    log("leaves-first", &[(1_500, Kind::Guest, 1_500)], &[Sign::Anomaly(Name::MoveUnsafe)]),
-    log("removed-returns", &[(1_500, Kind::Guest, 300)], &[Sign::Anomaly(Name::RemovedReturned)]),
-    log("reuse-wiped-id", &[(1_500, Kind::Wipe, 300)], &[Sign::DoesNotHeal]),
+    log("given-up-early", &[(1_500, Kind::MoveAgain, 1_000)], MOVE_SYMPTOMS),
+    log("leaves-first", &[(1_500, Kind::Guest, 1_500)], &[Symptom::Anomaly(Name::MoveUnsafe)]),
+    log(
+        "removed-returns",
+        &[(1_500, Kind::Guest, 300)],
+        &[Symptom::Anomaly(Name::RemovedReturned)],
+    ),
+    log("reuse-wiped-id", &[(1_500, Kind::Wipe, 300)], &[Symptom::DoesNotHeal]),
     idempotent(
         "duplicate-on-retry",
         &[(1_500, Kind::ResponseCut, 1_500), (2_000, Kind::KillLeader, 300)],
-        TWICE,
+        DUPLICATED,
     ),
     idempotent(
         "forget-producers",
         &[(1_500, Kind::KillLeader, 300), (2_000, Kind::PauseLeader, 300)],
-        TWICE,
+        DUPLICATED,
     ),
-    idempotent("deny-ignored", &[(1_500, Kind::Trespass, 300)], TRESPASSED),
-    idempotent("prefix-too-wide", &[(1_500, Kind::Trespass, 300)], TRESPASSED),
-    idempotent("right-outlives", &[(1_500, Kind::Trespass, 300)], TRESPASSED),
+    idempotent("deny-ignored", &[(1_500, Kind::Trespass, 300)], UNAUTHORIZED),
+    idempotent("prefix-too-wide", &[(1_500, Kind::Trespass, 300)], UNAUTHORIZED),
+    idempotent("right-outlives", &[(1_500, Kind::Trespass, 300)], UNAUTHORIZED),
     idempotent(
         "quota-by-client-id",
         &[(1_500, Kind::Trespass, 300)],
-        &[Sign::Anomaly(Name::QuotaShared)],
+        &[Symptom::Anomaly(Name::QuotaShared)],
     ),
-    idempotent("peer-unchecked", &[(1_500, Kind::Trespass, 300)], TRESPASSED),
-    log("copy-unchecked", &[(1_500, Kind::Copy, 300)], &[Sign::Anomaly(Name::CopyDiffers)]),
-    log("claim-ignored", &[(1_500, Kind::Copy, 300)], &[Sign::Anomaly(Name::CopyDiffers)]),
-    idempotent("epoch-unchecked", &[], &[Sign::Anomaly(Name::ZombieWrite)]),
+    idempotent("peer-unchecked", &[(1_500, Kind::Trespass, 300)], UNAUTHORIZED),
+    log("copy-unchecked", &[(1_500, Kind::Copy, 300)], &[Symptom::Anomaly(Name::CopyDiffers)]),
+    log("claim-ignored", &[(1_500, Kind::Copy, 300)], &[Symptom::Anomaly(Name::CopyDiffers)]),
+    idempotent("epoch-unchecked", &[], &[Symptom::Anomaly(Name::ZombieWrite)]),
     Trial {
         // A member must miss its session timeout, then commit for a partition that has been reassigned.
         load: 60,
         ..group(
             "no-generation-check",
             &[],
-            &[Sign::Anomaly(Name::Unfenced), Sign::Anomaly(Name::NonlinearCommit)],
+            &[Symptom::Anomaly(Name::Unfenced), Symptom::Anomaly(Name::NonlinearCommit)],
         )
     },
     group(
         "commit-in-memory",
         &[(4_000, Kind::KillCoordinator, 300), (5_000, Kind::KillCoordinator, 300)],
-        &[Sign::Anomaly(Name::NonlinearCommit), Sign::Anomaly(Name::CommitBack)],
+        &[Symptom::Anomaly(Name::NonlinearCommit), Symptom::Anomaly(Name::CommitBack)],
     ),
-    group("two-owners", &[], &[Sign::Anomaly(Name::TwoOwners)]),
-    log("stranger-heard", &[(1_500, Kind::Stranger, 300)], &[Sign::Anomaly(Name::StrangerObeyed)]),
-    log("room-unchecked", &[(1_500, Kind::DisksFull, 500)], &[Sign::Anomaly(Name::NoRoomKept)]),
+    group("two-owners", &[], &[Symptom::Anomaly(Name::TwoOwners)]),
+    log(
+        "stranger-heard",
+        &[(1_500, Kind::Stranger, 300)],
+        &[Symptom::Anomaly(Name::StrangerObeyed)],
+    ),
+    log("room-unchecked", &[(1_500, Kind::DisksFull, 500)], &[Symptom::Anomaly(Name::NoRoomKept)]),
     // The observed idle interval is longer than the election timeout.
     log(
         "silent-at-rest",
         &[(1_500, Kind::Rest, 3_000)],
         // On a slow machine, some partition has no leader at every check.
-        &[Sign::Anomaly(Name::NeedlessElection), Sign::DoesNotHeal],
+        &[Symptom::Anomaly(Name::NeedlessElection), Symptom::DoesNotHeal],
     ),
     log(
         "quorum-loss-untold",
         &[(1_500, Kind::QuorumLost, 300)],
-        &[Sign::Anomaly(Name::UntoldQuorumLoss)],
+        &[Symptom::Anomaly(Name::UntoldQuorumLoss)],
     ),
     log(
         "shortage-stays",
         &[(1_500, Kind::Descriptors, 1_500)],
-        &[Sign::Anomaly(Name::LastingShortage)],
+        &[Symptom::Anomaly(Name::LastingShortage)],
     ),
 ];
 
@@ -360,8 +385,8 @@ impl fmt::Display for Trial {
         let mut faults: Vec<&str> = self.acts.iter().map(|(_, kind, _)| kind.name()).collect();
         faults.dedup();
         let faults = if faults.is_empty() { "load only".to_owned() } else { faults.join(", ") };
-        let signs: Vec<String> = self.signs.iter().map(Sign::to_string).collect();
-        write!(f, "{:<22} {faults}: {}", self.bug, signs.join(" or "))
+        let symptoms: Vec<String> = self.signs.iter().map(Symptom::to_string).collect();
+        write!(f, "{:<22} {faults}: {}", self.bug, symptoms.join(" or "))
     }
 }
 
@@ -373,29 +398,29 @@ impl Trial {
 
     /// Returns the trial's schedule. The seed determines only the targets of the faults.
     pub fn schedule(&self, seed: u64) -> Schedule {
-        play(self.acts.iter().copied(), seed)
+        sequential_schedule(self.acts.iter().copied(), seed)
     }
 
     /// Returns the schedule of a control run, with one fault of each kind from the trials of `workload`.
     pub fn control(workload: Workload, trials: &[&Self], seed: u64) -> Schedule {
-        let of_workload = trials.iter().filter(|trial| trial.workload == workload);
-        let mut acts: Vec<(u64, Kind, u64)> =
-            of_workload.flat_map(|trial| trial.acts).copied().collect();
-        acts.sort_by_key(|(at_ms, kind, _)| (*kind, *at_ms));
-        acts.dedup_by_key(|(_, kind, _)| *kind);
-        acts.sort_by_key(|(at_ms, _, _)| *at_ms);
-        play(acts.into_iter(), seed)
+        let matching = trials.iter().filter(|trial| trial.workload == workload);
+        let mut faults: Vec<(u64, Kind, u64)> =
+            matching.flat_map(|trial| trial.acts).copied().collect();
+        faults.sort_by_key(|(at_ms, kind, _)| (*kind, *at_ms));
+        faults.dedup_by_key(|(_, kind, _)| *kind);
+        faults.sort_by_key(|(at_ms, _, _)| *at_ms);
+        sequential_schedule(faults.into_iter(), seed)
     }
 }
 
-fn play(acts: impl Iterator<Item = (u64, Kind, u64)>, seed: u64) -> Schedule {
-    let strikes = (0..).zip(acts).map(|(place, (at_ms, kind, hold_ms))| Planned {
+fn sequential_schedule(faults: impl Iterator<Item = (u64, Kind, u64)>, seed: u64) -> Schedule {
+    let planned = (0..).zip(faults).map(|(index, (at_ms, kind, hold_ms))| PlannedFault {
         at_ms,
         kind,
         hold_ms,
-        seed: seed.wrapping_add(place),
+        seed: seed.wrapping_add(index),
     });
-    Schedule { strikes: strikes.collect(), one_by_one: true }
+    Schedule { strikes: planned.collect(), one_by_one: true }
 }
 
 #[cfg(test)]
@@ -405,7 +430,7 @@ mod tests {
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
     /// by the simulation, a test of `raft`, and the model test of backups and mirrors.
-    const FOUND_FROM_WITHIN: [Bug; 12] = [
+    const DETECTED_ELSEWHERE: [Bug; 12] = [
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
         Bug::MemberIdReused,
@@ -422,12 +447,12 @@ mod tests {
 
     #[test]
     fn every_bug_has_one_trial_and_an_expected_symptom() {
-        for bug in Bug::ALL.iter().filter(|bug| !FOUND_FROM_WITHIN.contains(bug)) {
+        for bug in Bug::ALL.iter().filter(|bug| !DETECTED_ELSEWHERE.contains(bug)) {
             let trials = TRIALS.iter().filter(|trial| trial.bug == bug.name());
-            let signs: Vec<&[Sign]> = trials.map(|trial| trial.signs).collect();
-            assert!(matches!(signs.as_slice(), [[_, ..]]), "{}: {signs:?}", bug.name());
+            let symptoms: Vec<&[Symptom]> = trials.map(|trial| trial.signs).collect();
+            assert!(matches!(symptoms.as_slice(), [[_, ..]]), "{}: {symptoms:?}", bug.name());
         }
-        assert_eq!(TRIALS.len() + FOUND_FROM_WITHIN.len(), Bug::ALL.len());
+        assert_eq!(TRIALS.len() + DETECTED_ELSEWHERE.len(), Bug::ALL.len());
         assert_eq!(VARIABLE, sabotage::VARIABLE);
     }
 
@@ -435,7 +460,7 @@ mod tests {
     fn control_run_injects_each_fault_kind_of_the_trials_once() {
         let trials: Vec<&Trial> = TRIALS.iter().collect();
         let control = Trial::control(Workload::Log, &trials, 1);
-        let mut kinds: Vec<Kind> = control.strikes.iter().map(|strike| strike.kind).collect();
+        let mut kinds: Vec<Kind> = control.strikes.iter().map(|fault| fault.kind).collect();
         kinds.sort_unstable();
         assert_eq!(kinds, control.kinds());
         for trial in trials.iter().filter(|trial| trial.workload == Workload::Log) {

@@ -65,11 +65,11 @@ impl Goals {
 
     /// Returns the progress for each kind, given the completed fault counts by name.
     pub fn progress(&self, done: &BTreeMap<String, u64>) -> BTreeMap<Kind, Progress> {
-        let of = |(kind, wanted): (&Kind, &u64)| {
+        let for_kind = |(kind, target): (&Kind, &u64)| {
             let done = done.get(kind.name()).copied().unwrap_or(0);
-            (*kind, Progress { done, wanted: *wanted })
+            (*kind, Progress { done, wanted: *target })
         };
-        self.0.iter().map(of).collect()
+        self.0.iter().map(for_kind).collect()
     }
 }
 
@@ -88,13 +88,13 @@ mod tests {
     fn soak_goals_are_parsed() {
         let goals = Goals::default();
         assert_eq!(goals.to_string().parse(), Ok(goals));
-        for (text, why) in [
+        for (text, expected) in [
             ("kill-leader", "NAME=COUNT"),
             ("kill-leader=many", "kill-leader"),
             ("flood=3", "flood"),
         ] {
             let error = text.parse::<Goals>().unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

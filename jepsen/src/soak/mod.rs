@@ -3,7 +3,7 @@
 //! ```text
 //!   Goals ──── remaining faults ─────▶ Plan of the next run ──▶ run, check ──▶ Entry, a line of the file
 //!     ▲                                                                            │
-//!     └──────────────────────────────── Ledger (runs.ndjson) ◀─────────────────────┘
+//!     └─────────────────────────── SoakResults (runs.ndjson) ◀─────────────────────┘
 //! ```
 //!
 //! Each run is self-contained, with its own cluster, a schedule derived from its seed, and a verdict. Only the plan for
@@ -15,4 +15,8 @@ mod results;
 
 pub use goals::{Goals, Progress};
 pub use plan::{Intensity, Plan};
-pub use results::{Entry, Ledger, Totals};
+pub use results::{Entry, SoakResults, Totals};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::SoakResults as Ledger;

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::Progress;
 use crate::fault::Kind;
 use crate::run::Schedule;
-use crate::workload::{Workload, dice};
+use crate::workload::{Workload, seeded_rng};
 
 /// The number of faults per run. They take a few minutes, so little work is lost if a run is interrupted.
-const FAULTS: u64 = 60;
+const FAULTS_PER_RUN: u64 = 60;
 /// The random number stream for the order of the faults, derived from the run's seed.
-const STREAM: u64 = 4_000_000;
+const RNG_STREAM: u64 = 4_000_000;
 
 /// The load level of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ impl Plan {
     /// The workload, engine, security mode and load level rotate with different periods, so that every combination
     /// occurs.
     pub fn next(number: usize, seed: u64, progress: &BTreeMap<Kind, Progress>) -> Option<Self> {
-        let faults = share(progress)?;
+        let faults = apportion(progress)?;
         let workloads = [
             Workload::Log,
             Workload::Idempotent,
@@ -79,22 +79,23 @@ impl Plan {
         let workload = workloads.get(number % workloads.len()).copied().unwrap_or_default();
         let intensity = if number.is_multiple_of(2) { Intensity::Heavy } else { Intensity::Light };
         let (engine, is_closed) = ((number / 2).is_multiple_of(3), number % 7 == 3);
-        let mut dice = dice(seed, STREAM);
+        let mut rng = seeded_rng(seed, RNG_STREAM);
         let mut kinds: Vec<Kind> =
             faults.into_iter().flat_map(|(kind, count)| (0..count).map(move |_| kind)).collect();
-        kinds.shuffle(&mut dice);
-        let schedule = Schedule::in_a_row(&kinds, &mut dice);
+        kinds.shuffle(&mut rng);
+        let schedule = Schedule::back_to_back(&kinds, &mut rng);
         let engine = if engine { "sled" } else { "segment" };
         Some(Self { seed, workload, intensity, engine, is_closed, schedule })
     }
 }
 
 /// Divides a run's faults among the kinds in proportion to their remaining counts, with at least one for each.
-fn share(progress: &BTreeMap<Kind, Progress>) -> Option<BTreeMap<Kind, u64>> {
+fn apportion(progress: &BTreeMap<Kind, Progress>) -> Option<BTreeMap<Kind, u64>> {
     let missing = || progress.iter().map(|(kind, it)| (*kind, it.missing())).filter(|it| it.1 > 0);
-    let all: u64 = missing().map(|(_, count)| count).sum();
-    let part = |(kind, count): (Kind, u64)| (kind, count.min((count * FAULTS / all).max(1)));
-    (all > 0).then(|| missing().map(part).collect())
+    let total: u64 = missing().map(|(_, count)| count).sum();
+    let part =
+        |(kind, count): (Kind, u64)| (kind, count.min((count * FAULTS_PER_RUN / total).max(1)));
+    (total > 0).then(|| missing().map(part).collect())
 }
 
 #[cfg(test)]
@@ -123,8 +124,8 @@ mod tests {
     #[test]
     fn every_workload_runs_with_every_engine_and_load() {
         let runs = (0..60).map(|number| Plan::next(number, 1, &progress(&[])).unwrap());
-        let met: BTreeSet<_> =
+        let combinations: BTreeSet<_> =
             runs.map(|run| (run.workload.to_string(), run.intensity, run.engine)).collect();
-        assert_eq!(met.len(), 5 * 2 * 2);
+        assert_eq!(combinations.len(), 5 * 2 * 2);
     }
 }

@@ -11,7 +11,7 @@ use super::Intensity;
 use crate::check::Verdict;
 
 /// The format version of the lines.
-const FORM: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// The result of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Entry {
     /// Creates an entry without results for a run of `server`.
     pub fn new(server: String, seed: u64, intensity: Intensity) -> Self {
         Self {
-            form: FORM,
+            form: FORMAT_VERSION,
             server,
             seed,
             workload: String::new(),
@@ -70,7 +70,7 @@ impl Entry {
 
 /// The results of all runs of a soak test.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct SoakResults {
     path: PathBuf,
     entries: Vec<Entry>,
 }
@@ -92,7 +92,7 @@ pub struct Totals {
     pub servers: BTreeSet<String>,
 }
 
-impl Ledger {
+impl SoakResults {
     /// Loads the results file, if it exists. An incomplete last line is truncated.
     pub fn open(path: &Path) -> io::Result<Self> {
         let text = match fs::read_to_string(path) {
@@ -100,20 +100,20 @@ impl Ledger {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(error),
         };
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
+        let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
         let mut entries = Vec::new();
-        for (number, line) in text.get(..whole).unwrap_or_default().lines().enumerate() {
+        for (number, line) in text.get(..complete_len).unwrap_or_default().lines().enumerate() {
             let entry: Entry = serde_json::from_str(line).map_err(|error| {
                 io::Error::other(format!("{}: line {}: {error}", path.display(), number + 1))
             })?;
-            if entry.form != FORM {
+            if entry.form != FORMAT_VERSION {
                 let message = format!("{}: unknown format version {}", path.display(), entry.form);
                 return Err(io::Error::other(message));
             }
             entries.push(entry);
         }
-        if whole < text.len() {
-            let length = u64::try_from(whole).map_err(io::Error::other)?;
+        if complete_len < text.len() {
+            let length = u64::try_from(complete_len).map_err(io::Error::other)?;
             OpenOptions::new().write(true).open(path)?.set_len(length)?;
         }
         Ok(Self { path: path.to_owned(), entries })
@@ -168,16 +168,16 @@ mod tests {
     fn soak_resumes_where_it_stopped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("runs.ndjson");
-        let mut ledger = Ledger::open(&path).unwrap();
-        ledger.append(entry(1, Verdict::Valid)).unwrap();
-        ledger.append(entry(2, Verdict::Unknown)).unwrap();
+        let mut results = SoakResults::open(&path).unwrap();
+        results.append(entry(1, Verdict::Valid)).unwrap();
+        results.append(entry(2, Verdict::Unknown)).unwrap();
         // Simulate a crash while the third entry was being written.
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(br#"{"form":1,"server":"ott"#).unwrap();
-        let mut ledger = Ledger::open(&path).unwrap();
-        assert_eq!(ledger.entries().len(), 2);
-        ledger.append(entry(3, Verdict::Valid)).unwrap();
-        let totals = Ledger::open(&path).unwrap().totals();
+        let mut results = SoakResults::open(&path).unwrap();
+        assert_eq!(results.entries().len(), 2);
+        results.append(entry(3, Verdict::Valid)).unwrap();
+        let totals = SoakResults::open(&path).unwrap().totals();
         assert_eq!(totals.runs, BTreeMap::from([("unknown".into(), 1), ("valid".into(), 2)]));
         assert_eq!((totals.faults["kill-leader"], totals.acknowledged), (100, 2_000));
         assert!((totals.hours - 1.0).abs() < 1e-9);
@@ -189,6 +189,6 @@ mod tests {
         let path = dir.path().join("runs.ndjson");
         let later = Entry { form: 2, ..entry(1, Verdict::Valid) };
         fs::write(&path, serde_json::to_string(&later).unwrap() + "\n").unwrap();
-        assert!(Ledger::open(&path).unwrap_err().to_string().contains("format version 2"));
+        assert!(SoakResults::open(&path).unwrap_err().to_string().contains("format version 2"));
     }
 }

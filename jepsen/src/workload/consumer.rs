@@ -21,20 +21,20 @@ use tokio::time::{Instant, sleep};
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::writer::{polled, with};
+use super::writer::{poll_operation, with_state};
 use super::{GROUP, KAFKA_GROUP};
-use crate::client::{Failure, Share, Wanted};
+use crate::client::{Failure, FetchOptions, MemberAssignment};
 use crate::cluster::name_of;
 use crate::history::{
     Commit, Committed, Detail, GroupView, Key, Kind, Membership, Micro, Operation, ReadMode,
 };
 
 /// The session timeout, which also limits how long a member may keep revoked partitions. It must outlast an election.
-const SESSION: Duration = Duration::from_secs(5);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between heartbeats.
-const BEAT_EVERY: Duration = Duration::from_millis(700);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(700);
 /// How long a member sleeps to make its session expire.
-const NAP: Duration = Duration::from_millis(6500);
+const STALL_DURATION: Duration = Duration::from_millis(6500);
 /// The maximum number of records per poll.
 const POLL_MAX: u32 = 200;
 /// The maximum time that a poll waits for its first record.
@@ -47,7 +47,7 @@ pub(super) struct Consumer {
     group: &'static str,
     member: Option<Member>,
     /// With the Kafka protocol, the member ID to use when rejoining, or empty if there is none.
-    known_as: String,
+    rejoin_id: String,
 }
 
 /// The state of one group member.
@@ -57,14 +57,14 @@ struct Member {
     /// The latest generation whose revocations the member has completed. Its requests specify this generation.
     generation: u64,
     /// The position in each assigned partition, or `None` until the committed offset has been fetched.
-    held: BTreeMap<Key, Option<u64>>,
+    positions: BTreeMap<Key, Option<u64>>,
     /// The offset to commit for each partition with records that were received but not yet committed.
-    given: BTreeMap<Key, u64>,
+    uncommitted: BTreeMap<Key, u64>,
     /// The partitions that were assigned or revoked since the last poll.
     rebalanced: BTreeSet<Key>,
-    beat_at: Instant,
+    next_heartbeat: Instant,
     /// Whether the coordinator has asked the member to rejoin.
-    is_outdated: bool,
+    must_rejoin: bool,
 }
 
 impl Member {
@@ -87,43 +87,50 @@ impl Member {
         }
     }
 
-    fn share(&self) -> Share {
-        Share { generation: self.generation, assigned: self.held.keys().copied().collect() }
+    fn assignment(&self) -> MemberAssignment {
+        MemberAssignment {
+            generation: self.generation,
+            assigned: self.positions.keys().copied().collect(),
+        }
     }
 }
 
-fn granted(said: Membership, share: &Share) -> Membership {
-    Membership { generation: Some(share.generation), assigned: share.assigned.clone(), ..said }
+fn with_assignment(request: Membership, assignment: &MemberAssignment) -> Membership {
+    Membership {
+        generation: Some(assignment.generation),
+        assigned: assignment.assigned.clone(),
+        ..request
+    }
 }
 
 impl Consumer {
     pub(super) fn new(actor: Actor, keys: &[Key]) -> Self {
-        let group = if actor.client.is_of_kafka() { KAFKA_GROUP } else { GROUP };
-        Self { actor, keys: keys.to_vec(), group, member: None, known_as: String::new() }
+        let group = if actor.client.uses_kafka() { KAFKA_GROUP } else { GROUP };
+        Self { actor, keys: keys.to_vec(), group, member: None, rejoin_id: String::new() }
     }
 
-    pub(super) async fn work(mut self, mut pace: OperationSchedule) {
+    pub(super) async fn run(mut self, mut pace: OperationSchedule) {
         while pace.next().await {
             let Some(member) = &self.member else {
                 self.join().await;
                 continue;
             };
-            if member.is_outdated {
-                self.join_anew().await;
+            if member.must_rejoin {
+                self.rejoin().await;
                 continue;
             }
-            if Instant::now() >= member.beat_at {
+            if Instant::now() >= member.next_heartbeat {
                 self.heartbeat().await;
                 continue;
             }
-            match self.actor.dice.random_range(0..1000) {
+            match self.actor.rng.random_range(0..1000) {
                 0..700 => self.poll().await,
                 700..850 => self.commit().await,
-                850..930 => self.ask_where().await,
+                850..930 => self.fetch_committed().await,
                 930..980 => self.describe().await,
                 980..990 => self.leave().await,
-                990..996 => self.vanish(),
-                _ => self.nap().await,
+                990..996 => self.crash(),
+                _ => self.stall().await,
             }
         }
     }
@@ -136,50 +143,54 @@ impl Consumer {
     async fn join(&mut self) {
         let node = self.node();
         let name = if self.group == KAFKA_GROUP {
-            std::mem::take(&mut self.known_as)
+            std::mem::take(&mut self.rejoin_id)
         } else {
             // Each process joins only once, so its number makes the member ID unique.
             format!("m{}", self.actor.process())
         };
-        let said = Membership {
+        let request = Membership {
             group: self.group.to_owned(),
             member: name.clone(),
             ..Membership::default()
         };
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        self.actor.record(Kind::Invoke, Operation::Join(said.clone()), detail.clone());
-        match self.actor.client.join(node, self.group, &name, SESSION).await {
-            Ok((name, share)) => {
-                self.actor.answered = Some(node);
-                let said = Membership { member: name.clone(), ..said };
-                self.actor.record(Kind::Ok, Operation::Join(granted(said, &share)), detail);
+        self.actor.record(Kind::Invoke, Operation::Join(request.clone()), detail.clone());
+        match self.actor.client.join(node, self.group, &name, SESSION_TIMEOUT).await {
+            Ok((name, assignment)) => {
+                self.actor.last_responder = Some(node);
+                let request = Membership { member: name.clone(), ..request };
+                self.actor.record(
+                    Kind::Ok,
+                    Operation::Join(with_assignment(request, &assignment)),
+                    detail,
+                );
                 self.member = Some(Member {
                     group: self.group,
                     name,
-                    generation: share.generation,
-                    held: share.assigned.into_iter().map(|key| (key, None)).collect(),
-                    given: BTreeMap::new(),
+                    generation: assignment.generation,
+                    positions: assignment.assigned.into_iter().map(|key| (key, None)).collect(),
+                    uncommitted: BTreeMap::new(),
                     rebalanced: BTreeSet::new(),
-                    beat_at: Instant::now(),
-                    is_outdated: false,
+                    next_heartbeat: Instant::now(),
+                    must_rejoin: false,
                 });
             }
             Err(failure) => {
-                let is_gone = matches!(failure, Failure::Gone(_));
-                let kind = self.actor.ended_badly(Operation::Join(said), detail, failure);
-                self.give_up(kind);
-                if !is_gone {
-                    self.known_as = name;
+                let is_fenced = matches!(failure, Failure::Gone(_));
+                let kind = self.actor.record_failure(Operation::Join(request), detail, failure);
+                self.abandon_member(kind);
+                if !is_fenced {
+                    self.rejoin_id = name;
                 }
             }
         }
     }
 
     /// Commits the received records in the old generation, releases all partitions and rejoins the group.
-    async fn join_anew(&mut self) {
+    async fn rejoin(&mut self) {
         self.commit().await;
         if let Some(member) = self.member.take() {
-            self.known_as = member.name;
+            self.rejoin_id = member.name;
             self.join().await;
         }
     }
@@ -188,74 +199,77 @@ impl Consumer {
     async fn heartbeat(&mut self) {
         let node = self.node();
         let Some(member) = &mut self.member else { return };
-        member.beat_at = Instant::now() + BEAT_EVERY;
-        let (said, name, as_before) = (member.membership(), member.name.clone(), member.share());
+        member.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
+        let (request, name, previous) =
+            (member.membership(), member.name.clone(), member.assignment());
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        self.actor.record(Kind::Invoke, Operation::Heartbeat(said.clone()), detail.clone());
-        let generation = as_before.generation;
+        self.actor.record(Kind::Invoke, Operation::Heartbeat(request.clone()), detail.clone());
+        let generation = previous.generation;
         match self.actor.client.heartbeat(node, self.group, &name, generation).await {
-            Ok(told) => {
-                self.actor.answered = Some(node);
-                let share = told.unwrap_or(as_before);
-                let told = Operation::Heartbeat(granted(said, &share));
-                self.actor.record(Kind::Ok, told, detail);
-                self.take(share).await;
+            Ok(response) => {
+                self.actor.last_responder = Some(node);
+                let assignment = response.unwrap_or(previous);
+                let response = Operation::Heartbeat(with_assignment(request, &assignment));
+                self.actor.record(Kind::Ok, response, detail);
+                self.apply_assignment(assignment).await;
             }
-            Err(failure) => self.member_failed(Operation::Heartbeat(said), detail, failure, true),
+            Err(failure) => {
+                self.member_failed(Operation::Heartbeat(request), detail, failure, true);
+            }
         }
     }
 
     /// Applies the assignment from a heartbeat. Revoked partitions are committed and released before the member adopts
     /// the new generation.
-    async fn take(&mut self, share: Share) {
+    async fn apply_assignment(&mut self, assignment: MemberAssignment) {
         let Some(member) = &mut self.member else { return };
-        let assigned: BTreeSet<Key> = share.assigned.into_iter().collect();
+        let assigned: BTreeSet<Key> = assignment.assigned.into_iter().collect();
         let revoked: Vec<Key> =
-            member.held.keys().copied().filter(|key| !assigned.contains(key)).collect();
-        let mut last: BTreeMap<Key, u64> = BTreeMap::new();
+            member.positions.keys().copied().filter(|key| !assigned.contains(key)).collect();
+        let mut final_offsets: BTreeMap<Key, u64> = BTreeMap::new();
         for key in revoked {
-            member.held.remove(&key);
+            member.positions.remove(&key);
             member.rebalanced.insert(key);
-            last.extend(member.given.remove(&key).map(|next| (key, next)));
+            final_offsets.extend(member.uncommitted.remove(&key).map(|next| (key, next)));
         }
         for key in assigned {
-            member.held.entry(key).or_insert_with(|| {
+            member.positions.entry(key).or_insert_with(|| {
                 member.rebalanced.insert(key);
                 None
             });
         }
-        if share.generation != member.generation {
-            member.beat_at = Instant::now();
+        if assignment.generation != member.generation {
+            member.next_heartbeat = Instant::now();
         }
-        if !last.is_empty() {
-            let commit = member.commit_of(last);
-            self.commit_these(commit).await;
+        if !final_offsets.is_empty() {
+            let commit = member.commit_of(final_offsets);
+            self.send_commit(commit).await;
         }
         if let Some(member) = &mut self.member {
-            member.generation = share.generation;
+            member.generation = assignment.generation;
         }
     }
 
     async fn commit(&mut self) {
         let Some(member) = &mut self.member else { return };
-        if member.given.is_empty() {
+        if member.uncommitted.is_empty() {
             return;
         }
-        let offsets = std::mem::take(&mut member.given);
+        let offsets = std::mem::take(&mut member.uncommitted);
         let commit = member.commit_of(offsets);
-        self.commit_these(commit).await;
+        self.send_commit(commit).await;
     }
 
     /// Sends a commit. If its outcome is unknown, the member is abandoned so that a delayed commit cannot overwrite a
     /// later one.
-    async fn commit_these(&mut self, commit: Commit) {
+    async fn send_commit(&mut self, commit: Commit) {
         let node = self.node();
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
         self.actor.record(Kind::Invoke, Operation::Commit(commit.clone()), detail.clone());
-        let by = (commit.member.as_str(), commit.generation.unwrap_or(0));
-        match self.actor.client.commit(node, self.group, by, &commit.offsets).await {
+        let committer = (commit.member.as_str(), commit.generation.unwrap_or(0));
+        match self.actor.client.commit(node, self.group, committer, &commit.offsets).await {
             Ok(()) => {
-                self.actor.answered = Some(node);
+                self.actor.last_responder = Some(node);
                 self.actor.record(Kind::Ok, Operation::Commit(commit), detail);
             }
             Err(failure) => {
@@ -272,33 +286,33 @@ impl Consumer {
         operation: Operation,
         detail: Detail,
         failure: Failure,
-        may_be_said_again: bool,
+        is_retriable: bool,
     ) {
-        let is_gone = matches!(failure, Failure::Gone(_));
-        let is_outdated = matches!(failure, Failure::JoinAnew(_));
+        let is_fenced = matches!(failure, Failure::Gone(_));
+        let must_rejoin = matches!(failure, Failure::JoinAnew(_));
         if let Some(member) = &mut self.member {
-            member.is_outdated |= is_outdated;
+            member.must_rejoin |= must_rejoin;
         }
-        let kind = self.actor.ended_badly(operation, detail, failure);
-        if is_gone || (kind == Kind::Info && !may_be_said_again) {
-            self.give_up(kind);
+        let kind = self.actor.record_failure(operation, detail, failure);
+        if is_fenced || (kind == Kind::Info && !is_retriable) {
+            self.abandon_member(kind);
         }
     }
 
     /// Abandons the member. The next member uses a new process number.
-    fn give_up(&mut self, after: Kind) {
+    fn abandon_member(&mut self, after: Kind) {
         self.member = None;
         if after != Kind::Info {
-            self.actor.be_somebody_else();
+            self.actor.replace_process();
         }
     }
 
     async fn poll(&mut self) {
         let node = self.actor.node();
         let Some(member) = &mut self.member else { return };
-        let held = member.held.iter().map(|(key, from)| (*key, *from));
-        let Some((key, from)) = held.choose(&mut self.actor.dice) else { return };
-        let Some(from) = from else { return self.ask_where().await };
+        let positions = member.positions.iter().map(|(key, from)| (*key, *from));
+        let Some((key, from)) = positions.choose(&mut self.actor.rng) else { return };
+        let Some(from) = from else { return self.fetch_committed().await };
         let mode = self.actor.client.mode(ReadMode::Linearizable);
         let detail = Detail {
             mode,
@@ -308,63 +322,65 @@ impl Consumer {
             rebalanced: std::mem::take(&mut member.rebalanced).into_iter().collect(),
             ..Detail::default()
         };
-        let asked = Operation::Poll(vec![Micro::Poll(None)]);
-        self.actor.record(Kind::Invoke, asked.clone(), detail.clone());
-        let wanted = Wanted { from, records_max: POLL_MAX, wait: POLL_WAIT, mode };
-        match self.actor.client.fetch(node, key, wanted).await {
+        let request = Operation::Poll(vec![Micro::Poll(None)]);
+        self.actor.record(Kind::Invoke, request.clone(), detail.clone());
+        let options = FetchOptions { from, records_max: POLL_MAX, wait: POLL_WAIT, mode };
+        match self.actor.client.fetch(node, key, options).await {
             Ok(page) => {
-                self.actor.answered = Some(node);
-                let mut detail = with(detail, key, &page.told);
-                let operation = polled(key, &page, &mut detail);
+                self.actor.last_responder = Some(node);
+                let mut detail = with_state(detail, key, &page.told);
+                let operation = poll_operation(key, &page, &mut detail);
                 self.actor.record(Kind::Ok, operation, detail);
                 if let Some(member) = &mut self.member {
-                    member.held.insert(key, Some(page.next));
+                    member.positions.insert(key, Some(page.next));
                     if page.next > from {
-                        member.given.insert(key, page.next);
+                        member.uncommitted.insert(key, page.next);
                     }
                 }
             }
             Err(failure) => {
-                self.actor.ended_badly(asked, detail, failure);
+                self.actor.record_failure(request, detail, failure);
             }
         }
     }
 
     /// Fetches the group's committed offsets for all partitions, and uses them as the positions of newly assigned ones.
-    async fn ask_where(&mut self) {
+    async fn fetch_committed(&mut self) {
         let node = self.node();
-        let asked = Committed { group: self.group.to_owned(), offsets: BTreeMap::new() };
+        let request = Committed { group: self.group.to_owned(), offsets: BTreeMap::new() };
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        self.actor.record(Kind::Invoke, Operation::Committed(asked.clone()), detail.clone());
+        self.actor.record(Kind::Invoke, Operation::Committed(request.clone()), detail.clone());
         match self.actor.client.committed(node, self.group, &self.keys).await {
             Ok(offsets) => {
-                self.actor.answered = Some(node);
+                self.actor.last_responder = Some(node);
                 if let Some(member) = &mut self.member {
-                    for (key, from) in member.held.iter_mut().filter(|(_, from)| from.is_none()) {
+                    for (key, from) in
+                        member.positions.iter_mut().filter(|(_, from)| from.is_none())
+                    {
                         *from = Some(offsets.get(key).copied().flatten().unwrap_or(0));
                     }
                 }
-                let told = Operation::Committed(Committed { offsets, ..asked });
-                self.actor.record(Kind::Ok, told, detail);
+                let response = Operation::Committed(Committed { offsets, ..request });
+                self.actor.record(Kind::Ok, response, detail);
             }
             Err(failure) => {
-                self.actor.ended_badly(Operation::Committed(asked), detail, failure);
+                self.actor.record_failure(Operation::Committed(request), detail, failure);
             }
         }
     }
 
     async fn describe(&mut self) {
         let node = self.actor.node();
-        let asked = GroupView { group: self.group.to_owned(), ..GroupView::default() };
+        let request = GroupView { group: self.group.to_owned(), ..GroupView::default() };
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        self.actor.record(Kind::Invoke, Operation::DescribeGroup(asked.clone()), detail.clone());
+        self.actor.record(Kind::Invoke, Operation::DescribeGroup(request.clone()), detail.clone());
         match self.actor.client.describe_group(node, self.group, &self.keys).await {
             Ok(view) => {
-                self.actor.answered = Some(node);
+                self.actor.last_responder = Some(node);
                 self.actor.record(Kind::Ok, Operation::DescribeGroup(view), detail);
             }
             Err(failure) => {
-                self.actor.ended_badly(Operation::DescribeGroup(asked), detail, failure);
+                self.actor.record_failure(Operation::DescribeGroup(request), detail, failure);
             }
         }
     }
@@ -372,30 +388,30 @@ impl Consumer {
     async fn leave(&mut self) {
         let node = self.node();
         let Some(member) = &self.member else { return };
-        let (said, name) = (member.membership(), member.name.clone());
+        let (request, name) = (member.membership(), member.name.clone());
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
-        self.actor.record(Kind::Invoke, Operation::Leave(said.clone()), detail.clone());
+        self.actor.record(Kind::Invoke, Operation::Leave(request.clone()), detail.clone());
         let kind = match self.actor.client.leave(node, self.group, &name).await {
             Ok(()) => {
-                self.actor.record(Kind::Ok, Operation::Leave(said), detail);
+                self.actor.record(Kind::Ok, Operation::Leave(request), detail);
                 Kind::Ok
             }
-            Err(failure) => self.actor.ended_badly(Operation::Leave(said), detail, failure),
+            Err(failure) => self.actor.record_failure(Operation::Leave(request), detail, failure),
         };
-        self.give_up(kind);
+        self.abandon_member(kind);
     }
 
     /// Crashes the member without leaving the group, so that the coordinator must detect the failure.
-    fn vanish(&mut self) {
+    fn crash(&mut self) {
         self.actor.record(Kind::Invoke, Operation::Crash, Detail::default());
         self.actor.record(Kind::Info, Operation::Crash, Detail::default());
-        self.give_up(Kind::Ok);
+        self.abandon_member(Kind::Ok);
     }
 
     /// Sleeps until the member's partitions must have been reassigned, and then tries to commit the records received
     /// earlier.
-    async fn nap(&mut self) {
-        sleep(NAP).await;
+    async fn stall(&mut self) {
+        sleep(STALL_DURATION).await;
         self.commit().await;
     }
 }

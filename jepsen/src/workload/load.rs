@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::{AdminWorker, Consumer, Rules, Workload, Writer};
+use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer};
 use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
@@ -40,7 +40,7 @@ pub struct Load {
 impl Load {
     /// Starts the clients. Each is a copy of either the HTTP client or the Kafka protocol client.
     pub fn start(
-        rules: Rules,
+        config: LoadConfig,
         (http, kafka): (&Client, &Client),
         source: Option<IpAddr>,
         keys: &[Key],
@@ -49,24 +49,24 @@ impl Load {
         let stop = watch::Sender::new(false);
         let values = Arc::new(AtomicU64::new(1));
         let mut tasks = JoinSet::new();
-        let gap = Duration::from_secs(1) * rules.clients / rules.rate.max(1);
-        let writers = |places| {
-            (0..places).filter(|at| job_of(rules.workload, *at) == ClientRole::Write).count()
+        let interval = Duration::from_secs(1) * config.clients / config.rate.max(1);
+        let writers = |slots| {
+            (0..slots).filter(|slot| role_of(config.workload, *slot) == ClientRole::Write).count()
         };
-        for place in 0..rules.clients {
-            let client = if speaks_kafka(rules.workload, place) { kafka } else { http };
-            let actor = Actor::new(&rules, place, client, source, recorder)?;
+        for slot in 0..config.clients {
+            let client = if uses_kafka(config.workload, slot) { kafka } else { http };
+            let actor = Actor::new(&config, slot, client, source, recorder)?;
             // Stagger the start times.
-            let share = f64::from(place) / f64::from(rules.clients);
-            let next = Instant::now() + gap.mul_f64(share);
-            let pace = OperationSchedule { gap, next, stop: stop.subscribe() };
-            match job_of(rules.workload, place) {
-                ClientRole::Consume => tasks.spawn(Consumer::new(actor, keys).work(pace)),
-                ClientRole::Administer => tasks.spawn(AdminWorker::new(actor, keys).work(pace)),
+            let fraction = f64::from(slot) / f64::from(config.clients);
+            let next = Instant::now() + interval.mul_f64(fraction);
+            let pace = OperationSchedule { interval, next, stop: stop.subscribe() };
+            match role_of(config.workload, slot) {
+                ClientRole::Consume => tasks.spawn(Consumer::new(actor, keys).run(pace)),
+                ClientRole::Administer => tasks.spawn(AdminWorker::new(actor, keys).run(pace)),
                 ClientRole::Write => {
-                    let idempotent = rules.workload == Workload::Idempotent;
-                    let keys = written_by(writers(place), writers(rules.clients), keys);
-                    tasks.spawn(Writer::new(actor, keys, idempotent, &values).work(pace))
+                    let idempotent = config.workload == Workload::Idempotent;
+                    let keys = partitions_of(writers(slot), writers(config.clients), keys);
+                    tasks.spawn(Writer::new(actor, keys, idempotent, &values).run(pace))
                 }
             };
         }
@@ -81,10 +81,10 @@ impl Load {
     }
 }
 
-fn job_of(workload: Workload, place: u32) -> ClientRole {
+fn role_of(workload: Workload, slot: u32) -> ClientRole {
     match workload {
-        Workload::Group if place % 2 == 1 => ClientRole::Consume,
-        Workload::Topics if place % CLIENTS_PER_ADMIN_WORKER == 1 => ClientRole::Administer,
+        Workload::Group if slot % 2 == 1 => ClientRole::Consume,
+        Workload::Topics if slot % CLIENTS_PER_ADMIN_WORKER == 1 => ClientRole::Administer,
         Workload::Log
         | Workload::Idempotent
         | Workload::Group
@@ -96,15 +96,15 @@ fn job_of(workload: Workload, place: u32) -> ClientRole {
 /// Returns the partitions of writer number `writer` out of `writers`. The first writers get one partition each, and any
 /// further writers get all partitions. If there are fewer writers than partitions, the last writer gets the remaining
 /// ones.
-fn written_by(writer: usize, writers: usize, keys: &[Key]) -> Vec<Key> {
+fn partitions_of(writer: usize, writers: usize, keys: &[Key]) -> Vec<Key> {
     let own = if writer + 1 == writers { keys.get(writer..) } else { keys.get(writer..=writer) };
     own.filter(|own| !own.is_empty()).unwrap_or(keys).to_vec()
 }
 
-/// Returns whether the client in slot `place` uses the Kafka protocol. Every second pair of clients does, unless the
+/// Returns whether the client in `slot` uses the Kafka protocol. Every second pair of clients does, unless the
 /// workload needs record keys.
-fn speaks_kafka(workload: Workload, place: u32) -> bool {
-    workload != Workload::Compacted && (place / 2) % 2 == 1
+fn uses_kafka(workload: Workload, slot: u32) -> bool {
+    workload != Workload::Compacted && (slot / 2) % 2 == 1
 }
 
 #[cfg(test)]
@@ -115,11 +115,11 @@ mod tests {
     fn every_partition_has_a_writer() {
         let keys = [0, 1, 2].map(Key);
         let counts = |writers: usize| -> Vec<usize> {
-            (0..writers).map(|writer| written_by(writer, writers, &keys).len()).collect()
+            (0..writers).map(|writer| partitions_of(writer, writers, &keys).len()).collect()
         };
         assert_eq!(counts(1), [3]);
         assert_eq!(counts(3), [1, 1, 1]);
         assert_eq!(counts(4), [1, 1, 1, 3]);
-        assert_eq!([written_by(0, 2, &keys), written_by(1, 2, &keys)].concat(), keys);
+        assert_eq!([partitions_of(0, 2, &keys), partitions_of(1, 2, &keys)].concat(), keys);
     }
 }

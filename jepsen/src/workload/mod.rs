@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 pub use load::Load;
-pub(crate) use pace::dice;
-pub(crate) use writer::with;
+pub(crate) use pace::seeded_rng;
+pub(crate) use writer::with_state;
 
-use crate::history::{Header, Kept, SubscribedBy};
+use crate::history::{Header, RetentionMode, SubscribedBy};
 use admin_worker::AdminWorker;
 use consumer::Consumer;
 use writer::Writer;
@@ -76,8 +76,8 @@ impl Workload {
         header.compacted = self.record_keys();
         header.kept = match self {
             // Retention or compaction deletes records in these workloads.
-            Self::Topics | Self::Compacted => Kept::Limited,
-            Self::Log | Self::Idempotent | Self::Group => Kept::UntilTrimmed,
+            Self::Topics | Self::Compacted => RetentionMode::Limited,
+            Self::Log | Self::Idempotent | Self::Group => RetentionMode::UntilTrimmed,
         };
         if self == Self::Group {
             header.subscribed_by = SubscribedBy::Subscribe;
@@ -88,7 +88,7 @@ impl Workload {
 
 /// The parameters of the client load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct LoadConfig {
     /// The workload that the clients run.
     pub workload: Workload,
     /// The number of concurrent clients.
@@ -98,3 +98,7 @@ pub struct Rules {
     /// The seed for all random choices.
     pub seed: u64,
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::LoadConfig as Rules;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The schedule of a client's operations, and its stop signal.
 pub(super) struct OperationSchedule {
-    pub(super) gap: Duration,
+    pub(super) interval: Duration,
     pub(super) next: Instant,
     pub(super) stop: watch::Receiver<bool>,
 }
@@ -19,15 +19,15 @@ impl OperationSchedule {
     pub(super) async fn next(&mut self) -> bool {
         sleep_until(self.next).await;
         // After a slow operation, do not catch up in a burst.
-        self.next = (self.next + self.gap).max(Instant::now());
+        self.next = (self.next + self.interval).max(Instant::now());
         !*self.stop.borrow()
     }
 }
 
 /// Returns an independent random stream derived from the run's seed. Extra draws from one stream do not affect the
 /// others.
-pub(crate) fn dice(seed: u64, stream: u64) -> ChaCha8Rng {
-    let mut dice = ChaCha8Rng::seed_from_u64(seed);
-    dice.set_stream(stream);
-    dice
+pub(crate) fn seeded_rng(seed: u64, stream: u64) -> ChaCha8Rng {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    rng.set_stream(stream);
+    rng
 }

@@ -3,7 +3,7 @@
 
 use jepsen::environment::janitor::is_mounted;
 use jepsen::environment::{
-    Contents, Environment, Host, Injector, Janitor, Kind, Layer, Plan, Tampering, address_of,
+    Contents, Environment, Host, Injector, Janitor, Kind, Layer, Plan, SyscallFault, address_of,
 };
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -14,16 +14,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-use super::{PATIENCE, until};
+use super::{TIMEOUT, wait_until};
 
 /// The sentinel packet, which is sent last and marks the end of a test sequence.
-const LAST: u32 = u32::MAX;
+const SENTINEL: u32 = u32::MAX;
 
 fn janitor() -> Arc<Janitor> {
     Arc::new(Janitor::start(Path::new(env!("CARGO_BIN_EXE_jepsen"))).unwrap())
 }
 
-fn built(dir: &TempDir, kind: Kind, nodes: u8) -> Environment {
+fn build_environment(dir: &TempDir, kind: Kind, nodes: u8) -> Environment {
     let (dir, logs) = (dir.path().join("run"), dir.path().to_owned());
     let plan = Plan { kind, nodes, dir, logs, volume_bytes: 64 << 20, seed: 7 };
     Environment::build(&plan, janitor()).unwrap()
@@ -34,8 +34,8 @@ fn socket(environment: &Environment, id: u8) -> UdpSocket {
     let site = environment.sites.iter().find(|site| site.id == id).unwrap();
     let address = (address_of(Host::Node(id)), 9000);
     let socket =
-        site.namespace.as_ref().unwrap().inside(|| UdpSocket::bind(address).unwrap()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        site.namespace.as_ref().unwrap().run_inside(|| UdpSocket::bind(address).unwrap()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -51,75 +51,75 @@ fn received(socket: &UdpSocket) -> Vec<Instant> {
     loop {
         let mut packet = [0; 4];
         assert_eq!(socket.recv(&mut packet).unwrap(), packet.len());
-        if u32::from_le_bytes(packet) == LAST {
+        if u32::from_le_bytes(packet) == SENTINEL {
             return arrived;
         }
         arrived.push(Instant::now());
     }
 }
 
-pub(crate) fn packets_are_cut_one_way_delayed_lost_and_doubled_as_the_table_says() {
+pub(crate) fn switch_cuts_delays_drops_and_duplicates_packets() {
     let dir = tempfile::tempdir().unwrap();
-    let environment = built(&dir, Kind::Namespaces, 2);
+    let environment = build_environment(&dir, Kind::Namespaces, 2);
     let links = &environment.links;
     let (one, two) = (socket(&environment, 1), socket(&environment, 2));
-    let there = (Host::Node(1), Host::Node(2));
+    let link = (Host::Node(1), Host::Node(2));
     // Sends `count` packets from node 1 to node 2 with `layer` on the link.
-    let under = |fault: u64, layer: Layer, count: u32| {
-        let before = links.traffic(&[there]);
-        links.impose(fault, &[there], layer);
+    let send_with_layer = |fault: u64, layer: Layer, count: u32| {
+        let before = links.traffic(&[link]);
+        links.add_layer(fault, &[link], layer);
         send(&one, &two, 0..count);
         // Remove the layer only after the switch has processed every packet.
-        until("the switch has processed every packet", || {
-            let now = links.traffic(&[there]);
-            let decided = now.passed + now.dropped - before.passed - before.dropped;
-            decided == u64::from(count)
+        wait_until("the switch has processed every packet", || {
+            let after = links.traffic(&[link]);
+            let processed = after.passed + after.dropped - before.passed - before.dropped;
+            processed == u64::from(count)
         });
-        links.lift(fault);
+        links.remove_layers(fault);
     };
-    send(&one, &two, (0..50).chain([LAST]));
+    send(&one, &two, (0..50).chain([SENTINEL]));
     assert_eq!(received(&two).len(), 50);
 
-    under(1, Layer::CUT, 20);
-    send(&two, &one, (0..20).chain([LAST]));
-    send(&one, &two, [LAST]);
+    send_with_layer(1, Layer::CUT, 20);
+    send(&two, &one, (0..20).chain([SENTINEL]));
+    send(&one, &two, [SENTINEL]);
     assert_eq!((received(&two).len(), received(&one).len()), (0, 20));
-    assert_eq!(links.traffic(&[there]).dropped, 20);
+    assert_eq!(links.traffic(&[link]).dropped, 20);
 
     // Delayed packets are delivered in time order, so the sentinel arrives last.
     let delay = Duration::from_millis(120);
-    links.impose(2, &[there], Layer { delay, ..Layer::default() });
+    links.add_layer(2, &[link], Layer { delay, ..Layer::default() });
     let sent = Instant::now();
-    send(&one, &two, (0..10).chain([LAST]));
+    send(&one, &two, (0..10).chain([SENTINEL]));
     let arrived = received(&two);
     assert_eq!(arrived.len(), 10);
     assert!(arrived.iter().all(|at| *at >= sent + delay), "{:?}", arrived[0] - sent);
-    links.lift(2);
+    links.remove_layers(2);
 
-    under(3, Layer { lost_permille: 500, ..Layer::default() }, 200);
-    send(&one, &two, [LAST]);
+    send_with_layer(3, Layer { lost_permille: 500, ..Layer::default() }, 200);
+    send(&one, &two, [SENTINEL]);
     assert!((60..140).contains(&received(&two).len()));
 
-    under(4, Layer { doubled_permille: 1000, ..Layer::default() }, 20);
-    send(&one, &two, [LAST]);
+    send_with_layer(4, Layer { doubled_permille: 1000, ..Layer::default() }, 20);
+    send(&one, &two, [SENTINEL]);
     assert_eq!(received(&two).len(), 40);
     environment.janitor.finish().unwrap();
 }
 
-pub(crate) fn a_power_cut_takes_what_was_not_flushed_and_nothing_else() {
+pub(crate) fn power_cut_discards_only_unflushed_data() {
     let dir = tempfile::tempdir().unwrap();
-    let environment = built(&dir, Kind::Namespaces, 1);
+    let environment = build_environment(&dir, Kind::Namespaces, 1);
     let site = &environment.sites[0];
     let volume = site.volume.as_ref().unwrap();
     fs::create_dir_all(&site.data).unwrap();
-    let mut kept = File::create(site.data.join("kept")).unwrap();
-    kept.write_all(&[1; 10_000]).unwrap();
-    kept.sync_all().unwrap();
+    let mut flushed = File::create(site.data.join("kept")).unwrap();
+    flushed.write_all(&[1; 10_000]).unwrap();
+    flushed.sync_all().unwrap();
     for path in [site.data.as_path(), volume.path()] {
         File::open(path).unwrap().sync_all().unwrap();
     }
     fs::write(site.data.join("lost"), vec![2; 30_000]).unwrap();
-    drop(kept);
+    drop(flushed);
     let before = Contents::of(&site.data).unwrap();
     volume.cut_power().unwrap();
     assert!(fs::write(site.data.join("late"), "x").is_err());
@@ -128,8 +128,8 @@ pub(crate) fn a_power_cut_takes_what_was_not_flushed_and_nothing_else() {
     assert_eq!(before.lost_in(&after), 30_000);
     assert_eq!(fs::read(site.data.join("kept")).unwrap(), [1; 10_000]);
 
-    let taken = volume.fill(100_000).unwrap();
-    assert!(taken > 10 << 20, "{taken}");
+    let filled = volume.fill(100_000).unwrap();
+    assert!(filled > 10 << 20, "{filled}");
     let error = fs::write(site.data.join("large"), vec![3; 1_000_000]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
     let inherited = File::open(volume.path().join("filler")).unwrap();
@@ -139,9 +139,9 @@ pub(crate) fn a_power_cut_takes_what_was_not_flushed_and_nothing_else() {
     environment.janitor.finish().unwrap();
 }
 
-pub(crate) fn nothing_is_left_behind_however_a_run_ends() {
+pub(crate) fn dropped_environment_releases_all_resources() {
     let dir = tempfile::tempdir().unwrap();
-    let environment = built(&dir, Kind::Namespaces, 2);
+    let environment = build_environment(&dir, Kind::Namespaces, 2);
     let mounts: Vec<_> = environment
         .sites
         .iter()
@@ -160,26 +160,32 @@ pub(crate) fn nothing_is_left_behind_however_a_run_ends() {
     assert!(!loops.contains(dir.path().to_str().unwrap()), "{loops}");
 }
 
-pub(crate) fn a_tampered_call_fails_until_it_is_let_go() {
+pub(crate) fn syscall_fails_until_the_injector_detaches() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let script =
         "while true; do if sync -f . 2>/dev/null; then echo ok; else echo bad; fi > said; done";
     let mut child =
         Command::new("sh").args(["-c", script]).current_dir(dir.path()).spawn().unwrap();
-    let until_said = |word: &str| {
-        until(word, || {
-            fs::read_to_string(dir.path().join("said")).unwrap_or_default().trim() == word
+    let wait_for_output = |expected: &str| {
+        wait_until(expected, || {
+            fs::read_to_string(dir.path().join("said")).unwrap_or_default().trim() == expected
         });
     };
-    until_said("ok");
+    wait_for_output("ok");
     let output = dir.path().join("strace");
     let injector = runtime
-        .block_on(Injector::attach(child.id(), Tampering::SyncFails, Vec::new(), output, janitor()))
+        .block_on(Injector::attach(
+            child.id(),
+            SyscallFault::SyncFails,
+            Vec::new(),
+            output,
+            janitor(),
+        ))
         .unwrap();
-    until_said("bad");
+    wait_for_output("bad");
     assert!(runtime.block_on(injector.detach()).unwrap() > 0);
-    until_said("ok");
+    wait_for_output("ok");
     child.kill().unwrap();
     child.wait().unwrap();
 }

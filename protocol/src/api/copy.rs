@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The least difference between the leader epochs before and after a recovery from a lost majority.
+/// The minimum difference between the leader epochs before and after a recovery from a lost majority.
 ///
 /// A recovery adds twice this number to the survivor's epoch, because the lost replicas may have been ahead of it.
 pub const RECOVERY_EPOCH_STEP: u64 = 1 << 16;
-/// The number of leader epochs that an origin records for one partition.
+/// The maximum number of leader epochs that an origin records for one partition.
 pub const ORIGIN_EPOCHS_MAX: usize = 8;
-/// The number of topics in one [`MirrorReport`].
+/// The maximum number of topics in one [`MirrorReport`].
 pub const REPORT_TOPICS_MAX: usize = 2000;
-/// The number of offsets in one [`OffsetsImport`].
+/// The maximum number of offsets in one [`OffsetsImport`].
 pub const IMPORT_OFFSETS_MAX: usize = 1000;
 
 /// The first offset of a leader epoch.
@@ -81,7 +81,7 @@ pub enum CopyKind {
 pub enum CopyState {
     /// A session writes the copy. Other writers are refused for as long as it sends heartbeats.
     Claimed,
-    /// The session has ended, and nobody else has written since.
+    /// The session has ended, and no other client has written since.
     Released,
     /// Another writer was admitted, so the topic may have records of its own.
     Written,
@@ -257,7 +257,7 @@ pub struct MirrorView {
     pub state: String,
     /// The id of the source cluster; null if the topic is not a copy.
     pub source_cluster_id: Option<Uuid>,
-    /// The offsets that the copy lacked when the source last answered; null if unknown.
+    /// The number of offsets that the copy lacked when the source last responded; null if unknown.
     pub lag_records: Option<u64>,
     /// The time since the copy last had everything that the source had; null if unknown.
     pub lag_seconds: Option<f64>,
@@ -306,7 +306,7 @@ pub struct OffsetsPage {
 pub struct OffsetsImport {
     /// The offsets, at most 1,000.
     pub offsets: Vec<GroupOffset>,
-    /// What to do with them.
+    /// How to treat the offsets that the groups have already committed.
     #[serde(default)]
     pub mode: ImportMode,
 }

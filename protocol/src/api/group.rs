@@ -146,7 +146,7 @@ pub struct GroupView {
 }
 
 impl From<&TopicPartition> for PlaceView {
-    fn from(at: &TopicPartition) -> Self {
-        Self { topic: at.topic.to_string(), partition: at.partition.0 }
+    fn from(partition: &TopicPartition) -> Self {
+        Self { topic: partition.topic.to_string(), partition: partition.partition.0 }
     }
 }

@@ -63,23 +63,23 @@ impl BatchBuilder {
     ) {
         let headers = headers.into_iter();
         let timestamp_delta = self.timestamp_delta(timestamp);
-        let body = self.body(timestamp, key, value, headers.clone());
-        self.count(timestamp);
+        let body = self.body_size(timestamp, key, value, headers.clone());
+        self.count_record(timestamp);
         let offset_delta = self.header.last_offset_delta;
         let RecordBodySize { header_count, bytes: body_bytes } = body;
 
-        let to = &mut self.buffer;
-        to.reserve(varint::INT_BYTES_MAX + body_bytes);
-        varint::write_int(to, length(body_bytes));
-        to.push(0); // attributes (unused)
-        varint::write_long(to, timestamp_delta);
-        varint::write_int(to, offset_delta);
-        write_field(to, key);
-        write_field(to, value);
-        varint::write_int(to, header_count);
+        let buffer = &mut self.buffer;
+        buffer.reserve(varint::INT_BYTES_MAX + body_bytes);
+        varint::write_int(buffer, length_to_i32(body_bytes));
+        buffer.push(0); // attributes (unused)
+        varint::write_long(buffer, timestamp_delta);
+        varint::write_int(buffer, offset_delta);
+        write_field(buffer, key);
+        write_field(buffer, value);
+        varint::write_int(buffer, header_count);
         for (name, value) in headers {
-            write_field(to, Some(name.as_bytes()));
-            write_field(to, value);
+            write_field(buffer, Some(name.as_bytes()));
+            write_field(buffer, value);
         }
     }
 
@@ -93,15 +93,18 @@ impl BatchBuilder {
         for record in &batch.decode(0).expect("a mergeable batch is uncompressed") {
             let record = record.expect("the records were validated");
             let timestamp_delta = self.timestamp_delta(record.timestamp);
-            self.count(record.timestamp);
+            self.count_record(record.timestamp);
             let offset_delta = self.header.last_offset_delta;
-            let deltas = varint::long_bytes(timestamp_delta) + varint::int_bytes(offset_delta);
-            let to = &mut self.buffer;
-            varint::write_int(to, length(size_of::<i8>() + deltas + record.fields.len()));
-            to.push(0); // attributes
-            varint::write_long(to, timestamp_delta);
-            varint::write_int(to, offset_delta);
-            to.extend_from_slice(record.fields);
+            let delta_bytes = varint::long_bytes(timestamp_delta) + varint::int_bytes(offset_delta);
+            let buffer = &mut self.buffer;
+            varint::write_int(
+                buffer,
+                length_to_i32(size_of::<i8>() + delta_bytes + record.fields.len()),
+            );
+            buffer.push(0); // attributes
+            varint::write_long(buffer, timestamp_delta);
+            varint::write_int(buffer, offset_delta);
+            buffer.extend_from_slice(record.fields);
         }
     }
 
@@ -126,8 +129,8 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>,
     ) -> usize {
-        let RecordBodySize { bytes, .. } = self.body(timestamp, key, value, headers);
-        self.len_bytes() + varint::int_bytes(length(bytes)) + bytes
+        let RecordBodySize { bytes, .. } = self.body_size(timestamp, key, value, headers);
+        self.len_bytes() + varint::int_bytes(length_to_i32(bytes)) + bytes
     }
 
     /// Returns the number of records added so far.
@@ -151,16 +154,16 @@ impl BatchBuilder {
             Compression::None => RecordBatch::seal(self.header, self.buffer),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
                 let records = self.buffer.get(HEADER_BYTES..).expect("header space was reserved");
-                let mut deflated = vec![0; HEADER_BYTES];
-                deflate::deflate(compression, records, &mut deflated);
-                RecordBatch::seal(self.header, deflated)
+                let mut compressed = vec![0; HEADER_BYTES];
+                deflate::compress(compression, records, &mut compressed);
+                RecordBatch::seal(self.header, compressed)
             }
         }
     }
 
-    /// Returns a batch without records that spans the offsets `first..=first + last_offset_delta`.
-    pub(super) fn hole(mut self, first: i64, last_offset_delta: i32) -> RecordBatch {
-        self.header.base_offset = first;
+    /// Returns a batch without records that spans the offsets `base_offset..=base_offset + last_offset_delta`.
+    pub(super) fn hole(mut self, base_offset: i64, last_offset_delta: i32) -> RecordBatch {
+        self.header.base_offset = base_offset;
         self.header.last_offset_delta = last_offset_delta;
         RecordBatch::seal(self.header, self.buffer)
     }
@@ -170,7 +173,7 @@ impl BatchBuilder {
     }
 
     /// Computes the header count and encoded size of the next record.
-    fn body<'a>(
+    fn body_size<'a>(
         &self,
         timestamp: i64,
         key: Option<&[u8]>,
@@ -182,7 +185,7 @@ impl BatchBuilder {
             header_count += 1;
             header_bytes += field_bytes(Some(name.as_bytes())) + field_bytes(value);
         }
-        let header_count = length(header_count);
+        let header_count = length_to_i32(header_count);
         let bytes = size_of::<i8>()
             + varint::long_bytes(self.timestamp_delta(timestamp))
             + varint::int_bytes(self.header.record_count)
@@ -194,7 +197,7 @@ impl BatchBuilder {
     }
 
     /// Updates the header's timestamps, record count and last offset delta for one more record.
-    fn count(&mut self, timestamp: i64) {
+    fn count_record(&mut self, timestamp: i64) {
         if self.is_empty() {
             self.header.base_timestamp = timestamp;
             self.header.max_timestamp = timestamp;
@@ -218,23 +221,23 @@ impl Default for BatchBuilder {
     }
 }
 
-fn length(bytes: usize) -> i32 {
+fn length_to_i32(bytes: usize) -> i32 {
     i32::try_from(bytes).expect("every length in a batch is below 2 GiB")
 }
 
 fn field_bytes(field: Option<&[u8]>) -> usize {
     match field {
         None => varint::int_bytes(-1),
-        Some(field) => varint::int_bytes(length(field.len())) + field.len(),
+        Some(field) => varint::int_bytes(length_to_i32(field.len())) + field.len(),
     }
 }
 
-fn write_field(to: &mut Vec<u8>, field: Option<&[u8]>) {
+fn write_field(buffer: &mut Vec<u8>, field: Option<&[u8]>) {
     match field {
-        None => varint::write_int(to, -1),
+        None => varint::write_int(buffer, -1),
         Some(field) => {
-            varint::write_int(to, length(field.len()));
-            to.extend_from_slice(field);
+            varint::write_int(buffer, length_to_i32(field.len()));
+            buffer.extend_from_slice(field);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The compression codecs of a batch, with their Kafka ids and names.
 
 use super::BatchError;
-use super::header::CODEC;
+use super::header::CODEC_MASK;
 use std::fmt;
 use std::str::FromStr;
 
@@ -44,7 +44,7 @@ impl Compression {
 
     /// Returns the codec specified by bits 0–2 of the batch attributes.
     pub(super) fn from_attributes(attributes: i16) -> Result<Self, BatchError> {
-        match attributes & CODEC {
+        match attributes & CODEC_MASK {
             0 => Ok(Self::None),
             1 => Ok(Self::Gzip),
             2 => Ok(Self::Snappy),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_codecs_are_named() {
+    fn unknown_codec_error_names_the_codec() {
         assert_eq!(Compression::from_attributes(0x0f), Err(BatchError::Codec(7)));
         let error = "brotli".parse::<Compression>().unwrap_err();
         assert_eq!(

@@ -23,21 +23,21 @@ pub(super) const MAGIC: i8 = 2;
 
 /// The end of the length field. `length` does not count the bytes before this position.
 const LENGTH_END: usize = 12;
-const MAGIC_AT: usize = 16;
+const MAGIC_POSITION: usize = 16;
 /// The position at which the checksummed bytes begin.
 const CRC_END: usize = 21;
 
-const LAST_DELTA_AT: usize = 23;
-const PRODUCER_AT: usize = 43;
+const LAST_DELTA_POSITION: usize = 23;
+const PRODUCER_POSITION: usize = 43;
 
 /// The attribute bit specifying that the max timestamp is the timestamp of every record.
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 /// The mask of the codec bits in the attributes.
-pub(super) const CODEC: i16 = 0b111;
+pub(super) const CODEC_MASK: i16 = 0b111;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 /// The attribute bits that are recognized. A producer may set only the codec; the other bits are reserved for the log.
-const PRODUCERS: i16 = CODEC | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
+const KNOWN_ATTRIBUTES: i16 = CODEC_MASK | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
 
 /// The header fields, in wire order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,28 +62,28 @@ impl Header {
     pub(super) fn read(batch: &[u8]) -> Result<Self, BatchError> {
         // Older formats have the magic byte at the same position but shorter headers. Check it before the length, so
         // that the error reports the real cause.
-        if let Some(&magic) = batch.get(MAGIC_AT)
+        if let Some(&magic) = batch.get(MAGIC_POSITION)
             && magic.cast_signed() != MAGIC
         {
             return Err(BatchError::Magic(magic.cast_signed()));
         }
-        let mut head: &[u8] = batch
+        let mut cursor: &[u8] = batch
             .first_chunk::<HEADER_BYTES>()
             .ok_or(BatchError::Short { need: HEADER_BYTES, have: batch.len() })?;
         Ok(Self {
-            base_offset: head.get_i64(),
-            length: head.get_i32(),
-            leader_epoch: head.get_i32(),
-            magic: head.get_i8(),
-            crc: head.get_u32(),
-            attributes: head.get_i16(),
-            last_offset_delta: head.get_i32(),
-            base_timestamp: head.get_i64(),
-            max_timestamp: head.get_i64(),
-            producer_id: head.get_i64(),
-            producer_epoch: head.get_i16(),
-            base_sequence: head.get_i32(),
-            record_count: head.get_i32(),
+            base_offset: cursor.get_i64(),
+            length: cursor.get_i32(),
+            leader_epoch: cursor.get_i32(),
+            magic: cursor.get_i8(),
+            crc: cursor.get_u32(),
+            attributes: cursor.get_i16(),
+            last_offset_delta: cursor.get_i32(),
+            base_timestamp: cursor.get_i64(),
+            max_timestamp: cursor.get_i64(),
+            producer_id: cursor.get_i64(),
+            producer_epoch: cursor.get_i16(),
+            base_sequence: cursor.get_i32(),
+            record_count: cursor.get_i32(),
         })
     }
 
@@ -98,7 +98,7 @@ impl Header {
             return Err(BatchError::Trailing(batch.len() - need));
         }
         header.compression()?;
-        header.records()?;
+        header.checked_record_count()?;
         Ok(header)
     }
 
@@ -109,8 +109,8 @@ impl Header {
             .and_then(|length| length.checked_add(LENGTH_END))
             .filter(|bytes| *bytes >= HEADER_BYTES)
             .ok_or_else(|| {
-                let least = HEADER_BYTES - LENGTH_END;
-                BatchError::Invalid(format!("length field {}; at least {least}", self.length))
+                let length_min = HEADER_BYTES - LENGTH_END;
+                BatchError::Invalid(format!("length field {}; at least {length_min}", self.length))
             })
     }
 
@@ -121,8 +121,8 @@ impl Header {
 
     /// Returns the record count, which must not exceed the offset span. A compacted batch has fewer records than
     /// offsets, possibly none.
-    pub(super) fn records(&self) -> Result<u32, BatchError> {
-        let span = self.span()?;
+    pub(super) fn checked_record_count(&self) -> Result<u32, BatchError> {
+        let span = self.offset_span()?;
         u32::try_from(self.record_count)
             .ok()
             .filter(|count| *count <= span)
@@ -130,7 +130,7 @@ impl Header {
     }
 
     /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
-    pub(super) fn span(&self) -> Result<u32, BatchError> {
+    pub(super) fn offset_span(&self) -> Result<u32, BatchError> {
         u32::try_from(self.last_offset_delta)
             .ok()
             .and_then(|last| last.checked_add(1))
@@ -160,15 +160,15 @@ impl Header {
 
     /// Rejects attributes that never occur in an Ottla log.
     pub(super) fn check_attributes(&self) -> Result<(), BatchError> {
-        let refuse = |why| Err(BatchError::Invalid(why));
+        let reject = |reason| Err(BatchError::Invalid(reason));
         if self.attributes & CONTROL != 0 {
-            return refuse("control batch; only the log itself writes those".to_owned());
+            return reject("control batch; only the log itself writes those".to_owned());
         }
         if self.attributes & TRANSACTIONAL != 0 {
-            return refuse("transactional batch; transactions are not supported".to_owned());
+            return reject("transactional batch; transactions are not supported".to_owned());
         }
-        if self.attributes & !PRODUCERS != 0 {
-            return refuse(format!(
+        if self.attributes & !KNOWN_ATTRIBUTES != 0 {
+            return reject(format!(
                 "attributes {:#06x}; a producer must not set bits 6 to 15",
                 self.attributes
             ));
@@ -178,31 +178,31 @@ impl Header {
 
     /// Runs the checks that a leader applies to a produced batch's header, in addition to framing and checksum.
     pub(super) fn check_appendable(&self) -> Result<(), BatchError> {
-        let refuse = |why| Err(BatchError::Invalid(why));
+        let reject = |reason| Err(BatchError::Invalid(reason));
         self.check_attributes()?;
         if self.attributes & LOG_APPEND_TIME != 0 {
-            return refuse(
+            return reject(
                 "attribute bit 3, log append time; only the log itself sets it".to_owned(),
             );
         }
         // Only compaction may leave offset gaps in a batch.
         if self.last_offset_delta.checked_add(1) != Some(self.record_count) {
-            return refuse(format!(
+            return reject(format!(
                 "last offset delta {} with record count {}",
                 self.last_offset_delta, self.record_count
             ));
         }
         if self.producer_id < -1 {
-            return refuse(format!("producer id {}; use -1 for no producer", self.producer_id));
+            return reject(format!("producer id {}; use -1 for no producer", self.producer_id));
         }
         if self.producer_id >= 0 && self.base_sequence < 0 {
-            return refuse(format!(
+            return reject(format!(
                 "base sequence {} of producer {}",
                 self.base_sequence, self.producer_id
             ));
         }
         if self.producer_id >= 0 && self.producer_epoch < 0 {
-            return refuse(format!(
+            return reject(format!(
                 "epoch {} of producer {}",
                 self.producer_epoch, self.producer_id
             ));
@@ -212,9 +212,9 @@ impl Header {
 
     /// Builds a batch from this header and `records`, compressed with `codec`.
     pub(super) fn with_records(mut self, codec: Compression, records: &[u8]) -> RecordBatch {
-        self.attributes = (self.attributes & !CODEC) | codec.attributes();
+        self.attributes = (self.attributes & !CODEC_MASK) | codec.attributes();
         let mut batch = vec![0; HEADER_BYTES];
-        deflate::deflate(codec, records, &mut batch);
+        deflate::compress(codec, records, &mut batch);
         RecordBatch::seal(self, batch)
     }
 
@@ -229,23 +229,23 @@ impl Header {
     }
 
     fn write(&self, batch: &mut [u8]) {
-        let mut head = batch
+        let mut cursor = batch
             .first_chunk_mut::<HEADER_BYTES>()
             .expect("header space was reserved")
             .as_mut_slice();
-        head.put_i64(self.base_offset);
-        head.put_i32(self.length);
-        head.put_i32(self.leader_epoch);
-        head.put_i8(self.magic);
-        head.put_u32(self.crc);
-        head.put_i16(self.attributes);
-        head.put_i32(self.last_offset_delta);
-        head.put_i64(self.base_timestamp);
-        head.put_i64(self.max_timestamp);
-        head.put_i64(self.producer_id);
-        head.put_i16(self.producer_epoch);
-        head.put_i32(self.base_sequence);
-        head.put_i32(self.record_count);
+        cursor.put_i64(self.base_offset);
+        cursor.put_i32(self.length);
+        cursor.put_i32(self.leader_epoch);
+        cursor.put_i8(self.magic);
+        cursor.put_u32(self.crc);
+        cursor.put_i16(self.attributes);
+        cursor.put_i32(self.last_offset_delta);
+        cursor.put_i64(self.base_timestamp);
+        cursor.put_i64(self.max_timestamp);
+        cursor.put_i64(self.producer_id);
+        cursor.put_i16(self.producer_epoch);
+        cursor.put_i32(self.base_sequence);
+        cursor.put_i32(self.record_count);
     }
 }
 
@@ -259,9 +259,9 @@ fn crc(batch: &[u8]) -> u32 {
 ///
 /// # Panics
 /// Panics if `batch` is shorter than a header.
-pub fn stamped_head(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8; 16] {
-    let head = batch.first_chunk::<HEADER_BYTES>().expect("a batch has a header");
-    let mut stamped = *head.first_chunk::<16>().expect("16 of 61 bytes");
+pub fn stamped_prefix(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8; 16] {
+    let header = batch.first_chunk::<HEADER_BYTES>().expect("a batch has a header");
+    let mut stamped = *header.first_chunk::<16>().expect("16 of 61 bytes");
     let mut rest = stamped.as_mut_slice();
     rest.put_i64(base_offset);
     let (_length, mut rest) = rest.split_at_mut(LENGTH_END - size_of::<i64>());
@@ -273,8 +273,8 @@ pub fn stamped_head(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8; 1
 /// header.
 pub fn summary(batch: &[u8]) -> Result<(u32, i64), BatchError> {
     let header = Header::read(batch)?;
-    header.records()?;
-    Ok((header.span()?, header.max_timestamp))
+    header.checked_record_count()?;
+    Ok((header.offset_span()?, header.max_timestamp))
 }
 
 /// Returns whether compaction has removed all records of a batch. Reads only the 61-byte header.
@@ -299,13 +299,13 @@ impl Sequenced {
     /// Reads the producer fields from the header of `batch`. Returns `None` if the batch has no idempotent producer or
     /// is shorter than a header.
     pub fn of(batch: &[u8]) -> Option<Self> {
-        let mut fields = batch.get(PRODUCER_AT..HEADER_BYTES)?;
+        let mut fields = batch.get(PRODUCER_POSITION..HEADER_BYTES)?;
         let producer_id = fields.get_i64();
         if producer_id < 0 {
             return None;
         }
         let (epoch, first) = (fields.get_i16(), fields.get_i32());
-        let mut delta = batch.get(LAST_DELTA_AT..PRODUCER_AT)?;
+        let mut delta = batch.get(LAST_DELTA_POSITION..PRODUCER_POSITION)?;
         let last = add_sequence(first, delta.get_i32());
         Some(Self { producer_id, epoch, first, last })
     }
@@ -315,11 +315,11 @@ impl Sequenced {
         (self.last.wrapping_sub(self.first).cast_unsigned() & SEQUENCE_MASK) + 1
     }
 
-    /// Returns whether the batch starts after the expected sequence number `due`. Because sequence numbers wrap,
+    /// Returns whether the batch starts after the expected sequence number `expected`. Because sequence numbers wrap,
     /// "after" means ahead by less than half of the sequence space.
-    pub fn is_ahead_of(&self, due: i32) -> bool {
+    pub fn is_ahead_of(&self, expected: i32) -> bool {
         const HALF: u32 = 1 << 30;
-        (1..HALF).contains(&(self.first.wrapping_sub(due).cast_unsigned() & SEQUENCE_MASK))
+        (1..HALF).contains(&(self.first.wrapping_sub(expected).cast_unsigned() & SEQUENCE_MASK))
     }
 
     /// Returns the sequence number that follows the last record.
@@ -365,10 +365,10 @@ mod tests {
     #[test]
     fn a_sealed_header_is_read_back() {
         let bytes = sealed(HEADER);
-        let read = Header::read_framed(&bytes).unwrap();
-        assert_eq!(read, Header { crc: read.crc, ..HEADER });
-        assert_eq!(read.check_crc(&bytes), Ok(()));
-        assert_eq!(read.check_appendable(), Ok(()));
+        let parsed = Header::read_framed(&bytes).unwrap();
+        assert_eq!(parsed, Header { crc: parsed.crc, ..HEADER });
+        assert_eq!(parsed.check_crc(&bytes), Ok(()));
+        assert_eq!(parsed.check_appendable(), Ok(()));
         assert_eq!(summary(&bytes), Ok((5, 7)));
     }
 
@@ -376,9 +376,9 @@ mod tests {
     fn compacted_header_keeps_its_original_offset_span() {
         for record_count in [0, 1, 5] {
             let bytes = sealed(Header { record_count, ..HEADER });
-            let read = Header::read_framed(&bytes).unwrap();
+            let parsed = Header::read_framed(&bytes).unwrap();
             assert_eq!(
-                (read.records().unwrap(), read.span().unwrap()),
+                (parsed.checked_record_count().unwrap(), parsed.offset_span().unwrap()),
                 (record_count.cast_unsigned(), 5)
             );
             assert_eq!(summary(&bytes), Ok((5, 7)));
@@ -387,23 +387,23 @@ mod tests {
 
     #[test]
     fn the_checksum_begins_at_the_attributes() {
-        for at in 0..HEADER_BYTES {
+        for position in 0..HEADER_BYTES {
             let mut bytes = sealed(HEADER);
-            bytes[at] ^= 1;
-            let read = Header::read(&bytes);
-            let covered = read.is_ok_and(|header| header.check_crc(&bytes).is_ok());
-            assert_eq!(covered, at < MAGIC_AT, "byte {at}");
+            bytes[position] ^= 1;
+            let parsed = Header::read(&bytes);
+            let crc_matches = parsed.is_ok_and(|header| header.check_crc(&bytes).is_ok());
+            assert_eq!(crc_matches, position < MAGIC_POSITION, "byte {position}");
         }
     }
 
     #[test]
-    fn stamping_leaves_length_and_checksum_alone() {
+    fn stamping_preserves_length_and_checksum() {
         let mut bytes = sealed(HEADER);
-        let stamped = stamped_head(&bytes, i64::MAX, 77);
+        let stamped = stamped_prefix(&bytes, i64::MAX, 77);
         bytes[..16].copy_from_slice(&stamped);
-        let read = Header::read_framed(&bytes).unwrap();
-        assert_eq!((read.base_offset, read.length, read.leader_epoch), (i64::MAX, 49, 77));
-        assert_eq!(read.check_crc(&bytes), Ok(()));
+        let parsed = Header::read_framed(&bytes).unwrap();
+        assert_eq!((parsed.base_offset, parsed.length, parsed.leader_epoch), (i64::MAX, 49, 77));
+        assert_eq!(parsed.check_crc(&bytes), Ok(()));
     }
 
     #[test]
@@ -422,9 +422,9 @@ mod tests {
             (Header { base_sequence: -1, ..HEADER }, "base sequence -1 of producer 8"),
             (Header { producer_epoch: -1, ..HEADER }, "epoch -1 of producer 8"),
         ];
-        for (header, why) in rows {
+        for (header, expected) in rows {
             let error = header.check_appendable().unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         let without_producer = Header { producer_id: -1, base_sequence: -1, ..HEADER };
         assert_eq!(without_producer.check_appendable(), Ok(()));
@@ -432,28 +432,29 @@ mod tests {
 
     #[test]
     fn a_sequence_is_read_from_the_header_alone_and_wraps() {
-        let of = |header: Header| Sequenced::of(&sealed(header));
-        let whole = Sequenced { producer_id: 8, epoch: 9, first: 10, last: 14 };
-        assert_eq!(of(HEADER), Some(whole));
-        assert_eq!((whole.records(), whole.next()), (5, 15));
-        assert!(whole.is_ahead_of(9) && whole.is_ahead_of(i32::MAX));
-        assert!(!whole.is_ahead_of(10) && !whole.is_ahead_of(11));
-        assert_eq!(of(Header { producer_id: -1, ..HEADER }), None);
-        let wrapped = of(Header { base_sequence: i32::MAX - 1, ..HEADER }).unwrap();
+        let sequence_of = |header: Header| Sequenced::of(&sealed(header));
+        let expected = Sequenced { producer_id: 8, epoch: 9, first: 10, last: 14 };
+        assert_eq!(sequence_of(HEADER), Some(expected));
+        assert_eq!((expected.records(), expected.next()), (5, 15));
+        assert!(expected.is_ahead_of(9) && expected.is_ahead_of(i32::MAX));
+        assert!(!expected.is_ahead_of(10) && !expected.is_ahead_of(11));
+        assert_eq!(sequence_of(Header { producer_id: -1, ..HEADER }), None);
+        let wrapped = sequence_of(Header { base_sequence: i32::MAX - 1, ..HEADER }).unwrap();
         assert_eq!((wrapped.last, wrapped.records(), wrapped.next()), (2, 5, 3));
-        let end = of(Header { base_sequence: i32::MAX, last_offset_delta: 0, ..HEADER }).unwrap();
+        let end = sequence_of(Header { base_sequence: i32::MAX, last_offset_delta: 0, ..HEADER })
+            .unwrap();
         assert_eq!((end.last, end.records(), end.next()), (i32::MAX, 1, 0));
         // A batch that compaction has emptied keeps its sequence range.
-        assert_eq!(of(Header { record_count: 0, ..HEADER }), Some(whole));
+        assert_eq!(sequence_of(Header { record_count: 0, ..HEADER }), Some(expected));
         assert_eq!(Sequenced::of(&sealed(HEADER)[..60]), None);
     }
 
     #[test]
     fn malformed_batch_frame_is_rejected() {
         let bytes = sealed(HEADER);
-        let with = |at: usize, part: &[u8]| {
+        let error_with = |position: usize, patch: &[u8]| {
             let mut bytes = bytes.to_vec();
-            bytes[at..at + part.len()].copy_from_slice(part);
+            bytes[position..position + patch.len()].copy_from_slice(patch);
             Header::read_framed(&bytes).unwrap_err().to_string()
         };
         assert_eq!(
@@ -461,16 +462,16 @@ mod tests {
             BatchError::Short { need: 61, have: 60 }
         );
         assert_eq!(Header::read_framed(&[0; 17]).unwrap_err(), BatchError::Magic(0));
-        assert_eq!(with(8, &[0, 0, 0, 48]), "record batch: length field 48; at least 49");
-        assert_eq!(with(8, &[0xff; 4]), "record batch: length field -1; at least 49");
-        assert_eq!(with(8, &[0, 0, 0, 50]), "record batch: 61 bytes where 62 are needed");
-        assert_eq!(with(16, &[1]), "record batch: magic 1; only magic 2 is supported");
-        assert_eq!(with(21, &[0, 6]), "record batch: unknown compression codec 6");
-        assert_eq!(with(57, &[0xff; 4]), "record batch: record count -1");
-        assert_eq!(with(57, &[0, 0, 0, 6]), "record batch: record count 6", "of 5 offsets");
-        assert_eq!(with(23, &[0xff; 4]), "record batch: last offset delta -1");
+        assert_eq!(error_with(8, &[0, 0, 0, 48]), "record batch: length field 48; at least 49");
+        assert_eq!(error_with(8, &[0xff; 4]), "record batch: length field -1; at least 49");
+        assert_eq!(error_with(8, &[0, 0, 0, 50]), "record batch: 61 bytes where 62 are needed");
+        assert_eq!(error_with(16, &[1]), "record batch: magic 1; only magic 2 is supported");
+        assert_eq!(error_with(21, &[0, 6]), "record batch: unknown compression codec 6");
+        assert_eq!(error_with(57, &[0xff; 4]), "record batch: record count -1");
+        assert_eq!(error_with(57, &[0, 0, 0, 6]), "record batch: record count 6", "of 5 offsets");
+        assert_eq!(error_with(23, &[0xff; 4]), "record batch: last offset delta -1");
         assert_eq!(
-            with(23, &[0x7f, 0xff, 0xff, 0xff]),
+            error_with(23, &[0x7f, 0xff, 0xff, 0xff]),
             "record batch: last offset delta 2147483647"
         );
     }

@@ -14,12 +14,12 @@ use std::io::Read;
 use zstd::zstd_safe;
 
 /// The compression ratio assumed initially for a block that does not declare its decompressed size.
-const FIRST_GUESS: usize = 4;
+const INITIAL_RATIO: usize = 4;
 /// The factor by which the buffer grows when it is too small.
-const GROWTH: usize = 2;
+const GROWTH_FACTOR: usize = 2;
 /// The magic number of the LZ4 frame format. The legacy format is not supported: Kafka never used it, and its blocks
 /// are 8 MiB.
-const LZ4_FRAME: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
+const LZ4_FRAME_MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 /// The return value for `ZSTD_error_dstSize_tooSmall`. `zstd_errors.h` guarantees that the number is stable.
 const ZSTD_BUFFER_TOO_SMALL: usize = 0_usize.wrapping_sub(70);
 
@@ -36,8 +36,8 @@ impl From<std::io::Error> for DecompressionFailure {
 }
 
 impl From<String> for DecompressionFailure {
-    fn from(why: String) -> Self {
-        Self::Corrupt(why)
+    fn from(reason: String) -> Self {
+        Self::Corrupt(reason)
     }
 }
 
@@ -48,27 +48,29 @@ impl From<snap::Error> for DecompressionFailure {
 }
 
 /// Decompresses `block` to at most `bytes_max` bytes. Returns an uncompressed block unchanged.
-pub(super) fn inflate(
+pub(super) fn decompress(
     codec: Compression,
     block: Bytes,
     bytes_max: usize,
 ) -> Result<Bytes, BatchError> {
-    let inflated = match codec {
+    let decompressed = match codec {
         Compression::None => return Ok(block),
         Compression::Gzip => gzip(&block, bytes_max),
         Compression::Snappy => snappy(&block, bytes_max),
         Compression::Lz4 => lz4(&block, bytes_max),
         Compression::Zstd => zstd(&block, bytes_max),
     };
-    inflated.map(Bytes::from).map_err(|failure| match failure {
+    decompressed.map(Bytes::from).map_err(|failure| match failure {
         DecompressionFailure::TooLarge => BatchError::TooLarge(bytes_max),
-        DecompressionFailure::Corrupt(why) => BatchError::Invalid(format!("{codec} block: {why}")),
+        DecompressionFailure::Corrupt(reason) => {
+            BatchError::Invalid(format!("{codec} block: {reason}"))
+        }
     })
 }
 
 /// Decompresses one or more gzip members, as the Java client does.
 fn gzip(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
-    read_all(flate2::bufread::MultiGzDecoder::new(block), first_guess(block), bytes_max)
+    read_all(flate2::bufread::MultiGzDecoder::new(block), estimated_size(block), bytes_max)
 }
 
 /// Decompresses Snappy blocks. Each block declares its decompressed size, so the buffer is allocated once.
@@ -81,26 +83,26 @@ fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailur
     if total > bytes_max {
         return Err(DecompressionFailure::TooLarge);
     }
-    let mut inflated = vec![0; total];
-    let mut rest = inflated.as_mut_slice();
+    let mut output = vec![0; total];
+    let mut rest = output.as_mut_slice();
     let mut decoder = snap::raw::Decoder::new();
     for block in blocks {
-        let read = decoder.decompress(block?, rest)?;
-        rest.split_off_mut(..read).expect("the output fits in the buffer");
+        let written = decoder.decompress(block?, rest)?;
+        rest.split_off_mut(..written).expect("the output fits in the buffer");
     }
-    Ok(inflated)
+    Ok(output)
 }
 
 /// Decompresses one LZ4 frame.
 fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
-    if !block.starts_with(&LZ4_FRAME) {
+    if !block.starts_with(&LZ4_FRAME_MAGIC) {
         return Err(DecompressionFailure::Corrupt("does not begin with a frame".to_owned()));
     }
     let mut decoder = lz4_flex::frame::FrameDecoder::new(block);
-    let inflated = read_all(&mut decoder, first_guess(block), bytes_max)?;
+    let output = read_all(&mut decoder, estimated_size(block), bytes_max)?;
     match decoder.get_ref().len() {
-        0 => Ok(inflated),
-        left => Err(DecompressionFailure::Corrupt(format!("{left} bytes after its frame"))),
+        0 => Ok(output),
+        trailing => Err(DecompressionFailure::Corrupt(format!("{trailing} bytes after its frame"))),
     }
 }
 
@@ -108,20 +110,23 @@ fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> 
 /// declare its size, retries with a larger buffer, up to the limit. The buffer doubles, so the failed attempts together
 /// produce fewer bytes than the last one.
 fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
-    let announced = zstd_safe::get_frame_content_size(block)
+    let declared_size = zstd_safe::get_frame_content_size(block)
         .map_err(|error| DecompressionFailure::Corrupt(error.to_string()))?;
-    let mut room = match announced.map(usize::try_from) {
+    let mut capacity = match declared_size.map(usize::try_from) {
         Some(Ok(size)) if size <= bytes_max => size,
         Some(_) => return Err(DecompressionFailure::TooLarge),
-        None => first_guess(block).min(bytes_max),
+        None => estimated_size(block).min(bytes_max),
     };
     let mut context = zstd_safe::DCtx::create();
     loop {
-        let mut inflated = Vec::with_capacity(room);
-        match context.decompress(&mut inflated, block) {
-            Ok(size) if size <= bytes_max => return Ok(inflated),
-            Err(ZSTD_BUFFER_TOO_SMALL) if room < bytes_max => {
-                room = room.max(first_guess(block)).saturating_mul(GROWTH).min(bytes_max);
+        let mut output = Vec::with_capacity(capacity);
+        match context.decompress(&mut output, block) {
+            Ok(size) if size <= bytes_max => return Ok(output),
+            Err(ZSTD_BUFFER_TOO_SMALL) if capacity < bytes_max => {
+                capacity = capacity
+                    .max(estimated_size(block))
+                    .saturating_mul(GROWTH_FACTOR)
+                    .min(bytes_max);
             }
             Ok(_) | Err(ZSTD_BUFFER_TOO_SMALL) => return Err(DecompressionFailure::TooLarge),
             Err(code) => {
@@ -133,37 +138,38 @@ fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure>
     }
 }
 
-/// Reads `from` to the end, into a buffer that grows to at most `bytes_max` bytes.
+/// Reads `reader` to the end, into a buffer that grows to at most `bytes_max` bytes.
 fn read_all(
-    mut from: impl Read,
-    guess: usize,
+    mut reader: impl Read,
+    initial_capacity: usize,
     bytes_max: usize,
 ) -> Result<Vec<u8>, DecompressionFailure> {
-    let mut inflated = Vec::new();
+    let mut output = Vec::new();
     let mut filled = 0;
     loop {
-        if filled == inflated.len() {
+        if filled == output.len() {
             if filled == bytes_max {
                 // The buffer has reached the limit, so any further byte is an error.
-                return match from.read(&mut [0])? {
-                    0 => Ok(inflated),
+                return match reader.read(&mut [0])? {
+                    0 => Ok(output),
                     _ => Err(DecompressionFailure::TooLarge),
                 };
             }
-            let room = guess.max(filled.saturating_mul(GROWTH)).min(bytes_max);
-            inflated.reserve_exact(room - filled);
-            inflated.resize(room, 0);
+            let capacity =
+                initial_capacity.max(filled.saturating_mul(GROWTH_FACTOR)).min(bytes_max);
+            output.reserve_exact(capacity - filled);
+            output.resize(capacity, 0);
         }
-        match from.read(inflated.get_mut(filled..).expect("filled is within the buffer"))? {
+        match reader.read(output.get_mut(filled..).expect("filled is within the buffer"))? {
             0 => {
-                inflated.truncate(filled);
-                return Ok(inflated);
+                output.truncate(filled);
+                return Ok(output);
             }
             read => filled += read,
         }
     }
 }
 
-fn first_guess(block: &[u8]) -> usize {
-    block.len().saturating_mul(FIRST_GUESS).max(1)
+fn estimated_size(block: &[u8]) -> usize {
+    block.len().saturating_mul(INITIAL_RATIO).max(1)
 }

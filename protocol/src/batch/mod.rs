@@ -6,7 +6,7 @@
 //!     ├── header   ── the first 61 bytes: framing, CRC-32C, and the fields that the log sets
 //!     ├── Records  ── the decompressed records: `iter` borrows, `RecordBatch::records` owns
 //!     │     └── RecordRef, Record ── one record, borrowed or owned
-//!     └── Compression ── the codec: `inflate` (bounded) and `deflate`; Snappy framing in `xerial`
+//!     └── Compression ── the codec: bounded decompression in `inflate`, compression in `deflate`, Snappy framing in `xerial`
 //!   BatchBuilder ── builds a batch from records in a single buffer
 //!   varint ── the zigzag-encoded integers of a record
 //! ```
@@ -35,7 +35,11 @@ mod xerial;
 pub use build::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
 pub use error::BatchError;
-pub use header::{HEADER_BYTES, Sequenced, is_empty, stamped_head, summary};
+pub use header::{HEADER_BYTES, Sequenced, is_empty, stamped_prefix, summary};
 pub use record::{HeaderRefs, Record, RecordHeader, RecordRef};
 pub use record_batch::RecordBatch;
 pub use records::{RecordIter, Records};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::stamped_prefix as stamped_head;

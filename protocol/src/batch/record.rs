@@ -80,7 +80,7 @@ impl<'a> RecordRef<'a> {
     }
 
     /// Returns the record with its deltas replaced by an absolute offset and timestamp.
-    pub(super) fn placed(self, offset: i64, timestamp: i64) -> Self {
+    pub(super) fn with_absolute(self, offset: i64, timestamp: i64) -> Self {
         Self { offset, timestamp, ..self }
     }
 
@@ -96,7 +96,7 @@ impl<'a> RecordRef<'a> {
 
     /// Returns an iterator over the headers in order, including duplicates.
     pub fn headers(&self) -> HeaderRefs<'a> {
-        HeaderRefs { rest: self.headers, left: self.header_count }
+        HeaderRefs { rest: self.headers, remaining: self.header_count }
     }
 
     /// Converts to an owned record. The key, value and header values share the batch's memory.
@@ -121,35 +121,37 @@ impl<'a> RecordRef<'a> {
 #[derive(Debug, Clone)]
 pub struct HeaderRefs<'a> {
     rest: &'a [u8],
-    left: i32,
+    remaining: i32,
 }
 
 impl<'a> Iterator for HeaderRefs<'a> {
     type Item = (Cow<'a, str>, Option<&'a [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return None;
         }
-        self.left -= 1;
+        self.remaining -= 1;
         let (name, value) = read_header(&mut self.rest).expect("validated with the record");
         Some((String::from_utf8_lossy(name), value))
     }
 }
 
-fn read_header<'a>(from: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), String> {
-    let name = read_optional(from, "header name")?.ok_or("header name is null")?;
-    let value = read_optional(from, "header value")?;
+fn read_header<'a>(input: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), String> {
+    let name = read_optional(input, "header name")?.ok_or("header name is null")?;
+    let value = read_optional(input, "header value")?;
     Ok((name, value))
 }
 
 #[inline]
-fn read_optional<'a>(from: &mut &'a [u8], what: &str) -> Result<Option<&'a [u8]>, String> {
+fn read_optional<'a>(input: &mut &'a [u8], field: &str) -> Result<Option<&'a [u8]>, String> {
     let length =
-        varint::read_int(from).ok_or_else(|| format!("{what} length is not a valid varint"))?;
+        varint::read_int(input).ok_or_else(|| format!("{field} length is not a valid varint"))?;
     if length == -1 {
         return Ok(None);
     }
-    let taken = usize::try_from(length).ok().and_then(|length| from.split_off(..length));
-    taken.map(Some).ok_or_else(|| format!("{what} of {length} bytes where {} are left", from.len()))
+    let bytes = usize::try_from(length).ok().and_then(|length| input.split_off(..length));
+    bytes
+        .map(Some)
+        .ok_or_else(|| format!("{field} of {length} bytes where {} are left", input.len()))
 }

@@ -47,11 +47,11 @@ impl RecordBatch {
     pub fn split(mut bytes: Bytes) -> Result<Vec<Self>, BatchError> {
         let mut batches = Vec::new();
         while !bytes.is_empty() {
-            let need = Header::read(&bytes)?.batch_bytes()?;
-            if need > bytes.len() {
-                return Err(BatchError::Short { need, have: bytes.len() });
+            let batch_bytes = Header::read(&bytes)?.batch_bytes()?;
+            if batch_bytes > bytes.len() {
+                return Err(BatchError::Short { need: batch_bytes, have: bytes.len() });
             }
-            batches.push(Self::check(bytes.split_to(need))?);
+            batches.push(Self::check(bytes.split_to(batch_bytes))?);
         }
         Ok(batches)
     }
@@ -61,11 +61,11 @@ impl RecordBatch {
     pub fn split_stored(mut bytes: Bytes) -> Result<Vec<Self>, BatchError> {
         let mut batches = Vec::new();
         while !bytes.is_empty() {
-            let need = Header::read(&bytes)?.batch_bytes()?;
-            if need > bytes.len() {
-                return Err(BatchError::Short { need, have: bytes.len() });
+            let batch_bytes = Header::read(&bytes)?.batch_bytes()?;
+            if batch_bytes > bytes.len() {
+                return Err(BatchError::Short { need: batch_bytes, have: bytes.len() });
             }
-            let bytes = bytes.split_to(need);
+            let bytes = bytes.split_to(batch_bytes);
             let header = Header::read_framed(&bytes)?;
             header.check_crc(&bytes)?;
             batches.push(Self { header, bytes });
@@ -75,25 +75,25 @@ impl RecordBatch {
 
     /// Validates a batch copied from another log, including its records, and clears its producer fields, because that
     /// producer's sequence continues in the source log. The batch may have offset gaps and the source log's append
-    /// time. Decompresses at most `inflated_bytes_max` bytes.
-    pub fn check_copied(self, inflated_bytes_max: usize) -> Result<Self, BatchError> {
+    /// time. Decompresses at most `decompressed_bytes_max` bytes.
+    pub fn check_copied(self, decompressed_bytes_max: usize) -> Result<Self, BatchError> {
         self.header.check_attributes()?;
         if self.base_offset() < 0 {
             return Err(BatchError::Invalid(format!("base offset {}", self.base_offset())));
         }
-        self.validate_records(inflated_bytes_max)?;
+        self.validate_records(decompressed_bytes_max)?;
         Ok(self.without_producer())
     }
 
-    /// Creates a batch without records that spans `span` offsets starting at `first`, like a batch that compaction has
+    /// Creates a batch without records that spans `span` offsets starting at `base_offset`, like a batch that compaction has
     /// emptied.
     ///
     /// # Panics
     /// Panics if `span` is 0 or greater than `i32::MAX`.
-    pub fn hole(first: i64, span: u32) -> Self {
-        let last = i32::try_from(span).expect("the span fits in an i32") - 1;
-        assert!(last >= 0, "an empty batch spans at least one offset");
-        BatchBuilder::new().hole(first, last)
+    pub fn hole(base_offset: i64, span: u32) -> Self {
+        let last_delta = i32::try_from(span).expect("the span fits in an i32") - 1;
+        assert!(last_delta >= 0, "an empty batch spans at least one offset");
+        BatchBuilder::new().hole(base_offset, last_delta)
     }
 
     /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no records at or after
@@ -107,8 +107,9 @@ impl RecordBatch {
             (self.base_offset() + 1..=self.next_offset()).contains(&end),
             "{end} is outside the batch"
         );
-        let last = i32::try_from(end - self.base_offset() - 1).expect("the span does not grow");
-        let header = Header { last_offset_delta: last, ..self.header };
+        let last_delta =
+            i32::try_from(end - self.base_offset() - 1).expect("the span does not grow");
+        let header = Header { last_offset_delta: last_delta, ..self.header };
         Self::seal(header, BytesMut::from(self.bytes))
     }
 
@@ -137,15 +138,15 @@ impl RecordBatch {
     }
 
     /// Validates the records, which [`RecordBatch::check`] skips for a compressed batch. Decompresses at most
-    /// `inflated_bytes_max` bytes.
-    pub fn validate_records(&self, inflated_bytes_max: usize) -> Result<(), BatchError> {
-        self.decode(inflated_bytes_max)?.iter().try_for_each(|record| record.map(drop))
+    /// `decompressed_bytes_max` bytes.
+    pub fn validate_records(&self, decompressed_bytes_max: usize) -> Result<(), BatchError> {
+        self.decode(decompressed_bytes_max)?.iter().try_for_each(|record| record.map(drop))
     }
 
     /// Validates the records of a producer's batch and corrects the header's max timestamp from them.
-    /// Decompresses at most `inflated_bytes_max`.
-    pub fn validated(self, inflated_bytes_max: usize) -> Result<Self, BatchError> {
-        let records = self.decode(inflated_bytes_max)?;
+    /// Decompresses at most `decompressed_bytes_max`.
+    pub fn validated(self, decompressed_bytes_max: usize) -> Result<Self, BatchError> {
+        let records = self.decode(decompressed_bytes_max)?;
         self.validated_with(&records)
     }
 
@@ -155,18 +156,18 @@ impl RecordBatch {
         Ok(self.with_max_timestamp(max_timestamp(records)?))
     }
 
-    /// Returns the records for iteration, decompressing at most `inflated_bytes_max` bytes. An uncompressed batch is
+    /// Returns the records for iteration, decompressing at most `decompressed_bytes_max` bytes. An uncompressed batch is
     /// not copied, and the limit does not apply to it.
-    pub fn decode(&self, inflated_bytes_max: usize) -> Result<Records, BatchError> {
+    pub fn decode(&self, decompressed_bytes_max: usize) -> Result<Records, BatchError> {
         let block = self.bytes.slice(HEADER_BYTES..);
-        let block = inflate::inflate(self.header.compression()?, block, inflated_bytes_max)?;
+        let block = inflate::decompress(self.header.compression()?, block, decompressed_bytes_max)?;
         Records::new(&self.header, block)
     }
 
-    /// Decodes all records, decompressing at most `inflated_bytes_max` bytes. Never panics, whatever the input.
+    /// Decodes all records, decompressing at most `decompressed_bytes_max` bytes. Never panics, whatever the input.
     /// Allocates no more than that limit for decompression, plus one [`Record`] for each record actually present.
-    pub fn records(&self, inflated_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
-        let decoded = self.decode(inflated_bytes_max)?;
+    pub fn records(&self, decompressed_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
+        let decoded = self.decode(decompressed_bytes_max)?;
         let mut records = Vec::with_capacity(decoded.count_max());
         for record in &decoded {
             records.push(record?.to_record());
@@ -176,34 +177,37 @@ impl RecordBatch {
 
     /// Returns the batch with only the records for which `keep` returns true, or `None` if all are kept. Offsets,
     /// timestamps, producer and codec are preserved, except that a batch with no remaining records is only a header,
-    /// without a codec or max timestamp. Decompresses at most `inflated_bytes_max` bytes.
+    /// without a codec or max timestamp. Decompresses at most `decompressed_bytes_max` bytes.
     pub fn retain(
         &self,
-        inflated_bytes_max: usize,
+        decompressed_bytes_max: usize,
         keep: impl FnMut(&RecordRef<'_>) -> bool,
     ) -> Result<Option<Self>, BatchError> {
         let mut header = self.header;
         let codec = header.compression()?;
-        let Some(left) = self.decode(inflated_bytes_max)?.retain(keep)? else { return Ok(None) };
-        header.record_count = i32::try_from(left.count).expect("the count does not grow");
-        if header.log_append_time().is_none() || left.count == 0 {
-            header.max_timestamp = left.max_timestamp;
+        let Some(retained) = self.decode(decompressed_bytes_max)?.retain(keep)? else {
+            return Ok(None);
+        };
+        header.record_count = i32::try_from(retained.count).expect("the count does not grow");
+        if header.log_append_time().is_none() || retained.count == 0 {
+            header.max_timestamp = retained.max_timestamp;
         }
-        let codec = if left.count == 0 { Compression::None } else { codec };
-        Ok(Some(header.with_records(codec, &left.block)))
+        let codec = if retained.count == 0 { Compression::None } else { codec };
+        Ok(Some(header.with_records(codec, &retained.block)))
     }
 
-    /// Recompresses the records with `codec`. Decompresses at most `inflated_bytes_max` bytes.
+    /// Recompresses the records with `codec`. Decompresses at most `decompressed_bytes_max` bytes.
     pub fn recompress(
         self,
         codec: Compression,
-        inflated_bytes_max: usize,
+        decompressed_bytes_max: usize,
     ) -> Result<Self, BatchError> {
-        let own = self.header.compression()?;
-        if own == codec {
+        let current = self.header.compression()?;
+        if current == codec {
             return Ok(self);
         }
-        let block = inflate::inflate(own, self.bytes.slice(HEADER_BYTES..), inflated_bytes_max)?;
+        let block =
+            inflate::decompress(current, self.bytes.slice(HEADER_BYTES..), decompressed_bytes_max)?;
         Ok(self.header.with_records(codec, &block))
     }
 
@@ -237,12 +241,12 @@ impl RecordBatch {
 
     /// Returns the number of records, which is 0 if compaction has removed all of them.
     pub fn record_count(&self) -> u32 {
-        self.header.records().expect("validated on construction")
+        self.header.checked_record_count().expect("validated on construction")
     }
 
     /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
     pub fn span(&self) -> u32 {
-        self.header.span().expect("validated on construction")
+        self.header.offset_span().expect("validated on construction")
     }
 
     /// Returns the offset after the batch's last offset, even if compaction has removed the last record.

@@ -39,8 +39,8 @@ impl Records {
             base_offset: header.base_offset,
             base_timestamp: header.base_timestamp,
             log_append_time: header.log_append_time(),
-            count: header.records()?,
-            span: header.span()?,
+            count: header.checked_record_count()?,
+            span: header.offset_span()?,
         })
     }
 
@@ -56,9 +56,9 @@ impl Records {
         RecordIter {
             records: self,
             rest: &self.block,
-            taken: 0,
-            least: 0,
-            first: u32::try_from(skip).expect("clamped to a u32"),
+            index: 0,
+            next_delta_min: 0,
+            start_delta: u32::try_from(skip).expect("clamped to a u32"),
         }
     }
 
@@ -67,7 +67,7 @@ impl Records {
         &self,
         mut keep: impl FnMut(&RecordRef<'_>) -> bool,
     ) -> Result<Option<RetainedRecords>, BatchError> {
-        let mut left = RetainedRecords { block: Vec::new(), count: 0, max_timestamp: -1 };
+        let mut retained = RetainedRecords { block: Vec::new(), count: 0, max_timestamp: -1 };
         let mut records = self.iter();
         loop {
             let before = records.rest;
@@ -75,19 +75,19 @@ impl Records {
             let record = record?;
             if keep(&record) {
                 let bytes = before.len() - records.rest.len();
-                left.block.extend_from_slice(before.get(..bytes).unwrap_or_default());
-                left.count += 1;
-                left.max_timestamp = left.max_timestamp.max(record.timestamp);
+                retained.block.extend_from_slice(before.get(..bytes).unwrap_or_default());
+                retained.count += 1;
+                retained.max_timestamp = retained.max_timestamp.max(record.timestamp);
             }
         }
-        Ok((left.count < self.count).then_some(left))
+        Ok((retained.count < self.count).then_some(retained))
     }
 
     /// Returns an upper bound on the number of records: the header's count, capped by how many records fit in the
     /// block.
     pub(super) fn count_max(&self) -> usize {
-        let fit = self.block.len() / RECORD_BYTES_MIN;
-        usize::try_from(self.count).map_or(fit, |count| count.min(fit))
+        let capacity = self.block.len() / RECORD_BYTES_MIN;
+        usize::try_from(self.count).map_or(capacity, |count| count.min(capacity))
     }
 }
 
@@ -108,51 +108,52 @@ pub struct RecordIter<'a> {
     records: &'a Records,
     rest: &'a [u8],
     /// The index of the record at the start of `rest`.
-    taken: u32,
+    index: u32,
     /// The smallest valid offset delta of the next record.
-    least: u32,
+    next_delta_min: u32,
     /// The first offset delta to yield.
-    first: u32,
+    start_delta: u32,
 }
 
 impl<'a> RecordIter<'a> {
     /// Consumes the next record's length prefix and returns its body.
-    fn frame(&mut self) -> Result<&'a [u8], String> {
+    fn next_body(&mut self) -> Result<&'a [u8], String> {
         let length = varint::read_int(&mut self.rest).ok_or("length is not a valid varint")?;
         let body = usize::try_from(length).ok().and_then(|length| self.rest.split_off(..length));
         body.ok_or_else(|| format!("{length} bytes long where {} are left", self.rest.len()))
     }
 
     /// Consumes the next record. Returns `None` if it precedes the first requested offset.
-    fn take(&mut self) -> Result<Option<RecordRef<'a>>, String> {
+    fn decode_next(&mut self) -> Result<Option<RecordRef<'a>>, String> {
         let Records { block, base_offset, base_timestamp, log_append_time, count, span } =
             self.records;
-        let body = self.frame()?;
+        let body = self.next_body()?;
         let is_dense = count == span;
-        if is_dense && self.taken < self.first {
-            self.taken += 1;
-            self.least = self.taken;
+        if is_dense && self.index < self.start_delta {
+            self.index += 1;
+            self.next_delta_min = self.index;
             return Ok(None);
         }
         let record = RecordRef::read(body, block)?;
         let delta = u32::try_from(record.offset).ok().filter(|delta| {
-            let is_next = if is_dense { *delta == self.taken } else { *delta >= self.least };
+            let is_next =
+                if is_dense { *delta == self.index } else { *delta >= self.next_delta_min };
             is_next && delta < span
         });
         let delta = delta.ok_or_else(|| format!("offset delta {}", record.offset))?;
-        self.taken += 1;
-        self.least = delta + 1;
-        if delta < self.first {
+        self.index += 1;
+        self.next_delta_min = delta + 1;
+        if delta < self.start_delta {
             return Ok(None);
         }
         // Any base and delta are valid here. The writer computes the delta with wrapping arithmetic too.
         let timestamp = base_timestamp.wrapping_add(record.timestamp);
         let offset = base_offset.wrapping_add(record.offset);
-        Ok(Some(record.placed(offset, log_append_time.unwrap_or(timestamp))))
+        Ok(Some(record.with_absolute(offset, log_append_time.unwrap_or(timestamp))))
     }
 
-    fn end(&mut self) {
-        self.taken = self.records.count;
+    fn finish(&mut self) {
+        self.index = self.records.count;
         self.rest = &[];
     }
 }
@@ -161,20 +162,21 @@ impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<RecordRef<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.taken < self.records.count {
-            let record = usize::try_from(self.taken).unwrap_or(usize::MAX);
-            match self.take() {
+        while self.index < self.records.count {
+            let record = usize::try_from(self.index).unwrap_or(usize::MAX);
+            match self.decode_next() {
                 Ok(None) => {}
                 Ok(Some(record)) => return Some(Ok(record)),
-                Err(why) => {
-                    self.end();
-                    return Some(Err(BatchError::Record { record, why }));
+                Err(reason) => {
+                    self.finish();
+                    return Some(Err(BatchError::Record { record, why: reason }));
                 }
             }
         }
-        let left = self.rest.len();
-        self.end();
-        (left > 0).then(|| Err(BatchError::Invalid(format!("{left} bytes after its last record"))))
+        let trailing = self.rest.len();
+        self.finish();
+        (trailing > 0)
+            .then(|| Err(BatchError::Invalid(format!("{trailing} bytes after its last record"))))
     }
 }
 

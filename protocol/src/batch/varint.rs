@@ -6,25 +6,25 @@
 pub(super) const INT_BYTES_MAX: usize = 5;
 pub(super) const LONG_BYTES_MAX: usize = 10;
 
-/// Consumes an `i32` from the start of `from`. Returns `None` and leaves `from` unchanged if the varint is invalid.
+/// Consumes an `i32` from the start of `input`. Returns `None` and leaves `input` unchanged if the varint is invalid.
 #[inline]
-pub(super) fn read_int(from: &mut &[u8]) -> Option<i32> {
-    let mut rest = *from;
+pub(super) fn read_int(input: &mut &[u8]) -> Option<i32> {
+    let mut rest = *input;
     let zigzag = u32::try_from(read_unsigned(&mut rest, INT_BYTES_MAX)?).ok()?;
-    *from = rest;
+    *input = rest;
     Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-/// Consumes an `i64` from the start of `from`. Returns `None` and leaves `from` unchanged if the varint is invalid.
+/// Consumes an `i64` from the start of `input`. Returns `None` and leaves `input` unchanged if the varint is invalid.
 #[inline]
-pub(super) fn read_long(from: &mut &[u8]) -> Option<i64> {
-    let zigzag = read_unsigned(from, LONG_BYTES_MAX)?;
+pub(super) fn read_long(input: &mut &[u8]) -> Option<i64> {
+    let zigzag = read_unsigned(input, LONG_BYTES_MAX)?;
     Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
 #[inline]
-fn read_unsigned(from: &mut &[u8], bytes_max: usize) -> Option<u64> {
-    let mut rest = *from;
+fn read_unsigned(input: &mut &[u8], bytes_max: usize) -> Option<u64> {
+    let mut rest = *input;
     let mut value = 0;
     let mut shift = 0;
     for _ in 0..bytes_max {
@@ -37,7 +37,7 @@ fn read_unsigned(from: &mut &[u8], bytes_max: usize) -> Option<u64> {
         }
         value |= shifted;
         if byte & 0x80 == 0 {
-            *from = rest;
+            *input = rest;
             return Some(value);
         }
         shift += 7;
@@ -47,22 +47,22 @@ fn read_unsigned(from: &mut &[u8], bytes_max: usize) -> Option<u64> {
 
 /// Appends an `i32`.
 #[inline]
-pub(super) fn write_int(to: &mut Vec<u8>, value: i32) {
-    write_long(to, i64::from(value));
+pub(super) fn write_int(output: &mut Vec<u8>, value: i32) {
+    write_long(output, i64::from(value));
 }
 
 /// Appends an `i64`.
 #[inline]
-pub(super) fn write_long(to: &mut Vec<u8>, value: i64) {
+pub(super) fn write_long(output: &mut Vec<u8>, value: i64) {
     let mut rest = zigzag(value);
     loop {
         let [low, ..] = rest.to_le_bytes();
         rest >>= 7;
         if rest == 0 {
-            to.push(low);
+            output.push(low);
             return;
         }
-        to.push(low | 0x80);
+        output.push(low | 0x80);
     }
 }
 

@@ -10,14 +10,14 @@ const VERSIONS: &[u8; 8] = b"\0\0\0\x01\0\0\0\x01";
 /// The default block size of snappy-java.
 const BLOCK_BYTES: usize = 32 * 1024;
 
-/// Returns an iterator over the raw Snappy blocks of `deflated`.
-pub(super) fn blocks(deflated: &[u8]) -> Result<Blocks<'_>, String> {
-    let Some(framed) = deflated.strip_prefix(MAGIC) else {
-        return Ok(Blocks::Raw(deflated));
+/// Returns an iterator over the raw Snappy blocks of `compressed`.
+pub(super) fn blocks(compressed: &[u8]) -> Result<Blocks<'_>, String> {
+    let Some(framed) = compressed.strip_prefix(MAGIC) else {
+        return Ok(Blocks::Raw(compressed));
     };
     match framed.split_at_checked(VERSIONS.len()) {
         Some((_versions, blocks)) => Ok(Blocks::Framed(blocks)),
-        None => Err(format!("xerial header of {} bytes", deflated.len())),
+        None => Err(format!("xerial header of {} bytes", compressed.len())),
     }
 }
 
@@ -44,21 +44,21 @@ impl<'a> Iterator for Blocks<'a> {
     }
 }
 
-fn take_block<'a>(from: &mut &'a [u8]) -> Result<&'a [u8], String> {
-    let length = from.try_get_u32().map_err(|short| format!("length of a block: {short}"))?;
-    let block = usize::try_from(length).ok().and_then(|length| from.split_off(..length));
-    block.ok_or_else(|| format!("block of {length} bytes where {} are left", from.len()))
+fn take_block<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], String> {
+    let length = input.try_get_u32().map_err(|error| format!("length of a block: {error}"))?;
+    let block = usize::try_from(length).ok().and_then(|length| input.split_off(..length));
+    block.ok_or_else(|| format!("block of {length} bytes where {} are left", input.len()))
 }
 
-/// Compresses `records` and appends them to `to` with xerial framing.
-pub(super) fn deflate(records: &[u8], to: &mut Vec<u8>) {
-    to.extend_from_slice(MAGIC);
-    to.extend_from_slice(VERSIONS);
+/// Compresses `records` and appends them to `output` with xerial framing.
+pub(super) fn compress(records: &[u8], output: &mut Vec<u8>) {
+    output.extend_from_slice(MAGIC);
+    output.extend_from_slice(VERSIONS);
     let mut encoder = snap::raw::Encoder::new();
     for chunk in records.chunks(BLOCK_BYTES) {
         let block = encoder.compress_vec(chunk).expect("32 KiB is within snappy's limit");
         let length = u32::try_from(block.len()).expect("32 KiB grow by a sixth at most");
-        to.extend_from_slice(&length.to_be_bytes());
-        to.extend_from_slice(&block);
+        output.extend_from_slice(&length.to_be_bytes());
+        output.extend_from_slice(&block);
     }
 }

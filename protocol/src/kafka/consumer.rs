@@ -39,9 +39,9 @@ pub fn encode_assignment(partitions: &[(String, Vec<i32>)]) -> Bytes {
     let mut output = Output::new(0, false);
     0i16.write(&mut output);
     i32::try_from(partitions.len()).expect("the count fits in an i32").write(&mut output);
-    for (topic, numbers) in partitions {
+    for (topic, indexes) in partitions {
         topic.write(&mut output);
-        numbers.write(&mut output);
+        indexes.write(&mut output);
     }
     None::<Bytes>.write(&mut output);
     output.finish().concat().into()
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_is_read_as_it_was_written() {
+    fn assignment_and_subscription_round_trip() {
         let partitions = vec![("a".to_owned(), vec![0, 3]), ("b".to_owned(), Vec::new())];
         assert_eq!(assigned_partitions(encode_assignment(&partitions)), Ok(partitions));
         assert_eq!(assigned_partitions(Bytes::new()), Ok(Vec::new()));

@@ -18,7 +18,7 @@ const MUTATIONS: u64 = 200;
 const FRAMES: &str = include_str!("frames.txt");
 
 /// Runs all checks on every version of the API `R`.
-pub(super) fn check<R: Request + Debug + PartialEq>()
+pub(super) fn check_api<R: Request + Debug + PartialEq>()
 where
     R::Response: Debug + PartialEq,
 {
@@ -29,33 +29,33 @@ where
         for seed in 0..SAMPLES {
             let mut sampler = Sampler::new(seed, version);
             let request = R::sample(&mut sampler);
-            let bytes = written(&request, version, flexible);
+            let bytes = encode_to_bytes(&request, version, flexible);
             assert_eq!(R::decode(bytes, version).unwrap(), request, "version {version}");
             let response = R::Response::sample(&mut sampler);
-            let bytes = written(&response, version, flexible);
+            let bytes = encode_to_bytes(&response, version, flexible);
             assert_eq!(R::decode_response(bytes, version).unwrap(), response, "version {version}");
         }
         for seed in 0..mutations {
-            mutated::<R>(seed, version, flexible);
+            decode_mutated::<R>(seed, version, flexible);
         }
     }
-    let frames = frames::<R>();
+    let frames = generate_frames::<R>();
     if let Ok(path) = std::env::var("OTTLA_WRITE_FRAMES") {
         std::fs::write(format!("{path}.{:03}", R::KEY), frames).unwrap();
         return;
     }
-    let known = FRAMES.lines().filter(|line| line.starts_with(&format!("{} ", R::KEY)));
-    assert!(frames.lines().eq(known), "{} differs from the frames verified with Kafka", R::NAME);
+    let verified = FRAMES.lines().filter(|line| line.starts_with(&format!("{} ", R::KEY)));
+    assert!(frames.lines().eq(verified), "{} differs from the frames verified with Kafka", R::NAME);
 }
 
 /// Generates the lines of [`FRAMES`] for the API `R`.
-fn frames<R: Request>() -> String {
+fn generate_frames<R: Request>() -> String {
     let mut lines = String::new();
     for version in R::VERSIONS {
         let flexible = version >= R::FLEXIBLE;
         let mut sampler = Sampler::new(1, version);
-        let request = written(&R::sample(&mut sampler), version, flexible);
-        let response = written(&R::Response::sample(&mut sampler), version, flexible);
+        let request = encode_to_bytes(&R::sample(&mut sampler), version, flexible);
+        let response = encode_to_bytes(&R::Response::sample(&mut sampler), version, flexible);
         for (kind, bytes) in [("request", request), ("response", response)] {
             write!(lines, "{} {version} {kind} ", R::KEY).unwrap();
             for byte in bytes {
@@ -68,19 +68,19 @@ fn frames<R: Request>() -> String {
 }
 
 /// Decodes a randomly corrupted request, which must return a request or an error without panicking.
-fn mutated<R: Request>(seed: u64, version: i16, flexible: bool) {
+fn decode_mutated<R: Request>(seed: u64, version: i16, flexible: bool) {
     let mut sampler = Sampler::new(seed, version);
-    let mut bytes = written(&R::sample(&mut sampler), version, flexible).to_vec();
+    let mut bytes = encode_to_bytes(&R::sample(&mut sampler), version, flexible).to_vec();
     for _ in 0..=sampler.below(4) {
         let length = u32::try_from(bytes.len()).unwrap();
-        let at = sampler.below(length.max(1)).try_into().unwrap();
+        let position = sampler.below(length.max(1)).try_into().unwrap();
         let value =
             *[0, 1, 0x7f, 0x80, 0xff].get(usize::try_from(sampler.below(5)).unwrap()).unwrap();
         match sampler.below(3) {
-            0 => bytes.truncate(at),
-            1 => bytes.insert(at, value),
+            0 => bytes.truncate(position),
+            1 => bytes.insert(position, value),
             _ => {
-                if let Some(byte) = bytes.get_mut(at) {
+                if let Some(byte) = bytes.get_mut(position) {
                     *byte = value;
                 }
             }
@@ -90,27 +90,30 @@ fn mutated<R: Request>(seed: u64, version: i16, flexible: bool) {
     drop(R::read(&mut input));
 }
 
-fn written(message: &impl Field, version: i16, flexible: bool) -> Bytes {
+fn encode_to_bytes(message: &impl Field, version: i16, flexible: bool) -> Bytes {
     encode(message, version, flexible).concat().into()
 }
 
 #[test]
-fn produced_records_are_not_copied_on_their_way_to_the_log() {
+fn produce_request_decoding_does_not_copy_records() {
     let value = Some(Bytes::from(vec![7; 4096]));
     let record = Record { timestamp: 1, key: None, value, headers: Vec::new() };
     let batch = RecordBatch::build(&[record], Compression::None);
-    let twice = [batch.bytes().clone(), batch.bytes().clone()].concat();
-    let partition = produce::PartitionProduceData { index: 0, records: Some(twice.into()) };
+    let two_batches = [batch.bytes().clone(), batch.bytes().clone()].concat();
+    let partition = produce::PartitionProduceData { index: 0, records: Some(two_batches.into()) };
     let topic = produce::TopicProduceData { partition_data: vec![partition], ..Default::default() };
     let request = produce::Request { topic_data: vec![topic], ..Default::default() };
-    let frame = written(&request, 9, true);
-    let came = frame.as_ptr_range();
-    let mut read = produce::Request::decode(frame.clone(), 9).unwrap();
-    let records = read.topic_data.remove(0).partition_data.remove(0).records.unwrap();
+    let frame = encode_to_bytes(&request, 9, true);
+    let frame_range = frame.as_ptr_range();
+    let mut decoded = produce::Request::decode(frame.clone(), 9).unwrap();
+    let records = decoded.topic_data.remove(0).partition_data.remove(0).records.unwrap();
     let batches = RecordBatch::split(records).unwrap();
     assert_eq!(batches.len(), 2);
     for stored in batches.into_iter().map(RecordBatch::into_bytes) {
         let range = stored.as_ptr_range();
-        assert!(came.contains(&range.start) && range.end <= came.end, "the batch was copied");
+        assert!(
+            frame_range.contains(&range.start) && range.end <= frame_range.end,
+            "the batch was copied"
+        );
     }
 }

@@ -43,7 +43,7 @@ impl RequestHeader {
         if self.version >= api.flexible {
             0i8.write(&mut output);
         }
-        framed(output.finish(), body)
+        build_frame(output.finish(), body)
     }
 
     /// Encodes the response frame for this request: the length prefix, the response header and `body`.
@@ -56,21 +56,21 @@ impl RequestHeader {
         if is_flexible && self.key != api_versions::Request::KEY {
             0i8.write(&mut output);
         }
-        framed(output.finish(), body)
+        build_frame(output.finish(), body)
     }
 }
 
-fn framed(head: Vec<Bytes>, body: Vec<Bytes>) -> Vec<Bytes> {
-    let bytes: usize = head.iter().chain(&body).map(Bytes::len).sum();
+fn build_frame(header: Vec<Bytes>, body: Vec<Bytes>) -> Vec<Bytes> {
+    let bytes: usize = header.iter().chain(&body).map(Bytes::len).sum();
     let length = i32::try_from(bytes).expect("a message is below 2 GiB").to_be_bytes();
     let mut first = BytesMut::from(&length[..]);
-    for piece in head {
-        first.extend_from_slice(&piece);
+    for chunk in header {
+        first.extend_from_slice(&chunk);
     }
     let mut body = body.into_iter().peekable();
     // Copy a small first chunk of the body into the header's buffer.
-    if let Some(piece) = body.next_if(|piece| piece.len() < 1024) {
-        first.extend_from_slice(&piece);
+    if let Some(chunk) = body.next_if(|chunk| chunk.len() < 1024) {
+        first.extend_from_slice(&chunk);
     }
     std::iter::once(first.freeze()).chain(body).collect()
 }

@@ -83,7 +83,7 @@ macro_rules! table {
         mod every_message {
             $( #[test]
             fn $api() {
-                super::frame_tests::check::<super::$api::Request>();
+                super::frame_tests::check_api::<super::$api::Request>();
             } )*
         }
     };

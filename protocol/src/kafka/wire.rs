@@ -41,13 +41,13 @@ pub struct Input {
     rest: Bytes,
     version: i16,
     flexible: bool,
-    elements_left: usize,
+    elements_remaining: usize,
 }
 
 impl Input {
     /// Creates a decoder for `message`.
     pub fn new(message: Bytes, version: i16, flexible: bool) -> Self {
-        Self { rest: message, version, flexible, elements_left: ELEMENTS_MAX }
+        Self { rest: message, version, flexible, elements_remaining: ELEMENTS_MAX }
     }
 
     /// Returns the version of the message.
@@ -67,7 +67,7 @@ impl Input {
         Ok(self.rest.split_to(count))
     }
 
-    fn varint(&mut self) -> Result<u32, Malformed> {
+    fn read_varint(&mut self) -> Result<u32, Malformed> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
             let byte = self.rest.try_get_u8().map_err(|_short| Malformed::Short)?;
@@ -80,11 +80,11 @@ impl Input {
     }
 
     /// Reads a length prefix, returning `None` for null. In non-flexible versions, the prefix is an `i16` for a string
-    /// (`of_text`) and an `i32` otherwise.
-    fn length(&mut self, of_text: bool) -> Result<Option<usize>, Malformed> {
+    /// (`is_string`) and an `i32` otherwise.
+    fn read_length(&mut self, is_string: bool) -> Result<Option<usize>, Malformed> {
         let length = if self.flexible {
-            i64::from(self.varint()?) - 1
-        } else if of_text {
+            i64::from(self.read_varint()?) - 1
+        } else if is_string {
             i16::read(self)?.into()
         } else {
             i32::read(self)?.into()
@@ -97,24 +97,24 @@ impl Input {
         }
     }
 
-    /// Reads the tagged fields at the end of a struct. Calls `known` with each tag and its bytes, so that it can decode
+    /// Reads the tagged fields at the end of a struct. Calls `read_field` with each tag and its bytes, so that it can decode
     /// the tags that it recognizes.
     pub fn tags(
         &mut self,
-        mut known: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
+        mut read_field: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
         if !self.flexible {
             return Ok(());
         }
-        for _ in 0..self.varint()? {
-            let tag = self.varint()?;
-            let size = self.varint()?.try_into().map_err(|_too_large| Malformed::Short)?;
+        for _ in 0..self.read_varint()? {
+            let tag = self.read_varint()?;
+            let size = self.read_varint()?.try_into().map_err(|_too_large| Malformed::Short)?;
             let rest = self.take(size)?;
-            let elements_left = self.elements_left;
+            let elements_remaining = self.elements_remaining;
             let mut field =
-                Self { rest, version: self.version, flexible: self.flexible, elements_left };
-            known(tag, &mut field)?;
-            self.elements_left = field.elements_left;
+                Self { rest, version: self.version, flexible: self.flexible, elements_remaining };
+            read_field(tag, &mut field)?;
+            self.elements_remaining = field.elements_remaining;
         }
         Ok(())
     }
@@ -123,8 +123,8 @@ impl Input {
 /// An encoder for a message. It produces a sequence of chunks, so that large values are not copied.
 #[derive(Debug)]
 pub struct Output {
-    pieces: Vec<Bytes>,
-    open: BytesMut,
+    chunks: Vec<Bytes>,
+    buffer: BytesMut,
     version: i16,
     flexible: bool,
 }
@@ -132,7 +132,7 @@ pub struct Output {
 impl Output {
     /// Creates an empty encoder.
     pub fn new(version: i16, flexible: bool) -> Self {
-        Self { pieces: Vec::new(), open: BytesMut::new(), version, flexible }
+        Self { chunks: Vec::new(), buffer: BytesMut::new(), version, flexible }
     }
 
     /// Returns the version of the message.
@@ -142,7 +142,7 @@ impl Output {
 
     /// Returns the number of bytes written so far.
     pub fn len(&self) -> usize {
-        self.open.len() + self.pieces.iter().map(Bytes::len).sum::<usize>()
+        self.buffer.len() + self.chunks.iter().map(Bytes::len).sum::<usize>()
     }
 
     /// Returns whether no bytes have been written.
@@ -152,49 +152,49 @@ impl Output {
 
     /// Returns the encoded message as a sequence of chunks.
     pub fn finish(mut self) -> Vec<Bytes> {
-        self.seal();
-        self.pieces
+        self.flush_buffer();
+        self.chunks
     }
 
-    fn seal(&mut self) {
-        if !self.open.is_empty() {
-            self.pieces.push(self.open.split().freeze());
+    fn flush_buffer(&mut self) {
+        if !self.buffer.is_empty() {
+            self.chunks.push(self.buffer.split().freeze());
         }
     }
 
-    fn varint(&mut self, mut value: u32) {
+    fn write_varint(&mut self, mut value: u32) {
         loop {
             let [low, ..] = value.to_le_bytes();
             value >>= 7;
             if value == 0 {
-                self.open.put_u8(low & 0x7f);
+                self.buffer.put_u8(low & 0x7f);
                 return;
             }
-            self.open.put_u8(low | 0x80);
+            self.buffer.put_u8(low | 0x80);
         }
     }
 
-    fn length(&mut self, length: Option<usize>, of_text: bool) {
+    fn write_length(&mut self, length: Option<usize>, is_string: bool) {
         let length = length.map(|length| u32::try_from(length).expect("a message is below 4 GiB"));
         if self.flexible {
-            self.varint(length.map_or(0, |length| length + 1));
-        } else if of_text {
+            self.write_varint(length.map_or(0, |length| length + 1));
+        } else if is_string {
             let length =
                 length.map(|length| i16::try_from(length).expect("a string is below 32 KiB"));
-            self.open.put_i16(length.unwrap_or(-1));
+            self.buffer.put_i16(length.unwrap_or(-1));
         } else {
             let length =
                 length.map(|length| i32::try_from(length).expect("a message is below 2 GiB"));
-            self.open.put_i32(length.unwrap_or(-1));
+            self.buffer.put_i32(length.unwrap_or(-1));
         }
     }
 
-    fn bytes(&mut self, bytes: &Bytes) {
+    fn write_bytes(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
-            self.open.put_slice(bytes);
+            self.buffer.put_slice(bytes);
         } else {
-            self.seal();
-            self.pieces.push(bytes.clone());
+            self.flush_buffer();
+            self.chunks.push(bytes.clone());
         }
     }
 
@@ -203,12 +203,12 @@ impl Output {
         if !self.flexible {
             return;
         }
-        self.varint(u32::try_from(fields.len()).expect("the tag count fits in a u32"));
+        self.write_varint(u32::try_from(fields.len()).expect("the tag count fits in a u32"));
         for (tag, field) in fields {
-            self.varint(tag);
-            self.varint(u32::try_from(field.len()).expect("a message is below 4 GiB"));
-            for piece in field.finish() {
-                self.bytes(&piece);
+            self.write_varint(tag);
+            self.write_varint(u32::try_from(field.len()).expect("a message is below 4 GiB"));
+            for chunk in field.finish() {
+                self.write_bytes(&chunk);
             }
         }
     }
@@ -239,7 +239,7 @@ macro_rules! numbers {
             }
 
             fn write(&self, output: &mut Output) {
-                output.open.$put(*self);
+                output.buffer.$put(*self);
             }
 
             #[cfg(test)]
@@ -277,14 +277,28 @@ impl From<u64> for Double {
 
 impl Double {
     /// Rounds to the nearest integer. Returns 0 for a negative number, `NaN`, or a number that does not fit in a `u64`.
-    pub fn whole(self) -> u64 {
+    pub fn round_to_u64(self) -> u64 {
         let number = f64::from_bits(self.0);
         format!("{:.0}", number.max(0.0)).parse().unwrap_or(0)
     }
 
     /// Returns whether the number is an integer.
-    pub fn is_whole(self) -> bool {
+    pub fn is_integer(self) -> bool {
         f64::from_bits(self.0).fract() == 0.0
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Double {
+    #[deprecated(note = "renamed to `round_to_u64`")]
+    pub fn whole(self) -> u64 {
+        self.round_to_u64()
+    }
+
+    #[deprecated(note = "renamed to `is_integer`")]
+    pub fn is_whole(self) -> bool {
+        self.is_integer()
     }
 }
 
@@ -294,7 +308,7 @@ impl Field for Double {
     }
 
     fn write(&self, output: &mut Output) {
-        output.open.put_u64(self.0);
+        output.buffer.put_u64(self.0);
     }
 
     #[cfg(test)]
@@ -324,7 +338,7 @@ impl Field for Uuid {
     }
 
     fn write(&self, output: &mut Output) {
-        output.open.put_u128(self.as_u128());
+        output.buffer.put_u128(self.as_u128());
     }
 
     #[cfg(test)]
@@ -335,15 +349,15 @@ impl Field for Uuid {
 
 impl Field for Option<String> {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        let Some(length) = input.length(true)? else { return Ok(None) };
+        let Some(length) = input.read_length(true)? else { return Ok(None) };
         let text = input.take(length)?;
         let text = std::str::from_utf8(&text).map_err(|_invalid| Malformed::Text)?;
         Ok(Some(text.to_owned()))
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(self.as_ref().map(String::len), true);
-        output.open.put_slice(self.as_deref().unwrap_or_default().as_bytes());
+        output.write_length(self.as_ref().map(String::len), true);
+        output.buffer.put_slice(self.as_deref().unwrap_or_default().as_bytes());
     }
 
     #[cfg(test)]
@@ -358,8 +372,8 @@ impl Field for String {
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(Some(self.len()), true);
-        output.open.put_slice(self.as_bytes());
+        output.write_length(Some(self.len()), true);
+        output.buffer.put_slice(self.as_bytes());
     }
 
     #[cfg(test)]
@@ -370,14 +384,14 @@ impl Field for String {
 
 impl Field for Option<Bytes> {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        let Some(length) = input.length(false)? else { return Ok(None) };
+        let Some(length) = input.read_length(false)? else { return Ok(None) };
         input.take(length).map(Some)
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(self.as_ref().map(Bytes::len), false);
+        output.write_length(self.as_ref().map(Bytes::len), false);
         if let Some(bytes) = self {
-            output.bytes(bytes);
+            output.write_bytes(bytes);
         }
     }
 
@@ -393,8 +407,8 @@ impl Field for Bytes {
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(Some(self.len()), false);
-        output.bytes(self);
+        output.write_length(Some(self.len()), false);
+        output.write_bytes(self);
     }
 
     #[cfg(test)]
@@ -405,17 +419,18 @@ impl Field for Bytes {
 
 impl<T: Field> Field for Option<Vec<T>> {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        let Some(count) = input.length(false)? else { return Ok(None) };
+        let Some(count) = input.read_length(false)? else { return Ok(None) };
         if count > input.rest.len() {
             // Each element occupies at least one byte.
             return Err(Malformed::Short);
         }
-        input.elements_left = input.elements_left.checked_sub(count).ok_or(Malformed::Elements)?;
+        input.elements_remaining =
+            input.elements_remaining.checked_sub(count).ok_or(Malformed::Elements)?;
         (0..count).map(|_| T::read(input)).collect::<Result<_, _>>().map(Some)
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(self.as_ref().map(Vec::len), false);
+        output.write_length(self.as_ref().map(Vec::len), false);
         for element in self.iter().flatten() {
             element.write(output);
         }
@@ -433,7 +448,7 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(Some(self.len()), false);
+        output.write_length(Some(self.len()), false);
         for element in self {
             element.write(output);
         }
@@ -476,14 +491,14 @@ pub struct Batches(pub Vec<Bytes>);
 
 impl Field for Batches {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
-        let all = Option::<Bytes>::read(input)?.unwrap_or_default();
-        Ok(Self(if all.is_empty() { Vec::new() } else { vec![all] }))
+        let bytes = Option::<Bytes>::read(input)?.unwrap_or_default();
+        Ok(Self(if bytes.is_empty() { Vec::new() } else { vec![bytes] }))
     }
 
     fn write(&self, output: &mut Output) {
-        output.length(Some(self.0.iter().map(Bytes::len).sum()), false);
+        output.write_length(Some(self.0.iter().map(Bytes::len).sum()), false);
         for batch in &self.0 {
-            output.bytes(batch);
+            output.write_bytes(batch);
         }
     }
 
@@ -524,7 +539,7 @@ impl Sampler {
 mod tests {
     use super::*;
 
-    fn written(value: &impl Field, flexible: bool) -> Bytes {
+    fn encoded(value: &impl Field, flexible: bool) -> Bytes {
         let mut output = Output::new(0, flexible);
         value.write(&mut output);
         output.finish().concat().into()
@@ -533,11 +548,11 @@ mod tests {
     #[test]
     fn values_round_trip_with_classic_and_compact_lengths() {
         for flexible in [false, true] {
-            let texts = vec![Some("topic".to_owned()), None, Some(String::new())];
-            let mut input = Input::new(written(&texts, flexible), 0, flexible);
-            assert_eq!(Vec::<Option<String>>::read(&mut input), Ok(texts));
+            let strings = vec![Some("topic".to_owned()), None, Some(String::new())];
+            let mut input = Input::new(encoded(&strings, flexible), 0, flexible);
+            assert_eq!(Vec::<Option<String>>::read(&mut input), Ok(strings));
             let large = Batches(vec![vec![7; SHARED_BYTES_MIN].into(), vec![8; 3].into()]);
-            let mut input = Input::new(written(&large, flexible), 0, flexible);
+            let mut input = Input::new(encoded(&large, flexible), 0, flexible);
             let joined: Bytes = large.0.concat().into();
             assert_eq!(Batches::read(&mut input), Ok(Batches(vec![joined])));
             assert!(input.rest().is_empty());
@@ -550,7 +565,7 @@ mod tests {
         let mut input = Input::new(count, 0, false);
         assert_eq!(Vec::<i64>::read(&mut input), Err(Malformed::Short));
         let many = vec![0i8; ELEMENTS_MAX + 1];
-        let mut input = Input::new(written(&many, true), 0, true);
+        let mut input = Input::new(encoded(&many, true), 0, true);
         assert_eq!(Vec::<i8>::read(&mut input), Err(Malformed::Elements));
     }
 
@@ -559,7 +574,7 @@ mod tests {
         let batch = Bytes::from(vec![1; SHARED_BYTES_MIN]);
         let mut output = Output::new(0, true);
         Batches(vec![batch.clone()]).write(&mut output);
-        assert!(output.finish().iter().any(|piece| piece.as_ptr() == batch.as_ptr()));
+        assert!(output.finish().iter().any(|chunk| chunk.as_ptr() == batch.as_ptr()));
     }
 
     #[test]

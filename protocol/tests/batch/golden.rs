@@ -49,10 +49,10 @@
 use bytes::Bytes;
 use protocol::batch::{Compression, Record, RecordBatch, RecordHeader};
 
-const INFLATED_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 /// A batch of two records, spelled out field by field. Its CRC-32C was computed with Python's crc32c package.
-const BY_HAND: &[&str] = &[
+const LITERAL_BATCH_HEX: &[&str] = &[
     "0000000000000000", // base offset
     "00000045",         // length: 69 bytes follow
     "ffffffff",         // leader epoch: none
@@ -83,8 +83,8 @@ const BY_HAND: &[&str] = &[
     "00",               // no headers
 ];
 
-fn by_hand() -> Bytes {
-    let hex = BY_HAND.concat();
+fn literal_batch() -> Bytes {
+    let hex = LITERAL_BATCH_HEX.concat();
     let digits = hex.as_bytes().chunks(2);
     digits.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
@@ -93,69 +93,74 @@ fn by_hand() -> Bytes {
     clippy::unnecessary_wraps,
     reason = "keys and values are optional; it shortens the tables"
 )]
-fn some(of: &'static str) -> Option<Bytes> {
-    Some(Bytes::from_static(of.as_bytes()))
+fn some_bytes(text: &'static str) -> Option<Bytes> {
+    Some(Bytes::from_static(text.as_bytes()))
 }
 
 fn header(name: &str, value: Option<Bytes>) -> RecordHeader {
     RecordHeader { name: name.to_owned(), value }
 }
 
-fn records_by_hand() -> Vec<Record> {
+fn literal_records() -> Vec<Record> {
     vec![
         Record {
             timestamp: 1000,
-            key: some("k"),
-            value: some("v"),
-            headers: vec![header("h", some("1"))],
+            key: some_bytes("k"),
+            value: some_bytes("v"),
+            headers: vec![header("h", some_bytes("1"))],
         },
         Record { timestamp: 999, ..Record::default() },
     ]
 }
 
-fn records_of_python(long: usize) -> Vec<Record> {
+fn python_records(repeats: usize) -> Vec<Record> {
     let record = |timestamp, key, value, headers| Record { timestamp, key, value, headers };
     let duplicates = vec![
-        header("h", some("1")),
-        header("h", some("2")),
-        header("empty", some("")),
+        header("h", some_bytes("1")),
+        header("h", some_bytes("2")),
+        header("empty", some_bytes("")),
         header("null", None),
     ];
     vec![
-        record(1_700_000_000_000, some("key"), some("value"), vec![]),
-        record(1_699_999_999_000, None, some("older, without a key"), duplicates),
-        record(1_700_000_000_500, some("tombstone"), None, vec![header("größe", some("ü"))]),
-        record(1_700_000_000_001, some(""), some(""), vec![]),
+        record(1_700_000_000_000, some_bytes("key"), some_bytes("value"), vec![]),
+        record(1_699_999_999_000, None, some_bytes("older, without a key"), duplicates),
+        record(
+            1_700_000_000_500,
+            some_bytes("tombstone"),
+            None,
+            vec![header("größe", some_bytes("ü"))],
+        ),
+        record(1_700_000_000_001, some_bytes(""), some_bytes(""), vec![]),
         record(
             1_700_000_009_999,
-            some("long"),
-            Some(b"0123456789abcdef".repeat(long).into()),
+            some_bytes("long"),
+            Some(b"0123456789abcdef".repeat(repeats).into()),
             vec![],
         ),
     ]
 }
 
 #[test]
-fn the_batch_written_by_hand_is_read() {
-    let batch = RecordBatch::check(by_hand()).unwrap();
-    assert_eq!(batch.records(0).unwrap(), records_by_hand());
+fn literal_batch_is_decoded() {
+    let batch = RecordBatch::check(literal_batch()).unwrap();
+    assert_eq!(batch.records(0).unwrap(), literal_records());
     assert_eq!(batch.record_count(), 2);
     assert_eq!(batch.max_timestamp(), 1000);
     assert_eq!(batch.compression(), Compression::None);
     assert_eq!(batch.base_offset(), 0);
     assert_eq!(batch.leader_epoch(), -1);
     assert_eq!((batch.producer_id(), batch.producer_epoch(), batch.base_sequence()), (-1, -1, -1));
-    assert_eq!(batch.bytes(), &by_hand());
+    assert_eq!(batch.bytes(), &literal_batch());
 }
 
 #[test]
-fn the_builder_writes_the_batch_written_by_hand() {
-    let built = RecordBatch::build(&records_by_hand(), Compression::None);
-    assert_eq!(built.into_bytes(), by_hand());
+fn builder_output_matches_the_literal_batch() {
+    let built = RecordBatch::build(&literal_records(), Compression::None);
+    assert_eq!(built.into_bytes(), literal_batch());
 }
 
 #[test]
-fn batches_of_kafka_python_are_read() {
+fn kafka_python_batches_are_decoded() {
     let rows: [(&'static [u8], Compression, usize); 5] = [
         (include_bytes!("golden/kafka-python-none.batch"), Compression::None, 1),
         (include_bytes!("golden/kafka-python-gzip.batch"), Compression::Gzip, 6000),
@@ -163,10 +168,14 @@ fn batches_of_kafka_python_are_read() {
         (include_bytes!("golden/kafka-python-lz4.batch"), Compression::Lz4, 6000),
         (include_bytes!("golden/kafka-python-zstd.batch"), Compression::Zstd, 6000),
     ];
-    for (file, codec, long) in rows {
+    for (file, codec, repeats) in rows {
         let batch = RecordBatch::check(Bytes::from_static(file)).unwrap();
         assert_eq!(batch.compression(), codec);
-        assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), records_of_python(long), "{codec}");
+        assert_eq!(
+            batch.records(DECOMPRESSED_BYTES_MAX).unwrap(),
+            python_records(repeats),
+            "{codec}"
+        );
         assert_eq!(batch.max_timestamp(), 1_700_000_009_999);
         assert_eq!(batch.leader_epoch(), 0);
         let producer = (batch.producer_id(), batch.producer_epoch(), batch.base_sequence());
@@ -183,5 +192,5 @@ fn linked_lz4_blocks_with_every_optional_field_are_read() {
         value: Some(b"0123456789abcdef".repeat(20_000).into()),
         ..Record::default()
     };
-    assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), [expected]);
+    assert_eq!(batch.records(DECOMPRESSED_BYTES_MAX).unwrap(), [expected]);
 }

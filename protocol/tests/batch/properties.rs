@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES, Record, RecordBatch, RecordHeader};
 
-const INFLATED_BYTES_MAX: usize = 1 << 16;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 16;
 const RECORDS_MAX: usize = 12;
 
 fn blob(bytes_max: usize) -> impl Strategy<Value = Option<Bytes>> {
@@ -49,35 +49,35 @@ fn codec() -> impl Strategy<Value = Compression> {
 
 /// A corruption of bytes in transit.
 #[derive(Debug, Clone)]
-enum Damage {
+enum Corruption {
     Flip(Index, u8),
-    Cut(Index),
+    Truncate(Index),
     Extend(Vec<u8>),
     Overwrite(Index, Vec<u8>),
 }
 
-fn damage() -> impl Strategy<Value = Damage> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     prop_oneof![
-        (any::<Index>(), 0_u8..8).prop_map(|(at, bit)| Damage::Flip(at, 1 << bit)),
-        any::<Index>().prop_map(Damage::Cut),
-        vec(any::<u8>(), 1..80).prop_map(Damage::Extend),
+        (any::<Index>(), 0_u8..8).prop_map(|(position, bit)| Corruption::Flip(position, 1 << bit)),
+        any::<Index>().prop_map(Corruption::Truncate),
+        vec(any::<u8>(), 1..80).prop_map(Corruption::Extend),
         (any::<Index>(), vec(any::<u8>(), 1..12))
-            .prop_map(|(at, part)| Damage::Overwrite(at, part)),
+            .prop_map(|(position, patch)| Corruption::Overwrite(position, patch)),
     ]
 }
 
-fn damaged(mut bytes: Vec<u8>, damage: &[Damage]) -> Vec<u8> {
-    for damage in damage {
+fn corrupt(mut bytes: Vec<u8>, corruption: &[Corruption]) -> Vec<u8> {
+    for corruption in corruption {
         if bytes.is_empty() {
             break;
         }
-        match damage {
-            Damage::Flip(at, bit) => *at.get_mut(&mut bytes) ^= bit,
-            Damage::Cut(at) => bytes.truncate(at.index(bytes.len())),
-            Damage::Extend(more) => bytes.extend_from_slice(more),
-            Damage::Overwrite(at, part) => {
-                let at = at.index(bytes.len());
-                bytes.iter_mut().skip(at).zip(part).for_each(|(byte, new)| *byte = *new);
+        match corruption {
+            Corruption::Flip(position, bit) => *position.get_mut(&mut bytes) ^= bit,
+            Corruption::Truncate(position) => bytes.truncate(position.index(bytes.len())),
+            Corruption::Extend(suffix) => bytes.extend_from_slice(suffix),
+            Corruption::Overwrite(position, patch) => {
+                let position = position.index(bytes.len());
+                bytes.iter_mut().skip(position).zip(patch).for_each(|(byte, new)| *byte = *new);
             }
         }
     }
@@ -96,24 +96,24 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Decodes arbitrary bytes through every entry point, and checks that the results are consistent.
-fn read_all(bytes: &[u8], from: i64) -> Result<(), TestCaseError> {
+fn check_decoders(bytes: &[u8], from: i64) -> Result<(), TestCaseError> {
     let bytes = Bytes::copy_from_slice(bytes);
     let split = RecordBatch::split(bytes.clone());
     let checked = RecordBatch::check(bytes.clone());
     let stored = RecordBatch::stored(bytes);
     prop_assert!(checked.is_err() || (split.is_ok() && stored.is_ok()));
     for batch in split.into_iter().flatten().chain(checked).chain(stored) {
-        let records = batch.records(INFLATED_BYTES_MAX);
+        let records = batch.records(DECOMPRESSED_BYTES_MAX);
         prop_assert_eq!(
-            batch.validate_records(INFLATED_BYTES_MAX).err(),
+            batch.validate_records(DECOMPRESSED_BYTES_MAX).err(),
             records.as_ref().err().cloned()
         );
         if let Ok(records) = &records {
             prop_assert_eq!(records.len(), batch.record_count() as usize);
         }
-        if let Ok(decoded) = batch.decode(INFLATED_BYTES_MAX) {
-            let read = decoded.iter_from(from).filter_map(Result::ok).count();
-            prop_assert!(read <= batch.record_count() as usize);
+        if let Ok(decoded) = batch.decode(DECOMPRESSED_BYTES_MAX) {
+            let count = decoded.iter_from(from).filter_map(Result::ok).count();
+            prop_assert!(count <= batch.record_count() as usize);
         }
     }
     Ok(())
@@ -127,19 +127,19 @@ proptest! {
         prop_assert_eq!(Some(built.max_timestamp()), records.iter().map(|r| r.timestamp).max());
         let batch = RecordBatch::check(built.bytes().clone()).unwrap();
         prop_assert_eq!(&batch, &built);
-        prop_assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), records);
+        prop_assert_eq!(batch.records(DECOMPRESSED_BYTES_MAX).unwrap(), records);
     }
 
     #[test]
-    fn merged_batch_equals_a_batch_built_from_all_records(each in vec(records(), 1..20)) {
+    fn merged_batch_equals_a_batch_built_from_all_records(record_sets in vec(records(), 1..20)) {
         let mut merged = BatchBuilder::new();
-        for records in &each {
+        for records in &record_sets {
             let batch = RecordBatch::build(records, Compression::None);
             let bytes_max = merged.len_bytes() + BatchBuilder::merged_bytes_max(&batch);
             merged.merge(&batch);
             prop_assert!(merged.len_bytes() <= bytes_max);
         }
-        let all = RecordBatch::build(&each.concat(), Compression::None);
+        let all = RecordBatch::build(&record_sets.concat(), Compression::None);
         prop_assert_eq!(merged.finish(Compression::None), all);
     }
 
@@ -148,16 +148,16 @@ proptest! {
         let plain = RecordBatch::build(&records, Compression::None);
         prop_assert!(plain.is_mergeable());
         let compacted = plain.retain(0, |record| record.offset > 0).unwrap().unwrap();
-        let (stamped, numbered) = (plain.clone().with_log_append_time(1), plain.with_producer(7, 0, 0));
-        for batch in [compacted, stamped, numbered, RecordBatch::build(&records, Compression::Lz4)] {
+        let (stamped, idempotent) = (plain.clone().with_log_append_time(1), plain.with_producer(7, 0, 0));
+        for batch in [compacted, stamped, idempotent, RecordBatch::build(&records, Compression::Lz4)] {
             prop_assert!(!batch.is_mergeable(), "{:?}", batch);
         }
     }
 
     #[test]
     fn arbitrary_bytes_are_parsed_or_rejected(bytes in vec(any::<u8>(), 0..300), from in any::<i64>()) {
-        read_all(&bytes, from)?;
-        read_all(&seal(bytes), from)?;
+        check_decoders(&bytes, from)?;
+        check_decoders(&seal(bytes), from)?;
     }
 
     #[test]
@@ -167,18 +167,18 @@ proptest! {
         from in -5..20_i64,
     ) {
         let header = RecordBatch::build(&[Record::default(), Record::default()], codec);
-        read_all(&seal([&header.bytes()[..HEADER_BYTES], &block[..]].concat()), from)?;
+        check_decoders(&seal([&header.bytes()[..HEADER_BYTES], &block[..]].concat()), from)?;
     }
 
     #[test]
     fn corruption_is_detected_or_harmless(
         records in records(),
         codec in codec(),
-        damage in vec(damage(), 1..4),
+        corruptions in vec(corruption(), 1..4),
     ) {
-        let bytes = damaged(RecordBatch::build(&records, codec).bytes().to_vec(), &damage);
+        let bytes = corrupt(RecordBatch::build(&records, codec).bytes().to_vec(), &corruptions);
         if let Ok(batch) = RecordBatch::check(bytes.into()) {
-            prop_assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), records);
+            prop_assert_eq!(batch.records(DECOMPRESSED_BYTES_MAX).unwrap(), records);
         }
     }
 
@@ -186,11 +186,11 @@ proptest! {
     fn corruption_with_a_valid_checksum_is_parsed_or_rejected(
         records in records(),
         codec in codec(),
-        damage in vec(damage(), 1..4),
+        corruptions in vec(corruption(), 1..4),
         from in -5..20_i64,
     ) {
-        let bytes = damaged(RecordBatch::build(&records, codec).bytes().to_vec(), &damage);
-        read_all(&bytes, from)?;
-        read_all(&seal(bytes), from)?;
+        let bytes = corrupt(RecordBatch::build(&records, codec).bytes().to_vec(), &corruptions);
+        check_decoders(&bytes, from)?;
+        check_decoders(&seal(bytes), from)?;
     }
 }

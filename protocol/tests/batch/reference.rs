@@ -14,18 +14,18 @@ use kafka_protocol::records as reference;
 use protocol::batch::{BatchBuilder, Compression, Record, RecordBatch, RecordHeader};
 use std::io::{Read as _, Write as _};
 
-const INFLATED_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 /// Returns records that fill more than one block of every codec, with null and empty fields and out-of-order
 /// timestamps.
 fn records() -> Vec<Record> {
     let text = |text: String| Some(Bytes::from(text));
     let mut records: Vec<Record> = (0_usize..500)
-        .map(|at| Record {
-            timestamp: 1_700_000_000_000 + i64::try_from(at * 7919 % 501).unwrap(),
-            key: (at % 3 > 0).then(|| Bytes::from(format!("key-{at}"))),
-            value: (at % 5 > 0).then(|| Bytes::from(format!("{:x}", at.pow(3)).repeat(60))),
-            headers: (0..at % 4)
+        .map(|index| Record {
+            timestamp: 1_700_000_000_000 + i64::try_from(index * 7919 % 501).unwrap(),
+            key: (index % 3 > 0).then(|| Bytes::from(format!("key-{index}"))),
+            value: (index % 5 > 0).then(|| Bytes::from(format!("{:x}", index.pow(3)).repeat(60))),
+            headers: (0..index % 4)
                 .map(|header| RecordHeader {
                     name: format!("header-{header}"),
                     value: if header == 2 { None } else { text("x".repeat(header)) },
@@ -74,7 +74,7 @@ fn reference_record(offset: usize, record: &Record) -> reference::Record {
 }
 
 #[test]
-fn the_reference_reads_what_we_build() {
+fn reference_decoder_reads_built_batches() {
     let records = records();
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new().producer(4711, 3, 42);
@@ -89,43 +89,55 @@ fn the_reference_reads_what_we_build() {
         }
         let mut bytes = builder.finish(codec).into_bytes();
         let decoded = if codec == Compression::Zstd {
-            let inflate = |block: &mut Bytes, _codec| {
-                let mut inflated = Vec::new();
-                zstd::stream::read::Decoder::new(&block[..])?.read_to_end(&mut inflated)?;
-                Ok(Bytes::from(inflated))
+            let decompress = |block: &mut Bytes, _codec| {
+                let mut decompressed = Vec::new();
+                zstd::stream::read::Decoder::new(&block[..])?.read_to_end(&mut decompressed)?;
+                Ok(Bytes::from(decompressed))
             };
-            reference::RecordBatchDecoder::decode_with_custom_compression(&mut bytes, Some(inflate))
+            reference::RecordBatchDecoder::decode_with_custom_compression(
+                &mut bytes,
+                Some(decompress),
+            )
         } else {
             reference::RecordBatchDecoder::decode(&mut bytes)
         };
-        let expected: Vec<_> =
-            records.iter().enumerate().map(|(at, record)| reference_record(at, record)).collect();
+        let expected: Vec<_> = records
+            .iter()
+            .enumerate()
+            .map(|(offset, record)| reference_record(offset, record))
+            .collect();
         assert_eq!(decoded.unwrap().records, expected, "{codec}");
     }
 }
 
 #[test]
-fn we_read_what_the_reference_builds() {
+fn reference_encoded_batches_are_decoded() {
     let records = records();
-    let theirs: Vec<_> =
-        records.iter().enumerate().map(|(at, record)| reference_record(at, record)).collect();
+    let reference_records: Vec<_> = records
+        .iter()
+        .enumerate()
+        .map(|(offset, record)| reference_record(offset, record))
+        .collect();
     for codec in Compression::ALL {
         let mut bytes = BytesMut::new();
         let options =
             reference::RecordEncodeOptions { version: 2, compression: to_reference(codec) };
-        let zstd = |records: &mut BytesMut, to: &mut BytesMut, _codec| {
-            let mut encoder = zstd::stream::write::Encoder::new(to.writer(), 3)?;
+        let zstd = |records: &mut BytesMut, output: &mut BytesMut, _codec| {
+            let mut encoder = zstd::stream::write::Encoder::new(output.writer(), 3)?;
             encoder.write_all(records)?;
             encoder.finish()?;
             Ok(())
         };
-        let coder = (codec == Compression::Zstd).then_some(zstd);
+        let compressor = (codec == Compression::Zstd).then_some(zstd);
         reference::RecordBatchEncoder::encode_with_custom_compression(
-            &mut bytes, &theirs, &options, coder,
+            &mut bytes,
+            &reference_records,
+            &options,
+            compressor,
         )
         .unwrap();
         let batch = RecordBatch::check(bytes.freeze()).unwrap();
-        assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), records, "{codec}");
+        assert_eq!(batch.records(DECOMPRESSED_BYTES_MAX).unwrap(), records, "{codec}");
         let latest = records.iter().map(|record| record.timestamp).max();
         assert_eq!(Some(batch.max_timestamp()), latest);
         let producer = (batch.producer_id(), batch.producer_epoch(), batch.base_sequence());

@@ -9,15 +9,16 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use protocol::batch::{
-    BatchBuilder, BatchError, Compression, HEADER_BYTES, Record, RecordBatch, stamped_head, summary,
+    BatchBuilder, BatchError, Compression, HEADER_BYTES, Record, RecordBatch, stamped_prefix,
+    summary,
 };
 use std::io::Write as _;
 
-const ATTRIBUTES_AT: usize = 21;
-const LAST_DELTA_AT: usize = 23;
-const MAX_TIMESTAMP_AT: usize = 35;
-const PRODUCER_AT: usize = 43;
-const COUNT_AT: usize = 57;
+const ATTRIBUTES_POSITION: usize = 21;
+const LAST_DELTA_POSITION: usize = 23;
+const MAX_TIMESTAMP_POSITION: usize = 35;
+const PRODUCER_POSITION: usize = 43;
+const COUNT_POSITION: usize = 57;
 const COMPRESSED: [Compression; 4] =
     [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
@@ -25,79 +26,79 @@ fn record(timestamp: i64, value: &str) -> Record {
     Record { timestamp, value: Some(value.to_owned().into()), ..Record::default() }
 }
 
-fn three(codec: Compression) -> RecordBatch {
+fn sample_batch(codec: Compression) -> RecordBatch {
     RecordBatch::build(&[record(10, "a"), record(30, "b"), record(20, "c")], codec)
 }
 
-/// Overwrites the bytes of `batch` at `at` with `part`, then recomputes the length and checksum.
-fn resealed(batch: &RecordBatch, at: usize, part: &[u8]) -> Bytes {
+/// Overwrites the bytes of `batch` at `position` with `patch`, then recomputes the length and checksum.
+fn patched(batch: &RecordBatch, position: usize, patch: &[u8]) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
-    bytes[at..at + part.len()].copy_from_slice(part);
+    bytes[position..position + patch.len()].copy_from_slice(patch);
     seal(bytes)
 }
 
 fn seal(mut bytes: Vec<u8>) -> Bytes {
     let length = u32::try_from(bytes.len() - 12).unwrap();
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+    let crc = crc32c::crc32c(&bytes[ATTRIBUTES_POSITION..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes.into()
 }
 
 /// Builds a batch from the header of `batch` and the encoded `records`.
-fn around(batch: &RecordBatch, records: &[u8]) -> Bytes {
+fn with_payload(batch: &RecordBatch, records: &[u8]) -> Bytes {
     seal([&batch.bytes()[..HEADER_BYTES], records].concat())
 }
 
-fn refusal(bytes: Bytes) -> String {
+fn check_error(bytes: Bytes) -> String {
     RecordBatch::check(bytes).unwrap_err().to_string()
 }
 
 #[test]
 fn check_accepts_exactly_one_complete_batch() {
-    let bytes = three(Compression::None).into_bytes();
-    let all = bytes.len();
-    let short = BatchError::Short { need: all, have: all - 1 };
-    assert_eq!(RecordBatch::check(bytes.slice(..all - 1)), Err(short));
-    let headless = BatchError::Short { need: 61, have: 0 };
-    assert_eq!(RecordBatch::check(Bytes::new()), Err(headless));
-    let twice = Bytes::from([&bytes[..], &bytes[..]].concat());
-    assert_eq!(RecordBatch::check(twice), Err(BatchError::Trailing(all)));
+    let bytes = sample_batch(Compression::None).into_bytes();
+    let length = bytes.len();
+    let short = BatchError::Short { need: length, have: length - 1 };
+    assert_eq!(RecordBatch::check(bytes.slice(..length - 1)), Err(short));
+    let no_header = BatchError::Short { need: 61, have: 0 };
+    assert_eq!(RecordBatch::check(Bytes::new()), Err(no_header));
+    let two_batches = Bytes::from([&bytes[..], &bytes[..]].concat());
+    assert_eq!(RecordBatch::check(two_batches), Err(BatchError::Trailing(length)));
 }
 
 #[test]
-fn a_wrong_checksum_is_refused() {
-    let mut bytes = three(Compression::None).into_bytes().to_vec();
+fn wrong_checksum_is_rejected() {
+    let mut bytes = sample_batch(Compression::None).into_bytes().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     assert!(matches!(RecordBatch::check(bytes.into()), Err(BatchError::Crc { .. })));
 }
 
 #[test]
-fn headers_that_no_producer_may_send_are_refused() {
+fn invalid_producer_batch_headers_are_rejected() {
     let rows: [(usize, &[u8], &str); 8] = [
-        (ATTRIBUTES_AT, &[0, 5], "unknown compression codec 5"),
-        (ATTRIBUTES_AT, &[0, 1 << 5], "control batch; only the log itself writes those"),
-        (ATTRIBUTES_AT, &[0, 1 << 4], "transactional batch; transactions are not supported"),
-        (LAST_DELTA_AT, &[0, 0, 0, 3], "last offset delta 3 with record count 3"),
-        (LAST_DELTA_AT, &[0x7f, 0xff, 0xff, 0xff], "last offset delta 2147483647"),
-        (COUNT_AT, &[0, 0, 0, 0], "record count 0"),
-        (COUNT_AT, &[0x80, 0, 0, 0], "record count -2147483648"),
-        (PRODUCER_AT, &[0, 0, 0, 0, 0, 0, 0, 7], "base sequence -1 of producer 7"),
+        (ATTRIBUTES_POSITION, &[0, 5], "unknown compression codec 5"),
+        (ATTRIBUTES_POSITION, &[0, 1 << 5], "control batch; only the log itself writes those"),
+        (ATTRIBUTES_POSITION, &[0, 1 << 4], "transactional batch; transactions are not supported"),
+        (LAST_DELTA_POSITION, &[0, 0, 0, 3], "last offset delta 3 with record count 3"),
+        (LAST_DELTA_POSITION, &[0x7f, 0xff, 0xff, 0xff], "last offset delta 2147483647"),
+        (COUNT_POSITION, &[0, 0, 0, 0], "record count 0"),
+        (COUNT_POSITION, &[0x80, 0, 0, 0], "record count -2147483648"),
+        (PRODUCER_POSITION, &[0, 0, 0, 0, 0, 0, 0, 7], "base sequence -1 of producer 7"),
     ];
     for codec in Compression::ALL {
-        for (at, part, why) in rows {
-            let mut part = part.to_vec();
-            if at == ATTRIBUTES_AT && part[1] != 5 {
-                part[1] |= codec as u8;
+        for (position, patch, expected) in rows {
+            let mut patch = patch.to_vec();
+            if position == ATTRIBUTES_POSITION && patch[1] != 5 {
+                patch[1] |= codec as u8;
             }
-            let error = refusal(resealed(&three(codec), at, &part));
-            assert!(error.contains(why), "{codec}: {error}");
+            let error = check_error(patched(&sample_batch(codec), position, &patch));
+            assert!(error.contains(expected), "{codec}: {error}");
         }
     }
 }
 
 #[test]
-fn records_that_do_not_fit_their_header_are_refused() {
+fn malformed_records_are_rejected() {
     let one = RecordBatch::build(&[record(0, "")], Compression::None);
     let rows: [(&[u8], &str); 16] = [
         (&[], "record 0: length is not a valid varint"),
@@ -117,8 +118,8 @@ fn records_that_do_not_fit_their_header_are_refused() {
         (&[0x0e, 0, 0, 0, 1, 1, 0, 9], "record 0: 1 bytes after its end"),
         (&[0x0c, 0, 0, 0, 1, 1, 0, 9, 9], "2 bytes after its last record"),
     ];
-    for (records, why) in rows {
-        assert_eq!(refusal(around(&one, records)), format!("record batch: {why}"));
+    for (records, expected) in rows {
+        assert_eq!(check_error(with_payload(&one, records)), format!("record batch: {expected}"));
     }
 }
 
@@ -126,30 +127,31 @@ fn records_that_do_not_fit_their_header_are_refused() {
 fn compressed_records_are_validated_only_on_demand() {
     for codec in COMPRESSED {
         let five = RecordBatch::build(&vec![record(0, "x"); 5], codec);
-        let lying = around(&three(codec), &five.bytes()[HEADER_BYTES..]);
-        let batch = RecordBatch::check(lying).unwrap();
+        let mismatched = with_payload(&sample_batch(codec), &five.bytes()[HEADER_BYTES..]);
+        let batch = RecordBatch::check(mismatched).unwrap();
         let error = batch.validate_records(1000).unwrap_err();
         assert_eq!(error.to_string(), "record batch: 16 bytes after its last record", "{codec}");
         assert_eq!(batch.records(1000), Err(error));
 
-        let garbage = RecordBatch::check(around(&three(codec), b"garbage")).unwrap();
+        let garbage = RecordBatch::check(with_payload(&sample_batch(codec), b"garbage")).unwrap();
         let error = garbage.validate_records(1000).unwrap_err().to_string();
         assert!(error.starts_with(&format!("record batch: {codec} block: ")), "{error}");
-        assert_eq!(three(codec).validate_records(1000), Ok(()));
+        assert_eq!(sample_batch(codec).validate_records(1000), Ok(()));
     }
 }
 
 #[test]
 fn decompression_stops_at_the_size_limit() {
-    let records: Vec<_> = (0..100).map(|at| record(at, &"v".repeat(3000))).collect();
-    let inflated = RecordBatch::build(&records, Compression::None).bytes().len() - HEADER_BYTES;
+    let records: Vec<_> = (0..100).map(|timestamp| record(timestamp, &"v".repeat(3000))).collect();
+    let decompressed_bytes =
+        RecordBatch::build(&records, Compression::None).bytes().len() - HEADER_BYTES;
     for codec in COMPRESSED {
         let batch = RecordBatch::build(&records, codec);
-        assert!(batch.bytes().len() < inflated / 10, "{codec}");
-        assert_eq!(batch.records(inflated).as_ref(), Ok(&records), "{codec}");
-        for limit in [inflated - 1, 1000, 1, 0] {
-            let refused = batch.records(limit);
-            assert_eq!(refused, Err(BatchError::TooLarge(limit)), "{codec} at {limit}");
+        assert!(batch.bytes().len() < decompressed_bytes / 10, "{codec}");
+        assert_eq!(batch.records(decompressed_bytes).as_ref(), Ok(&records), "{codec}");
+        for limit in [decompressed_bytes - 1, 1000, 1, 0] {
+            let result = batch.records(limit);
+            assert_eq!(result, Err(BatchError::TooLarge(limit)), "{codec} at {limit}");
         }
     }
 }
@@ -163,14 +165,14 @@ fn zstd_frame_without_content_size_decompresses_up_to_the_limit() {
     let frame = encoder.finish().unwrap();
     assert!(frame.len() * 100 < block.len());
     let header = RecordBatch::build(&vec![record(0, ""); 1000], Compression::Zstd);
-    let batch = RecordBatch::check(around(&header, &frame)).unwrap();
+    let batch = RecordBatch::check(with_payload(&header, &frame)).unwrap();
     assert_eq!(batch.records(block.len()).unwrap().len(), 1000);
     assert_eq!(batch.records(block.len() - 1), Err(BatchError::TooLarge(block.len() - 1)));
 }
 
 #[test]
 fn zstd_frame_with_a_2_gib_window_decodes_within_a_small_limit() {
-    let plain = three(Compression::None);
+    let plain = sample_batch(Compression::None);
     let block = &plain.bytes()[HEADER_BYTES..];
     let mut frame = BytesMut::new();
     frame.put_u32_le(0xFD2F_B528);
@@ -179,7 +181,7 @@ fn zstd_frame_with_a_2_gib_window_decodes_within_a_small_limit() {
     let raw_and_last = (u32::try_from(block.len()).unwrap() << 3) | 1;
     frame.put_uint_le(u64::from(raw_and_last), 3);
     frame.put_slice(block);
-    let batch = RecordBatch::check(around(&three(Compression::Zstd), &frame)).unwrap();
+    let batch = RecordBatch::check(with_payload(&sample_batch(Compression::Zstd), &frame)).unwrap();
     assert_eq!(batch.records(block.len()), plain.records(0));
 }
 
@@ -192,28 +194,28 @@ fn declared_decompressed_size_over_the_limit_is_rejected() {
     zstd.put_u64_le(1 << 62);
     let snappy = [0xff, 0xff, 0xff, 0xff, 0x0f]; // u32::MAX
     for (codec, block) in [(Compression::Zstd, &zstd[..]), (Compression::Snappy, &snappy)] {
-        let batch = RecordBatch::check(around(&three(codec), block)).unwrap();
+        let batch = RecordBatch::check(with_payload(&sample_batch(codec), block)).unwrap();
         assert_eq!(batch.records(1000), Err(BatchError::TooLarge(1000)), "{codec}");
     }
 }
 
 #[test]
 fn snappy_is_read_with_and_without_its_framing() {
-    let plain = three(Compression::None);
-    let framed = three(Compression::Snappy);
+    let plain = sample_batch(Compression::None);
+    let framed = sample_batch(Compression::Snappy);
     assert!(framed.bytes()[HEADER_BYTES..].starts_with(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"));
     let raw = snap::raw::Encoder::new().compress_vec(&plain.bytes()[HEADER_BYTES..]).unwrap();
-    let raw = RecordBatch::check(around(&framed, &raw)).unwrap();
+    let raw = RecordBatch::check(with_payload(&framed, &raw)).unwrap();
     assert_eq!(raw.records(1000), plain.records(0));
-    let cut = framed.bytes().slice(HEADER_BYTES..framed.bytes().len() - 1);
-    let cut = RecordBatch::check(around(&framed, &cut)).unwrap();
-    let error = cut.records(1000).unwrap_err().to_string();
+    let truncated = framed.bytes().slice(HEADER_BYTES..framed.bytes().len() - 1);
+    let truncated = RecordBatch::check(with_payload(&framed, &truncated)).unwrap();
+    let error = truncated.records(1000).unwrap_err().to_string();
     assert!(error.contains("snappy block: block of "), "{error}");
 }
 
 #[test]
 fn concatenated_gzip_members_decode_as_one_block() {
-    let plain = three(Compression::None);
+    let plain = sample_batch(Compression::None);
     let (head, tail) = plain.bytes()[HEADER_BYTES..].split_at(9);
     let mut members = Vec::new();
     for part in [head, tail] {
@@ -221,27 +223,29 @@ fn concatenated_gzip_members_decode_as_one_block() {
         encoder.write_all(part).unwrap();
         encoder.finish().unwrap();
     }
-    let batch = RecordBatch::check(around(&three(Compression::Gzip), &members)).unwrap();
+    let batch =
+        RecordBatch::check(with_payload(&sample_batch(Compression::Gzip), &members)).unwrap();
     assert_eq!(batch.records(1000), plain.records(0));
 }
 
 #[test]
 fn wrong_max_timestamp_is_corrected_in_uncompressed_batches() {
-    let good = three(Compression::None);
+    let good = sample_batch(Compression::None);
     assert_eq!(good.max_timestamp(), 30);
-    for lie in [-1_i64, 29, i64::MAX] {
+    for wrong_max in [-1_i64, 29, i64::MAX] {
         let batch =
-            RecordBatch::check(resealed(&good, MAX_TIMESTAMP_AT, &lie.to_be_bytes())).unwrap();
+            RecordBatch::check(patched(&good, MAX_TIMESTAMP_POSITION, &wrong_max.to_be_bytes()))
+                .unwrap();
         assert_eq!(batch, good);
     }
-    let compressed = three(Compression::Lz4);
-    let lying = resealed(&compressed, MAX_TIMESTAMP_AT, &31_i64.to_be_bytes());
-    assert_eq!(RecordBatch::check(lying).unwrap().max_timestamp(), 31, "trusted");
+    let compressed = sample_batch(Compression::Lz4);
+    let mismatched = patched(&compressed, MAX_TIMESTAMP_POSITION, &31_i64.to_be_bytes());
+    assert_eq!(RecordBatch::check(mismatched).unwrap().max_timestamp(), 31, "trusted");
 }
 
 #[test]
 fn log_append_time_overrides_record_timestamps() {
-    let stamped = resealed(&three(Compression::None), ATTRIBUTES_AT, &[0, 8]);
+    let stamped = patched(&sample_batch(Compression::None), ATTRIBUTES_POSITION, &[0, 8]);
     assert!(RecordBatch::check(stamped.clone()).is_err(), "only the log sets it");
     let batch = RecordBatch::stored(stamped);
     let times: Vec<_> =
@@ -251,13 +255,17 @@ fn log_append_time_overrides_record_timestamps() {
 
 #[test]
 fn concatenated_batches_are_split_and_each_is_checked() {
-    let batches = [three(Compression::None), three(Compression::Gzip), three(Compression::Zstd)];
+    let batches = [
+        sample_batch(Compression::None),
+        sample_batch(Compression::Gzip),
+        sample_batch(Compression::Zstd),
+    ];
     let parts = batches.each_ref().map(|batch| &batch.bytes()[..]);
     let all = Bytes::from(parts.concat());
     assert_eq!(RecordBatch::split(all.clone()).unwrap(), batches);
     assert_eq!(RecordBatch::split(Bytes::new()).unwrap(), []);
-    let cut = all.slice(..all.len() - 1);
-    assert!(matches!(RecordBatch::split(cut), Err(BatchError::Short { .. })));
+    let truncated = all.slice(..all.len() - 1);
+    assert!(matches!(RecordBatch::split(truncated), Err(BatchError::Short { .. })));
     let mut flipped = all.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
     assert!(matches!(RecordBatch::split(flipped.into()), Err(BatchError::Crc { .. })));
@@ -266,43 +274,43 @@ fn concatenated_batches_are_split_and_each_is_checked() {
 #[test]
 fn iteration_can_start_at_an_offset_inside_a_batch() {
     for codec in Compression::ALL {
-        let built = three(codec);
+        let built = sample_batch(codec);
         let mut bytes = built.bytes().to_vec();
-        bytes[..16].copy_from_slice(&stamped_head(built.bytes(), 1000, 7));
+        bytes[..16].copy_from_slice(&stamped_prefix(built.bytes(), 1000, 7));
         let batch = RecordBatch::check(bytes.into()).unwrap();
         assert_eq!(RecordBatch::stored(batch.bytes().clone()).unwrap(), batch);
         assert_eq!((batch.base_offset(), batch.leader_epoch()), (1000, 7));
         assert_eq!(summary(batch.bytes()), Ok((3, 30)));
 
         let records = batch.decode(1000).unwrap();
-        let from = |offset| -> Vec<_> {
+        let read_from = |offset| -> Vec<_> {
             let read = records.iter_from(offset).map(Result::unwrap);
             read.map(|record| (record.offset, record.timestamp, record.value.unwrap())).collect()
         };
         let all = [(1000, 10, &b"a"[..]), (1001, 30, &b"b"[..]), (1002, 20, &b"c"[..])];
-        assert_eq!(from(i64::MIN), all);
-        assert_eq!(from(1000), all);
-        assert_eq!(from(1001), all[1..]);
-        assert_eq!(from(1002), all[2..]);
-        assert_eq!(from(1003), []);
-        assert_eq!(from(i64::MAX), []);
+        assert_eq!(read_from(i64::MIN), all);
+        assert_eq!(read_from(1000), all);
+        assert_eq!(read_from(1001), all[1..]);
+        assert_eq!(read_from(1002), all[2..]);
+        assert_eq!(read_from(1003), []);
+        assert_eq!(read_from(i64::MAX), []);
     }
 }
 
 #[test]
 fn keys_and_values_of_an_uncompressed_batch_are_slices_of_it() {
-    let batch = three(Compression::None);
-    let within = batch.bytes().as_ptr_range();
+    let batch = sample_batch(Compression::None);
+    let batch_range = batch.bytes().as_ptr_range();
     for record in batch.records(0).unwrap() {
-        assert!(within.contains(&record.value.unwrap().as_ptr()));
+        assert!(batch_range.contains(&record.value.unwrap().as_ptr()));
     }
 }
 
 #[test]
 fn non_utf8_header_name_does_not_invalidate_the_batch() {
     let one = RecordBatch::build(&[record(0, "")], Compression::None);
-    let named_ff = [0x12, 0, 0, 0, 1, 1, 2, 2, 0xff, 1];
-    let batch = RecordBatch::check(around(&one, &named_ff)).unwrap();
+    let non_utf8_record = [0x12, 0, 0, 0, 1, 1, 2, 2, 0xff, 1];
+    let batch = RecordBatch::check(with_payload(&one, &non_utf8_record)).unwrap();
     assert_eq!(batch.records(0).unwrap()[0].headers[0].name, "\u{fffd}");
 }
 

@@ -32,7 +32,7 @@ impl Checkpoint {
     }
 
     pub(crate) fn index(&self) -> Option<Index> {
-        self.at.map(|at| at.index)
+        self.at.map(|position| position.index)
     }
 
     /// Returns the purge marker for a log that starts right after this checkpoint.

@@ -26,19 +26,19 @@ use storage::{EntryKind, planted};
 /// The version of the AppendEntries format described in the module documentation.
 const FORMAT: u8 = 1;
 /// The size of one entry header.
-const ENTRY_HEAD_BYTES: usize = 8 + 8 + 1 + 4;
+const ENTRY_HEADER_BYTES: usize = 8 + 8 + 1 + 4;
 /// The maximum size of the request header, which precedes the entry headers.
-const HEAD_BYTES: usize = 1 + 17 + 17 + 17 + 4;
+const REQUEST_HEADER_BYTES: usize = 1 + 17 + 17 + 17 + 4;
 /// Reply tag: the response follows.
-const ANSWERED: u8 = 0;
+const TAG_RESPONSE: u8 = 0;
 /// Reply tag: the reason for rejecting the request follows.
-const REFUSED: u8 = 1;
+const TAG_REJECTED: u8 = 1;
 /// Reply tag for AppendEntries: the time taken to store the entries (microseconds, 8 bytes) follows, then the response.
-const STORED: u8 = 2;
+const TAG_TIMED_RESPONSE: u8 = 2;
 
 /// The request type, encoded in the `kind` byte of a transport request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RpcKind {
     Vote,
     PreVote,
     TransferLeader,
@@ -46,7 +46,7 @@ pub(crate) enum Kind {
     Marker,
 }
 
-impl Kind {
+impl RpcKind {
     /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::liveness::claims`].
     pub(crate) const CLAIMS: u8 = 6;
 
@@ -60,7 +60,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn of(byte: u8) -> Option<Self> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         [Self::Vote, Self::PreVote, Self::TransferLeader, Self::Append, Self::Marker]
             .into_iter()
             .find(|kind| kind.byte() == byte)
@@ -69,14 +69,14 @@ impl Kind {
 
 /// Prefixes a request with the incarnation of its target replica, because the destination node may now host a different
 /// replica of the group.
-pub(crate) fn address(incarnation: u32, mut request: Vec<Bytes>) -> Vec<Bytes> {
+pub(crate) fn prefix_incarnation(incarnation: u32, mut request: Vec<Bytes>) -> Vec<Bytes> {
     request.insert(0, Bytes::copy_from_slice(&incarnation.to_le_bytes()));
     request
 }
 
 /// Removes and returns the incarnation prefix of a request.
-pub(crate) fn addressee(request: &mut Bytes) -> io::Result<u32> {
-    request.try_get_u32_le().map_err(short)
+pub(crate) fn take_incarnation(request: &mut Bytes) -> io::Result<u32> {
+    request.try_get_u32_le().map_err(truncated)
 }
 
 /// A snapshot marker for a follower that is too far behind to catch up from the log.
@@ -88,75 +88,76 @@ pub(crate) struct SnapshotMarker {
 
 /// Encodes an AppendEntries request as a list of buffers: the headers, then the unmodified payloads.
 pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> {
-    let mut head = BytesMut::with_capacity(HEAD_BYTES + request.entries.len() * ENTRY_HEAD_BYTES);
-    head.put_u8(FORMAT);
+    let mut header =
+        BytesMut::with_capacity(REQUEST_HEADER_BYTES + request.entries.len() * ENTRY_HEADER_BYTES);
+    header.put_u8(FORMAT);
     let leader = request.vote.leader_id();
-    head.put_u64_le(leader.term);
-    head.put_u64_le(leader.voted_for);
-    head.put_u8(u8::from(request.vote.is_committed()));
-    put_log_id(&mut head, request.prev_log_id.as_ref());
-    put_log_id(&mut head, request.leader_commit.as_ref());
-    head.put_u32_le(u32::try_from(request.entries.len()).expect("openraft caps the entry count"));
+    header.put_u64_le(leader.term);
+    header.put_u64_le(leader.voted_for);
+    header.put_u8(u8::from(request.vote.is_committed()));
+    put_log_id(&mut header, request.prev_log_id.as_ref());
+    put_log_id(&mut header, request.leader_commit.as_ref());
+    header.put_u32_le(u32::try_from(request.entries.len()).expect("openraft caps the entry count"));
     let mut payloads = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
-        let (stored, _only_on_the_way_to_our_own_log) = to_stored(entry);
-        head.put_u64_le(stored.position.term.get());
-        head.put_u64_le(stored.position.index.get());
-        head.put_u8(kind_byte(stored.kind));
-        head.put_u32_le(u32::try_from(stored.payload.len()).expect("a batch is below 4 GiB"));
+        let (stored, _ticket) = to_stored(entry);
+        header.put_u64_le(stored.position.term.get());
+        header.put_u64_le(stored.position.index.get());
+        header.put_u8(kind_byte(stored.kind));
+        header.put_u32_le(u32::try_from(stored.payload.len()).expect("a batch is below 4 GiB"));
         payloads.push(stored.payload);
     }
-    let mut pieces = vec![head.freeze()];
-    pieces.extend(payloads.into_iter().filter(|payload| !payload.is_empty()));
-    pieces
+    let mut buffers = vec![header.freeze()];
+    buffers.extend(payloads.into_iter().filter(|payload| !payload.is_empty()));
+    buffers
 }
 
 /// Decodes an AppendEntries request without copying its payloads.
 pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest<Types>> {
-    let format = bytes.try_get_u8().map_err(short)?;
+    let format = bytes.try_get_u8().map_err(truncated)?;
     if format != FORMAT {
         return Err(invalid(format!("unsupported AppendEntries format {format}")));
     }
-    let term = bytes.try_get_u64_le().map_err(short)?;
-    let node = bytes.try_get_u64_le().map_err(short)?;
+    let term = bytes.try_get_u64_le().map_err(truncated)?;
+    let node = bytes.try_get_u64_le().map_err(truncated)?;
     let vote =
         if get_flag(&mut bytes)? { Vote::new_committed(term, node) } else { Vote::new(term, node) };
     let prev_log_id = get_log_id(&mut bytes)?;
     let leader_commit = get_log_id(&mut bytes)?;
-    let count = bytes.try_get_u32_le().map_err(short)?;
-    let heads_len = usize::try_from(count).ok().and_then(|n| n.checked_mul(ENTRY_HEAD_BYTES));
-    let heads_len = heads_len
+    let count = bytes.try_get_u32_le().map_err(truncated)?;
+    let headers_len = usize::try_from(count).ok().and_then(|n| n.checked_mul(ENTRY_HEADER_BYTES));
+    let headers_len = headers_len
         .filter(|len| *len <= bytes.len())
         .ok_or_else(|| invalid(format!("{count} entries do not fit in {} bytes", bytes.len())))?;
-    let mut heads = bytes.split_to(heads_len);
-    let mut entries = Vec::with_capacity(heads_len / ENTRY_HEAD_BYTES);
-    while heads.has_remaining() {
-        entries.push(get_entry(&mut heads, &mut bytes)?);
+    let mut headers = bytes.split_to(headers_len);
+    let mut entries = Vec::with_capacity(headers_len / ENTRY_HEADER_BYTES);
+    while headers.has_remaining() {
+        entries.push(get_entry(&mut headers, &mut bytes)?);
     }
     if bytes.has_remaining() {
         return Err(invalid(format!("{} bytes after the last payload", bytes.len())));
     }
-    dense(prev_log_id.as_ref(), &entries)?;
+    check_contiguous(prev_log_id.as_ref(), &entries)?;
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-fn get_entry(heads: &mut Bytes, payloads: &mut Bytes) -> io::Result<Entry> {
-    let log_id = get_bare_log_id(heads)?;
-    let kind = heads.try_get_u8().map_err(short)?;
-    let kind = of_kind_byte(kind).ok_or_else(|| invalid(format!("unknown entry kind {kind}")))?;
-    let len = heads.try_get_u32_le().map_err(short)?;
+fn get_entry(headers: &mut Bytes, payloads: &mut Bytes) -> io::Result<Entry> {
+    let log_id = get_bare_log_id(headers)?;
+    let kind = headers.try_get_u8().map_err(truncated)?;
+    let kind = kind_from_byte(kind).ok_or_else(|| invalid(format!("unknown entry kind {kind}")))?;
+    let len = headers.try_get_u32_le().map_err(truncated)?;
     let len = usize::try_from(len).ok().filter(|len| *len <= payloads.len());
     let len = len.ok_or_else(|| invalid(format!("entry {log_id}: truncated payload")))?;
     let mut payload = payloads.split_to(len);
     if planted!(FollowerDiffers) && kind == EntryKind::Data && log_id.index % 50 == 0 {
-        payload = with_another_byte(&payload);
+        payload = corrupt_last_record(&payload);
     }
     from_parts(log_id, kind, payload, None)
 }
 
 /// Corrupts a byte of a batch's last record, for the planted bug
 /// [`FollowerDiffers`](storage::sabotage::Bug::FollowerDiffers).
-fn with_another_byte(payload: &Bytes) -> Bytes {
+fn corrupt_last_record(payload: &Bytes) -> Bytes {
     let mut bytes = payload.to_vec();
     // Skip the last byte, which is the record's header count.
     if let Some(byte) = bytes.iter_mut().rev().nth(1) {
@@ -166,22 +167,25 @@ fn with_another_byte(payload: &Bytes) -> Bytes {
 }
 
 /// Checks that the entry indices are consecutive and follow `prev`, which openraft assumes.
-fn dense(prev: Option<&LogId>, entries: &[Entry]) -> io::Result<()> {
-    let mut due = prev.map_or(Some(0), |prev| prev.index.checked_add(1));
+fn check_contiguous(prev: Option<&LogId>, entries: &[Entry]) -> io::Result<()> {
+    let mut expected = prev.map_or(Some(0), |prev| prev.index.checked_add(1));
     for entry in entries {
-        if due != Some(entry.index()) {
-            return Err(invalid(format!("got entry {}, expected index {due:?}", entry.log_id())));
+        if expected != Some(entry.index()) {
+            return Err(invalid(format!(
+                "got entry {}, expected index {expected:?}",
+                entry.log_id()
+            )));
         }
-        due = entry.index().checked_add(1);
+        expected = entry.index().checked_add(1);
     }
     Ok(())
 }
 
-fn put_log_id(head: &mut BytesMut, log_id: Option<&LogId>) {
-    head.put_u8(u8::from(log_id.is_some()));
+fn put_log_id(header: &mut BytesMut, log_id: Option<&LogId>) {
+    header.put_u8(u8::from(log_id.is_some()));
     if let Some(log_id) = log_id {
-        head.put_u64_le(log_id.leader_id.term);
-        head.put_u64_le(log_id.index);
+        header.put_u64_le(log_id.leader_id.term);
+        header.put_u64_le(log_id.index);
     }
 }
 
@@ -190,13 +194,13 @@ fn get_log_id(bytes: &mut Bytes) -> io::Result<Option<LogId>> {
 }
 
 fn get_bare_log_id(bytes: &mut Bytes) -> io::Result<LogId> {
-    let term = bytes.try_get_u64_le().map_err(short)?;
-    let index = bytes.try_get_u64_le().map_err(short)?;
+    let term = bytes.try_get_u64_le().map_err(truncated)?;
+    let index = bytes.try_get_u64_le().map_err(truncated)?;
     Ok(LogId::new_term_index(term, index))
 }
 
 fn get_flag(bytes: &mut Bytes) -> io::Result<bool> {
-    match bytes.try_get_u8().map_err(short)? {
+    match bytes.try_get_u8().map_err(truncated)? {
         0 => Ok(false),
         1 => Ok(true),
         other => Err(invalid(format!("invalid flag value {other}"))),
@@ -213,31 +217,31 @@ fn kind_byte(kind: EntryKind) -> u8 {
     }
 }
 
-fn of_kind_byte(byte: u8) -> Option<EntryKind> {
+fn kind_from_byte(byte: u8) -> Option<EntryKind> {
     use EntryKind::{Blank, Command, Data, Membership, Trim};
     [Blank, Membership, Data, Trim, Command].into_iter().find(|kind| kind_byte(*kind) == byte)
 }
 
-/// Encodes a response or a rejection reason. `stored_within` is the time taken to store the entries.
+/// Encodes a response or a rejection reason. `store_time` is the time taken to store the entries.
 pub(crate) fn encode_reply<T: Serialize>(
-    reply: Result<T, String>,
-    stored_within: Option<Duration>,
+    result: Result<T, String>,
+    store_time: Option<Duration>,
 ) -> Vec<Bytes> {
     let mut bytes = Vec::new();
-    match reply {
-        Ok(answer) => {
-            if let Some(took) = stored_within {
-                let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-                bytes.push(STORED);
-                bytes.put_u64_le(took);
+    match result {
+        Ok(response) => {
+            if let Some(elapsed) = store_time {
+                let elapsed = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+                bytes.push(TAG_TIMED_RESPONSE);
+                bytes.put_u64_le(elapsed);
             } else {
-                bytes.push(ANSWERED);
+                bytes.push(TAG_RESPONSE);
             }
-            bytes.extend_from_slice(&storage::codec::encode(&answer));
+            bytes.extend_from_slice(&storage::codec::encode(&response));
         }
-        Err(why) => {
-            bytes.push(REFUSED);
-            bytes.extend_from_slice(why.as_bytes());
+        Err(reason) => {
+            bytes.push(TAG_REJECTED);
+            bytes.extend_from_slice(reason.as_bytes());
         }
     }
     vec![bytes.into()]
@@ -247,25 +251,25 @@ pub(crate) fn encode_reply<T: Serialize>(
 pub(crate) fn decode_reply<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> io::Result<(Result<T, String>, Option<Duration>)> {
-    let reply = match bytes.split_first() {
-        Some((&STORED, mut answer)) => {
-            let took = Duration::from_micros(answer.try_get_u64_le().map_err(short)?);
-            return Ok((Ok(storage::codec::decode(answer)?), Some(took)));
+    let result = match bytes.split_first() {
+        Some((&TAG_TIMED_RESPONSE, mut response)) => {
+            let elapsed = Duration::from_micros(response.try_get_u64_le().map_err(truncated)?);
+            return Ok((Ok(storage::codec::decode(response)?), Some(elapsed)));
         }
-        Some((&ANSWERED, answer)) => storage::codec::decode(answer).map(Ok),
-        Some((&REFUSED, why)) => Ok(Err(String::from_utf8_lossy(why).into_owned())),
+        Some((&TAG_RESPONSE, response)) => storage::codec::decode(response).map(Ok),
+        Some((&TAG_REJECTED, reason)) => Ok(Err(String::from_utf8_lossy(reason).into_owned())),
         Some((other, _)) => Err(invalid(format!("unknown reply kind {other}"))),
         None => Err(invalid("empty reply".into())),
     };
-    Ok((reply?, None))
+    Ok((result?, None))
 }
 
-fn invalid(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` requires this signature")]
-fn short(error: bytes::TryGetError) -> io::Error {
+fn truncated(error: bytes::TryGetError) -> io::Error {
     invalid(format!("truncated message: {error}"))
 }
 
@@ -306,18 +310,18 @@ mod tests {
         }
     }
 
-    fn joined(pieces: &[Bytes]) -> Bytes {
-        pieces.concat().into()
+    fn joined(buffers: &[Bytes]) -> Bytes {
+        buffers.concat().into()
     }
 
-    fn shown(request: &AppendEntriesRequest<Types>) -> String {
+    fn display(request: &AppendEntriesRequest<Types>) -> String {
         format!("{request}")
     }
 
     #[test]
     fn append_entries_request_round_trips() {
         let decoded = decode_append(joined(&encode_append(request()))).unwrap();
-        assert_eq!(shown(&decoded), shown(&request()));
+        assert_eq!(display(&decoded), display(&request()));
         let EntryPayload::Normal(data) = &decoded.entries[1].payload else { panic!("data") };
         assert_eq!((data.kind, data.payload.as_ref()), (EntryKind::Data, b"batch".as_ref()));
     }
@@ -325,10 +329,10 @@ mod tests {
     #[test]
     fn payloads_are_sliced_not_copied() {
         let bytes = joined(&encode_append(request()));
-        let within = bytes.as_ptr_range();
+        let buffer_range = bytes.as_ptr_range();
         let decoded = decode_append(bytes).unwrap();
         let EntryPayload::Normal(data) = &decoded.entries[1].payload else { panic!("data") };
-        assert!(within.contains(&data.payload.as_ptr()));
+        assert!(buffer_range.contains(&data.payload.as_ptr()));
     }
 
     #[test]
@@ -369,18 +373,18 @@ mod tests {
 
     #[test]
     fn error_reply_round_trips_with_its_reason() {
-        let why = || Err::<u64, _>("group 7 is not open here".to_owned());
-        let refused = joined(&encode_reply(why(), None));
-        assert_eq!(decode_reply(&refused).unwrap(), (why(), None));
+        let rejection = || Err::<u64, _>("group 7 is not open here".to_owned());
+        let encoded = joined(&encode_reply(rejection(), None));
+        assert_eq!(decode_reply(&encoded).unwrap(), (rejection(), None));
     }
 
     #[test]
     fn append_response_carries_the_storage_duration() {
-        for took in [None, Some(Duration::from_micros(1500))] {
-            let answered = joined(&encode_reply(Ok(7_u64), took));
-            assert_eq!(decode_reply(&answered).unwrap(), (Ok(7_u64), took));
+        for store_time in [None, Some(Duration::from_micros(1500))] {
+            let encoded = joined(&encode_reply(Ok(7_u64), store_time));
+            assert_eq!(decode_reply(&encoded).unwrap(), (Ok(7_u64), store_time));
         }
-        assert!(decode_reply::<u64>(&[STORED, 1, 2]).is_err());
+        assert!(decode_reply::<u64>(&[TAG_TIMED_RESPONSE, 1, 2]).is_err());
     }
 
     proptest! {
@@ -390,10 +394,10 @@ mod tests {
         }
 
         #[test]
-        fn decoding_a_corrupted_request_never_panics(at in 0..150_usize, to in any::<u8>(), cut in 0..150_usize) {
+        fn decoding_a_corrupted_request_never_panics(position in 0..150_usize, value in any::<u8>(), trimmed in 0..150_usize) {
             let mut bytes = joined(&encode_append(request())).to_vec();
-            if let Some(byte) = bytes.get_mut(at) { *byte = to; }
-            bytes.truncate(bytes.len().saturating_sub(cut));
+            if let Some(byte) = bytes.get_mut(position) { *byte = value; }
+            bytes.truncate(bytes.len().saturating_sub(trimmed));
             drop(decode_append(bytes.into()));
         }
     }

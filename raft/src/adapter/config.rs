@@ -68,9 +68,9 @@ pub(crate) struct AssignedOffsets {
 /// The proposed content of a normal entry, as written to or read from the log.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ProposedData {
-    /// `ProposedData`, `Trim` or `Command`.
+    /// The entry kind: data, trim or command.
     pub(crate) kind: EntryKind,
-    /// The payload. When a `ProposedData` entry is read to be applied, this is only the batch header.
+    /// The payload. When a data entry is read to be applied, this is only the batch header.
     pub(crate) payload: Bytes,
     /// The entry's offsets, once the log has assigned them.
     pub(crate) placed: Option<AssignedOffsets>,

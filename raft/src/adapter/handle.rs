@@ -35,8 +35,8 @@ impl RaftHandle {
     }
 
     /// Starts or stops the election timer.
-    pub(crate) fn tick(&self, runs: bool) {
-        self.0.runtime_config().tick(runs);
+    pub(crate) fn tick(&self, enabled: bool) {
+        self.0.runtime_config().tick(enabled);
     }
 
     /// Calls the core. A call that is dropped before the core receives it has no effect.
@@ -44,11 +44,7 @@ impl RaftHandle {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        Call {
-            handle: self,
-            unfinished: Some(call(Arc::clone(&self.0)).boxed()),
-            stops_core: false,
-        }
+        Call { handle: self, future: Some(call(Arc::clone(&self.0)).boxed()), stops_core: false }
     }
 
     /// Starts an election, optionally preceded by a pre-vote.
@@ -66,8 +62,9 @@ impl RaftHandle {
     /// Returns whether the core has reported that it is stopping, or has panicked.
     fn has_stopped(&self) -> bool {
         let mut metrics = self.metrics();
-        let said_so = metrics.borrow_and_update().running_state.is_err();
-        said_so || matches!(coop::unconstrained(metrics.changed()).now_or_never(), Some(Err(_)))
+        let reported_stop = metrics.borrow_and_update().running_state.is_err();
+        reported_stop
+            || matches!(coop::unconstrained(metrics.changed()).now_or_never(), Some(Err(_)))
     }
 }
 
@@ -75,7 +72,7 @@ impl RaftHandle {
 /// exited.
 pub(crate) struct Call<'a, T: Send + 'static> {
     handle: &'a RaftHandle,
-    unfinished: Option<BoxFuture<'static, T>>,
+    future: Option<BoxFuture<'static, T>>,
     /// Whether this is a shutdown, which starts joining the core while it is still running.
     stops_core: bool,
 }
@@ -84,16 +81,16 @@ impl<T: Send> Future for Call<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let call = self.unfinished.as_mut().expect("a future is not polled after completion");
-        let answer = ready!(call.poll_unpin(context));
-        self.unfinished = None;
-        Poll::Ready(answer)
+        let call = self.future.as_mut().expect("a future is not polled after completion");
+        let output = ready!(call.poll_unpin(context));
+        self.future = None;
+        Poll::Ready(output)
     }
 }
 
 impl<T: Send> Drop for Call<'_, T> {
     fn drop(&mut self) {
-        if let Some(call) = self.unfinished.take()
+        if let Some(call) = self.future.take()
             && (self.stops_core || self.handle.has_stopped())
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {

@@ -1,6 +1,6 @@
 //! Tests that cancelling a call while the core is stopping makes later calls return an error instead of panicking.
 
-use crate::transport::{Answer, Handler, Hello, Request};
+use crate::transport::{Handler, HandlerResult, Hello, Request};
 use crate::{ClusterSecret, Group, GroupSpec, NoCommands, Node, NodeId, NodeOptions, Timing};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -20,7 +20,7 @@ impl Handler for NoPeers {
         Err("this node is alone".into())
     }
 
-    fn handle(self: Arc<Self>, _request: Request) -> BoxFuture<'static, Answer> {
+    fn handle(self: Arc<Self>, _request: Request) -> BoxFuture<'static, HandlerResult> {
         unreachable!("no peer is admitted")
     }
 }
@@ -67,12 +67,12 @@ async fn with_replica(test: impl AsyncFnOnce(Group)) {
     store.close().unwrap();
 }
 
-/// Consumes this task's cooperative budget except for `left` operations. Any await after those returns pending.
-async fn keep_budget(left: usize) {
+/// Consumes this task's cooperative budget except for `remaining` operations. Any await after those returns pending.
+async fn exhaust_budget_except(remaining: usize) {
     yield_now().await;
-    let whole = std::iter::from_fn(|| coop::consume_budget().now_or_never()).count();
+    let total = std::iter::from_fn(|| coop::consume_budget().now_or_never()).count();
     yield_now().await;
-    for _ in left..whole {
+    for _ in remaining..total {
         coop::consume_budget().await;
     }
 }
@@ -82,13 +82,13 @@ async fn call_to_a_stopped_core_is_cancel_safe_at_every_await() {
     for operations in 0..4 {
         with_replica(async |group| {
             let handle = &group.inner.raft;
-            let breaking =
+            let panicking =
                 handle.call(|raft| async move { raft.external_request(|_| panic!("a bug")).await });
-            breaking.await.unwrap();
+            panicking.await.unwrap();
             let mut metrics = handle.metrics();
             while metrics.changed().await.is_ok() {}
 
-            keep_budget(operations).await;
+            exhaust_budget_except(operations).await;
             drop(handle.elect(true).now_or_never());
             assert_eq!(handle.elect(true).await, Err(Fatal::Panicked));
         })

@@ -101,18 +101,21 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let wanted = self.clamp(&range);
+        let clamped = self.clamp(&range);
         let store = self.clone();
-        let chunks = futures::stream::try_unfold(wanted, move |left| {
+        let chunks = futures::stream::try_unfold(clamped, move |remaining| {
             let store = store.clone();
             async move {
-                if left.is_empty() {
+                if remaining.is_empty() {
                     return Ok::<_, io::Error>(None);
                 }
                 let count = u64::try_from(HEADERS_MAX).expect("a small constant");
-                let upto = left.end.min(left.start.saturating_add(count));
-                let entries = store.headers(left.start..upto)?;
-                Ok(Some((futures::stream::iter(entries.into_iter().map(Ok)), upto..left.end)))
+                let chunk_end = remaining.end.min(remaining.start.saturating_add(count));
+                let entries = store.headers(remaining.start..chunk_end)?;
+                Ok(Some((
+                    futures::stream::iter(entries.into_iter().map(Ok)),
+                    chunk_end..remaining.end,
+                )))
             }
         });
         futures::TryStreamExt::try_flatten(chunks)
@@ -142,8 +145,8 @@ impl RaftLogStorage<Types> for LogStore {
         if planted!(VoteNotStored) {
             return Ok(());
         }
-        let (saved, durable) = oneshot::channel();
-        let done = Box::new(move |result| drop(saved.send(result)));
+        let (reply, durable) = oneshot::channel();
+        let done = Box::new(move |result| drop(reply.send(result)));
         self.replica.log.save_vote(storage::codec::encode(vote), done)?;
         durable.await.map_err(|_dropped| io::Error::other("the commit thread has exited"))?
     }
@@ -169,8 +172,8 @@ impl RaftLogStorage<Types> for LogStore {
             let (stored, ticket) = to_stored(entry);
             if let Some(ticket) = ticket {
                 // Mark the ticket before calling the log: from this point on, the entry may be in the log.
-                ticket.hand();
-                if let Some(observer) = ticket.followers() {
+                ticket.mark_submitted();
+                if let Some(observer) = ticket.follower_observer() {
                     self.replica.observe_followers(stored.position.index, observer);
                 }
                 tickets.push((batch.len(), ticket));
@@ -185,15 +188,15 @@ impl RaftLogStorage<Types> for LogStore {
         let done = Box::new(move |result: io::Result<()>| {
             if result.is_ok() {
                 for ticket in &flushed {
-                    ticket.flush();
+                    ticket.mark_flushed();
                 }
             }
             callback.io_completed(result);
         });
         let headers = self.replica.log.append(batch, done)?;
-        for (at, ticket) in tickets {
-            let header = headers.get(at).expect("the log gives one header per entry");
-            ticket.place(AssignedPosition {
+        for (index, ticket) in tickets {
+            let header = headers.get(index).expect("the log gives one header per entry");
+            ticket.mark_appended(AssignedPosition {
                 position: header.position,
                 base_offset: header.base_offset,
             });
@@ -208,8 +211,8 @@ impl RaftLogStorage<Types> for LogStore {
         // Last line of defense: it is better to stop the replica than to lose entries that it has already served.
         let applied = self.replica.watermark.borrow().applied;
         if applied.map(Index::get) > last.map(|last| last.index) {
-            let why = format!("cannot truncate after {last:?}: {applied:?} is already applied");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            let reason = format!("cannot truncate after {last:?}: {applied:?} is already applied");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         let log = self.replica.log.clone();
         blocking(move || log.truncate_after(last.map(|last| Index::new(last.index)))).await
@@ -230,15 +233,15 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
         return Ok(());
     }
     let installed = replica.take_installed(position.index);
-    let held = state.last.is_some_and(|last| last.index >= position.index);
+    let is_in_log = state.last.is_some_and(|last| last.index >= position.index);
     let next_offset = match installed {
         Some(marker) => marker.next_offset,
-        None if held => replica.log.next_offset_after(position.index)?,
+        None if is_in_log => replica.log.next_offset_after(position.index)?,
         None => state.next_offset,
     };
     replica.log.purge(Marker { position, next_offset })?;
     replica.log.drop_checkpoints_below(position.index)?;
-    replica.purged(position.index);
+    replica.record_purge(position.index);
     Ok(())
 }
 
@@ -280,9 +283,9 @@ pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<ProposalTra
 /// Converts an entry read from the log to an openraft entry.
 fn from_stored(stored: StoredEntry) -> io::Result<Entry> {
     let StoredEntry { header, payload } = stored;
-    let placed =
+    let offsets =
         AssignedOffsets { base_offset: header.base_offset, record_count: header.record_count };
-    from_parts(log_id(header.position), header.kind, payload, Some(placed))
+    from_parts(log_id(header.position), header.kind, payload, Some(offsets))
 }
 
 /// Builds an entry from its parts, decoding the payload of a membership entry.
@@ -290,7 +293,7 @@ pub(crate) fn from_parts(
     log_id: LogId,
     kind: EntryKind,
     payload: Bytes,
-    placed: Option<AssignedOffsets>,
+    offsets: Option<AssignedOffsets>,
 ) -> io::Result<Entry> {
     let payload = match kind {
         EntryKind::Blank => EntryPayload::Blank,
@@ -298,7 +301,7 @@ pub(crate) fn from_parts(
             EntryPayload::Membership(storage::codec::decode::<Membership>(&payload)?)
         }
         EntryKind::Data | EntryKind::Trim | EntryKind::Command => {
-            EntryPayload::Normal(ProposedData { kind, payload, placed, ticket: None })
+            EntryPayload::Normal(ProposedData { kind, payload, placed: offsets, ticket: None })
         }
     };
     Ok(Entry { log_id, payload })
@@ -313,8 +316,8 @@ mod tests {
         LogId::new_term_index(term, index)
     }
 
-    fn terms(of: &[(u64, u64)]) -> Vec<(Term, Index)> {
-        of.iter().map(|(term, index)| (Term::new(*term), Index::new(*index))).collect()
+    fn terms(pairs: &[(u64, u64)]) -> Vec<(Term, Index)> {
+        pairs.iter().map(|(term, index)| (Term::new(*term), Index::new(*index))).collect()
     }
 
     #[test]

@@ -71,13 +71,13 @@ impl StateMachine {
         };
         let purged = state.purged.map(|marker| marker.position.index);
         let mut newest = None;
-        for (at, bytes) in replica.log.checkpoints()? {
-            if !replica.log_holds(at)? {
+        for (position, bytes) in replica.log.checkpoints()? {
+            if !replica.log_contains(position)? {
                 continue;
             }
             let checkpoint = Checkpoint::decode(&bytes)?;
-            replica.note_checkpoint(at.index);
-            if Some(at.index) == purged {
+            replica.record_checkpoint(position.index);
+            if Some(position.index) == purged {
                 restored.set_current(checkpoint.clone());
             }
             newest = Some(checkpoint);
@@ -89,7 +89,7 @@ impl StateMachine {
             }
             (None, None) => {}
             (None, Some(purged)) => {
-                return Err(broken(format!(
+                return Err(invalid_data(format!(
                     "{}: the log is purged up to {purged}, but has no checkpoint there",
                     replica.log.name()
                 )));
@@ -102,7 +102,7 @@ impl StateMachine {
         self.machine.get_mut().expect(UNPOISONED).restore(&checkpoint.machine)?;
         self.applied = checkpoint.at;
         self.membership = checkpoint.membership.clone();
-        self.replica.note_members(&self.membership);
+        self.replica.update_voters(&self.membership);
         self.next_offset = checkpoint.next_offset;
         self.log_start = self.log_start.max(checkpoint.log_start).max(self.replica.purged_offset());
         Ok(())
@@ -133,42 +133,45 @@ impl StateMachine {
 
     /// Applies one entry after checking that it is the next in sequence.
     fn apply_one(&mut self, entry: Entry) -> io::Result<ApplyResult> {
-        let at = position(&entry.log_id());
-        let due = self.applied.map_or(Index::ZERO, |applied| applied.index.next());
-        if at.index != due {
-            return Err(self.breach(at, &format!("expected entry {due}")));
+        let entry_position = position(&entry.log_id());
+        let expected = self.applied.map_or(Index::ZERO, |applied| applied.index.next());
+        if entry_position.index != expected {
+            return Err(self.apply_error(entry_position, &format!("expected entry {expected}")));
         }
         let base_offset = self.next_offset;
         let reply = match entry.payload {
             EntryPayload::Blank => Vec::new(),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                self.replica.note_members(&self.membership);
+                self.replica.update_voters(&self.membership);
                 Vec::new()
             }
-            EntryPayload::Normal(data) => self.apply_data(at, &data)?,
+            EntryPayload::Normal(data) => self.apply_data(entry_position, &data)?,
         };
-        self.applied = Some(at);
+        self.applied = Some(entry_position);
         Ok(ApplyResult { base_offset, reply, committed: None })
     }
 
-    fn apply_data(&mut self, at: Position, data: &ProposedData) -> io::Result<Vec<u8>> {
-        let Some(placed) = data.placed else {
-            return Err(self.breach(at, "the log assigned no offsets"));
+    fn apply_data(&mut self, position: Position, data: &ProposedData) -> io::Result<Vec<u8>> {
+        let Some(offsets) = data.placed else {
+            return Err(self.apply_error(position, "the log assigned no offsets"));
         };
-        if placed.base_offset != self.next_offset {
-            let why = format!("expected offset {}, got {}", self.next_offset, placed.base_offset);
-            return Err(self.breach(at, &why));
+        if offsets.base_offset != self.next_offset {
+            let reason =
+                format!("expected offset {}, got {}", self.next_offset, offsets.base_offset);
+            return Err(self.apply_error(position, &reason));
         }
         match data.kind {
             EntryKind::Data => {
                 let Some(header) = data.payload.get(..HEADER_BYTES) else {
-                    let have = data.payload.len();
-                    return Err(self.breach(at, &format!("batch header has only {have} bytes")));
+                    let len = data.payload.len();
+                    return Err(
+                        self.apply_error(position, &format!("batch header has only {len} bytes"))
+                    );
                 };
                 let machine = self.machine.get_mut().expect(UNPOISONED);
-                machine.data(at, placed.base_offset, header);
-                self.next_offset = self.next_offset.plus(u64::from(placed.record_count));
+                machine.data(position, offsets.base_offset, header);
+                self.next_offset = self.next_offset.plus(u64::from(offsets.record_count));
                 Ok(Vec::new())
             }
             EntryKind::Trim => {
@@ -178,20 +181,20 @@ impl StateMachine {
             }
             EntryKind::Command => {
                 let machine = self.machine.get_mut().expect(UNPOISONED);
-                machine.apply(at, &data.payload)
+                machine.apply(position, &data.payload)
             }
             EntryKind::Blank | EntryKind::Membership => {
-                Err(self.breach(at, "a normal entry has the kind blank or membership"))
+                Err(self.apply_error(position, "a normal entry has the kind blank or membership"))
             }
         }
     }
 
-    fn breach(&self, at: Position, why: &str) -> io::Error {
-        broken(format!("{}: cannot apply {at}: {why}", self.replica.log.name()))
+    fn apply_error(&self, position: Position, reason: &str) -> io::Error {
+        invalid_data(format!("{}: cannot apply {position}: {reason}", self.replica.log.name()))
     }
 
     /// Captures a checkpoint if the last applied entry ends a sealed segment. Called before the next entry is applied.
-    fn catch(&mut self, ends: &mut VecDeque<Index>) {
+    fn checkpoint_at_boundary(&mut self, ends: &mut VecDeque<Index>) {
         let Some(applied) = self.applied.map(|applied| applied.index) else { return };
         while ends.pop_front_if(|end| *end < applied).is_some() {}
         if ends.front() == Some(&applied) {
@@ -204,7 +207,7 @@ impl StateMachine {
     }
 
     /// Persists the pending checkpoints whose entries have been flushed.
-    async fn settle(&mut self) -> io::Result<()> {
+    async fn persist_pending(&mut self) -> io::Result<()> {
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -212,13 +215,13 @@ impl StateMachine {
         while let Some(checkpoint) =
             self.pending.pop_front_if(|checkpoint| checkpoint.index() <= flushed)
         {
-            put(Arc::clone(&self.replica), &checkpoint).await?;
+            persist_checkpoint(Arc::clone(&self.replica), &checkpoint).await?;
         }
         Ok(())
     }
 
     /// Returns the last index of each sealed segment, starting at the last applied entry.
-    fn ends(&self) -> VecDeque<Index> {
+    fn sealed_ends(&self) -> VecDeque<Index> {
         let from = self.applied.map_or(Index::ZERO, |applied| applied.index);
         self.replica.log.sealed_from(from).into()
     }
@@ -229,24 +232,24 @@ impl StateMachine {
         &mut self,
         chunk: Vec<io::Result<EntryResponder<Types>>>,
     ) -> io::Result<()> {
-        let mut answers: Vec<(ApplyResponder<Types>, ApplyResult)> = Vec::new();
+        let mut responses: Vec<(ApplyResponder<Types>, ApplyResult)> = Vec::new();
         let mut trimmed = false;
-        let mut ends = self.ends();
+        let mut ends = self.sealed_ends();
         let committed = Some(std::time::Instant::now());
         for item in chunk {
             let (entry, responder) = item?;
-            self.catch(&mut ends);
+            self.checkpoint_at_boundary(&mut ends);
             trimmed |= matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Trim);
-            let answer = self.apply_one(entry)?;
+            let result = self.apply_one(entry)?;
             if let Some(responder) = responder {
-                answers.push((responder, ApplyResult { committed, ..answer }));
+                responses.push((responder, ApplyResult { committed, ..result }));
             }
         }
         self.publish();
-        for (responder, answer) in answers {
-            responder.send(answer);
+        for (responder, result) in responses {
+            responder.send(result);
         }
-        self.settle().await?;
+        self.persist_pending().await?;
         if trimmed {
             self.replica.purgeable.notify_one();
         }
@@ -256,7 +259,7 @@ impl StateMachine {
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Box<Checkpoint>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = CheckpointSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied.map(crate::adapter::config::log_id), self.membership.clone()))
@@ -273,21 +276,24 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        let wanted = self.replica.wanted_purge();
-        let source = match wanted {
+    async fn try_create_snapshot_builder(
+        &mut self,
+        force: bool,
+    ) -> Option<CheckpointSnapshotBuilder> {
+        let purge_target = self.replica.purge_target();
+        let source = match purge_target {
             Some(index) => SnapshotSource::Stored(index),
             None if force => SnapshotSource::Applied(Box::new(self.checkpoint())),
             None => return None,
         };
-        Some(Builder {
+        Some(CheckpointSnapshotBuilder {
             replica: Arc::clone(&self.replica),
             current: Arc::clone(&self.current),
             source,
         })
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> CheckpointSnapshotBuilder {
         self.try_create_snapshot_builder(true).await.expect("a forced builder is never deferred")
     }
 
@@ -298,7 +304,7 @@ impl RaftStateMachine<Types> for StateMachine {
     ) -> io::Result<()> {
         let checkpoint = *snapshot;
         if !checkpoint.is_at(meta.last_log_id.as_ref()) {
-            return Err(broken(format!(
+            return Err(invalid_data(format!(
                 "{}: snapshot marker is at {:?}, expected {:?}",
                 self.replica.log.name(),
                 checkpoint.at,
@@ -308,7 +314,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if let Some(marker) = checkpoint.marker() {
             // The checkpoint must be durable before openraft purges the log up to it. Until then it is unused but
             // harmless.
-            put(Arc::clone(&self.replica), &checkpoint).await?;
+            persist_checkpoint(Arc::clone(&self.replica), &checkpoint).await?;
             self.replica.install(marker);
         }
         self.pending.clear();
@@ -336,24 +342,24 @@ enum SnapshotSource {
 }
 
 /// Makes a checkpoint the current snapshot.
-pub(crate) struct Builder {
+pub(crate) struct CheckpointSnapshotBuilder {
     replica: Arc<Replica>,
     current: Arc<Mutex<Option<Arc<Checkpoint>>>>,
     source: SnapshotSource,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for CheckpointSnapshotBuilder {
     type SnapshotData = Box<Checkpoint>;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Box<Checkpoint>>> {
         let checkpoint = match &self.source {
             SnapshotSource::Applied(checkpoint) => {
-                put(Arc::clone(&self.replica), checkpoint).await?;
+                persist_checkpoint(Arc::clone(&self.replica), checkpoint).await?;
                 checkpoint.as_ref().clone()
             }
             SnapshotSource::Stored(index) => {
                 let (replica, index) = (Arc::clone(&self.replica), *index);
-                blocking(move || stored(&replica, index)).await?
+                blocking(move || load_checkpoint(&replica, index)).await?
             }
         };
         let snapshot = checkpoint.snapshot();
@@ -363,29 +369,29 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 /// Reads the durable checkpoint at `index`.
-fn stored(replica: &Replica, index: Index) -> io::Result<Checkpoint> {
+fn load_checkpoint(replica: &Replica, index: Index) -> io::Result<Checkpoint> {
     let checkpoints = replica.log.checkpoints()?;
-    let found = checkpoints.iter().find(|(at, _)| at.index == index);
-    let (_, bytes) =
-        found.ok_or_else(|| broken(format!("{}: no checkpoint at {index}", replica.log.name())))?;
+    let found = checkpoints.iter().find(|(position, _)| position.index == index);
+    let (_, bytes) = found
+        .ok_or_else(|| invalid_data(format!("{}: no checkpoint at {index}", replica.log.name())))?;
     Checkpoint::decode(bytes)
 }
 
 /// Makes a checkpoint durable.
-async fn put(replica: Arc<Replica>, checkpoint: &Checkpoint) -> io::Result<()> {
-    let Some(at) = checkpoint.at else { return Ok(()) };
+async fn persist_checkpoint(replica: Arc<Replica>, checkpoint: &Checkpoint) -> io::Result<()> {
+    let Some(position) = checkpoint.at else { return Ok(()) };
     let bytes = checkpoint.encode();
     blocking(move || {
-        replica.log.put_checkpoint(at, &bytes)?;
-        replica.note_checkpoint(at.index);
+        replica.log.put_checkpoint(position, &bytes)?;
+        replica.record_checkpoint(position.index);
         Ok(())
     })
     .await
 }
 
 /// Returns the error for a violated invariant or corrupt data, which stops the group.
-fn broken(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid_data(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 /// Encodes the payload of a trim entry.
@@ -395,7 +401,7 @@ pub(crate) fn trim_payload(offset: Offset) -> bytes::Bytes {
 
 fn trim_offset(payload: &[u8]) -> io::Result<Offset> {
     let bytes = payload.try_into().map_err(|_wrong_length| {
-        broken(format!("a trim payload must be 8 bytes, got {}", payload.len()))
+        invalid_data(format!("a trim payload must be 8 bytes, got {}", payload.len()))
     })?;
     Ok(Offset::new(u64::from_be_bytes(bytes)))
 }

@@ -1,17 +1,17 @@
 //! `RaftNetworkV2` over the transport: the requests that a replica sends to its peers.
 //!
-//! Votes, pre-votes, heartbeats and leadership transfers use the control lane, while entries and snapshot markers use
-//! the data lane, so a saturated data connection never causes an election. Catch-up traffic for a lagging replica has
-//! its own lane, and is throttled if the replica is new. Each request has its own deadline: openraft's is too short for
+//! Votes, pre-votes, heartbeats and leadership transfers use the control connection, while entries and snapshot markers
+//! use the data connection, so saturating the latter never causes an election. Catch-up traffic for a lagging replica has
+//! its own connection, and is throttled if the replica is new. Each request has its own deadline: openraft's is too short for
 //! a large batch on a slow disk, and without one a hung peer would block log purging forever.
 
 use crate::adapter::checkpoint::Checkpoint;
-use crate::adapter::codec::{self, Kind};
+use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::{Entry, Types, Vote, position};
 use crate::adapter::replica::Replica;
 use crate::followers::{AcknowledgedEntries, FollowerLogChange, StoredBy};
 use crate::throttle::CatchUpRateLimiters;
-use crate::transport::{CallError, Lane, Transport};
+use crate::transport::{CallError, ConnectionClass, Transport};
 use crate::{Member, Timing};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
@@ -34,22 +34,22 @@ use storage::{EntryKind, Index};
 use tokio::time::{Instant, timeout_at};
 
 /// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may stall for seconds.
-const APPEND_WITHIN: Duration = Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slowest link that large entries must get through: a request's timeout grows with its size at this rate.
 /// With a fixed timeout, an entry that takes longer to send would be sent again forever.
 const APPEND_BYTES_PER_SECOND_MIN: usize = 1 << 20;
 /// The AppendEntries timeout for a new replica, whose writes queue behind those of other new replicas on its node.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a commit index update waits to be piggybacked on the next entries before it is sent on its own.
-const COMMIT_WITHIN: Duration = Duration::from_millis(10);
+const COMMIT_DELAY: Duration = Duration::from_millis(10);
 /// The commit index delay after record batches. It is longer because only leaders serve records, so nothing on a
 /// follower waits for their commit.
-const RECORDS_COMMIT_WITHIN: Duration = Duration::from_millis(100);
-/// The size of the pieces sent to a new replica. Live traffic that shares its disk or thread waits for at most one
-/// piece.
-const PIECE_BYTES: usize = 256 << 10;
+const RECORDS_COMMIT_DELAY: Duration = Duration::from_millis(100);
+/// The size of the chunks sent to a new replica. Live traffic that shares its disk or thread waits for at most one
+/// chunk.
+const CHUNK_BYTES: usize = 256 << 10;
 /// The timeout for a snapshot marker, which is at most 16 MiB and is made durable before the response.
-const MARKER_WITHIN: Duration = Duration::from_secs(10);
+const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The factory for one group's per-peer clients.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ pub(crate) struct Network {
     transport: Transport,
     replica: Arc<Replica>,
     timing: Timing,
-    paces: Arc<CatchUpRateLimiters>,
+    rate_limiters: Arc<CatchUpRateLimiters>,
 }
 
 impl Network {
@@ -65,9 +65,9 @@ impl Network {
         transport: Transport,
         replica: Arc<Replica>,
         timing: Timing,
-        paces: Arc<CatchUpRateLimiters>,
+        rate_limiters: Arc<CatchUpRateLimiters>,
     ) -> Self {
-        Self { transport, replica, timing, paces }
+        Self { transport, replica, timing, rate_limiters }
     }
 }
 
@@ -87,50 +87,51 @@ fn payload_bytes(entry: &Entry) -> usize {
 }
 
 /// Returns whether an entry is a record batch.
-pub(crate) fn is_records(entry: &Entry) -> bool {
+pub(crate) fn is_record_batch(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
 }
 
 /// Splits the leading entries off `request` into a new request: at least one entry, and otherwise at most
-/// [`PIECE_BYTES`].
-fn first_piece(request: &mut AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
+/// [`CHUNK_BYTES`].
+fn split_first_chunk(request: &mut AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
     let mut bytes = 0;
-    let is_beyond = |entry: &Entry| {
+    let exceeds_limit = |entry: &Entry| {
         bytes += payload_bytes(entry);
-        bytes > PIECE_BYTES
+        bytes > CHUNK_BYTES
     };
-    let count = request.entries.iter().position(is_beyond);
+    let count = request.entries.iter().position(exceeds_limit);
     let count = count.map_or(request.entries.len(), |count| count.max(1));
-    let piece =
+    let chunk =
         AppendEntriesRequest { entries: request.entries.drain(..count).collect(), ..*request };
-    request.prev_log_id = piece.entries.last().map(RaftEntry::log_id).or(piece.prev_log_id);
-    piece
+    request.prev_log_id = chunk.entries.last().map(RaftEntry::log_id).or(chunk.prev_log_id);
+    chunk
 }
 
 /// Drops requests that only update the commit index if a later request soon carries the same update. This saves two
 /// frames for each individually produced record.
-fn without_lone_commits(
+fn coalesce_commit_updates(
     requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> {
-    stream::unfold((requests.fuse(), COMMIT_WITHIN), async |(mut requests, within)| {
+    stream::unfold((requests.fuse(), COMMIT_DELAY), async |(mut requests, delay)| {
         let mut request = requests.next().await?;
-        let until = Instant::now() + within;
+        let deadline = Instant::now() + delay;
         while request.entries.is_empty() {
-            let Ok(Some(next)) = timeout_at(until, requests.next()).await else { break };
+            let Ok(Some(next)) = timeout_at(deadline, requests.next()).await else { break };
             request = next;
         }
-        let are_records = !request.entries.is_empty() && request.entries.iter().all(is_records);
-        let within = if are_records { RECORDS_COMMIT_WITHIN } else { COMMIT_WITHIN };
-        Some((request, (requests, within)))
+        let only_records =
+            !request.entries.is_empty() && request.entries.iter().all(is_record_batch);
+        let delay = if only_records { RECORDS_COMMIT_DELAY } else { COMMIT_DELAY };
+        Some((request, (requests, delay)))
     })
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Peer;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
-        let target = Member::of(target);
-        Peer { network: self.clone(), target, acknowledged: AcknowledgedEntries::default() }
+    async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> PeerClient {
+        let target = Member::from_raft_id(target);
+        PeerClient { network: self.clone(), target, acknowledged: AcknowledgedEntries::default() }
     }
 }
 
@@ -138,123 +139,131 @@ impl RaftNetworkFactory<Types> for Network {
 type AppendResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 /// The client for one peer of one group.
-pub(crate) struct Peer {
+pub(crate) struct PeerClient {
     network: Network,
     target: Member,
     acknowledged: AcknowledgedEntries,
 }
 
-impl Peer {
+impl PeerClient {
     /// Sends one AppendEntries request and records the follower's progress.
     async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        lane: Lane,
-        within: Duration,
+        class: ConnectionClass,
+        timeout: Duration,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let bytes: usize = request.entries.iter().map(payload_bytes).sum();
         let seconds = u32::try_from(bytes / APPEND_BYTES_PER_SECOND_MIN).unwrap_or(u32::MAX);
-        let within = within + Duration::from_secs(seconds.into());
+        let timeout = timeout + Duration::from_secs(seconds.into());
         let previous = request.prev_log_id;
-        let ends = request.entries.first().zip(request.entries.last());
+        let bounds = request.entries.first().zip(request.entries.last());
         let entries =
-            ends.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
-        let (asked, body) = (Instant::now(), codec::encode_append(request));
-        let (answer, stored_within) = self.ask_timed(lane, Kind::Append, body, within).await?;
-        let has = entries.as_ref().map(|entries| entries.end().index);
+            bounds.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
+        let (sent_at, body) = (Instant::now(), codec::encode_append(request));
+        let (response, store_time) = self.call_timed(class, RpcKind::Append, body, timeout).await?;
+        let last_index = entries.as_ref().map(|entries| entries.end().index);
         let previous = previous.map(|previous| Index::new(previous.index));
-        self.watch(previous, has, &answer);
+        self.detect_lost_entries(previous, last_index, &response);
         if let (Some(entries), Some(took), AppendEntriesResponse::Success) =
-            (entries, stored_within, &answer)
-            && self.network.replica.votes(self.target)
+            (entries, store_time, &response)
+            && self.network.replica.is_voter(self.target)
         {
-            let on_the_way = asked.elapsed().saturating_sub(took);
-            let began = (asked + on_the_way / 2).into_std();
-            let by = StoredBy { follower: self.target.node, began, took };
-            self.network.replica.followers.note(self.network.replica.group, &entries, by);
+            let network_time = sent_at.elapsed().saturating_sub(took);
+            let began = (sent_at + network_time / 2).into_std();
+            let stored_by = StoredBy { follower: self.target.node, began, took };
+            self.network.replica.followers.record_stored(
+                self.network.replica.group,
+                &entries,
+                stored_by,
+            );
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Sends catch-up entries to a new replica in pieces, throttled to this node's catch-up rate.
-    async fn fill(
+    /// Sends catch-up entries to a new replica in chunks, throttled to this node's catch-up rate.
+    async fn append_throttled(
         &mut self,
         mut request: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let mut is_first = true;
         loop {
-            let piece = first_piece(&mut request);
-            self.network.paces.sent.pass(piece.entries.iter().map(payload_bytes).sum()).await;
-            match self.append(piece, Lane::CatchUp, CATCH_UP_WITHIN).await? {
+            let chunk = split_first_chunk(&mut request);
+            self.network
+                .rate_limiters
+                .sent
+                .acquire(chunk.entries.iter().map(payload_bytes).sum())
+                .await;
+            match self.append(chunk, ConnectionClass::CatchUp, CATCH_UP_TIMEOUT).await? {
                 AppendEntriesResponse::Success if !request.entries.is_empty() => is_first = false,
                 // openraft would misread this as a conflict at the start of the whole request.
                 AppendEntriesResponse::Conflict if !is_first => {
-                    let why = "the follower lost entries between two pieces";
-                    return Err(RPCError::Network(NetworkError::from_string(why)));
+                    let reason = "the follower lost entries between two pieces";
+                    return Err(RPCError::Network(NetworkError::from_string(reason)));
                 }
-                answer @ (AppendEntriesResponse::Success
+                response @ (AppendEntriesResponse::Success
                 | AppendEntriesResponse::PartialSuccess(_)
                 | AppendEntriesResponse::Conflict
-                | AppendEntriesResponse::HigherVote(_)) => return Ok(answer),
+                | AppendEntriesResponse::HigherVote(_)) => return Ok(response),
             }
         }
     }
 
     /// Detects and logs a follower that has lost entries it had acknowledged.
-    fn watch(
+    fn detect_lost_entries(
         &mut self,
         previous: Option<Index>,
         last: Option<Index>,
-        answer: &AppendEntriesResponse<Types>,
+        response: &AppendEntriesResponse<Types>,
     ) {
-        let setback = match answer {
+        let change = match response {
             AppendEntriesResponse::Success => {
-                last.or(previous).and_then(|last| self.acknowledged.stored(last))
+                last.or(previous).and_then(|last| self.acknowledged.record_stored(last))
             }
             AppendEntriesResponse::Conflict => {
-                previous.and_then(|previous| self.acknowledged.lacks(previous))
+                previous.and_then(|previous| self.acknowledged.record_conflict(previous))
             }
             AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::HigherVote(_) => None,
         };
         let (log, follower) = (self.network.replica.log.name(), self.target.node);
-        match setback {
+        match change {
             Some(FollowerLogChange::Lost(last)) => {
-                self.network.replica.followers.note_setback(follower, last);
+                self.network.replica.followers.record_loss(follower, last);
                 tracing::error!(
                     "{log}: node {follower} lost acknowledged entries up to {last}; resending them. \
                         Its disk was restored from an older copy, or does not persist flushed data"
                 );
             }
-            Some(FollowerLogChange::Over) => {
+            Some(FollowerLogChange::Recovered) => {
                 tracing::info!("{log}: node {follower} has recovered its lost entries");
             }
             None => {}
         }
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
-        lane: Lane,
-        kind: Kind,
+        class: ConnectionClass,
+        kind: RpcKind,
         body: Vec<Bytes>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<T, RPCError<Types>> {
-        Ok(self.ask_timed(lane, kind, body, within).await?.0)
+        Ok(self.call_timed(class, kind, body, timeout).await?.0)
     }
 
     /// Sends a request. Returns the response and, for entries, the time the peer took to store them.
-    async fn ask_timed<T: DeserializeOwned>(
+    async fn call_timed<T: DeserializeOwned>(
         &self,
-        lane: Lane,
-        kind: Kind,
+        class: ConnectionClass,
+        kind: RpcKind,
         body: Vec<Bytes>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(T, Option<Duration>), RPCError<Types>> {
         let Network { transport, replica, .. } = &self.network;
-        let deadline = Instant::now() + within;
-        let body = codec::address(self.target.incarnation, body);
-        let reply = transport
-            .call(self.target.node, lane, kind.byte(), replica.group, body, deadline)
+        let deadline = Instant::now() + timeout;
+        let body = codec::prefix_incarnation(self.target.incarnation, body);
+        let encoded = transport
+            .call(self.target.node, class, kind.byte(), replica.group, body, deadline)
             .await
             .map_err(|error| match error {
                 // openraft backs off from an unreachable peer.
@@ -262,24 +271,24 @@ impl Peer {
                 // The peer was reachable, so openraft retries without backing off.
                 CallError::Unanswered { .. } => RPCError::Network(NetworkError::from_string(error)),
             })?;
-        match codec::decode_reply(&reply) {
-            Ok((Ok(answer), stored_within)) => Ok((answer, stored_within)),
-            Ok((Err(why), _)) => Err(Unreachable::from_string(why).into()),
+        match codec::decode_reply(&encoded) {
+            Ok((Ok(response), store_time)) => Ok((response, store_time)),
+            Ok((Err(reason), _)) => Err(Unreachable::from_string(reason).into()),
             Err(error) => Err(Unreachable::from_string(error).into()),
         }
     }
 
-    async fn control<T: DeserializeOwned>(
+    async fn call_control<T: DeserializeOwned>(
         &self,
-        kind: Kind,
+        kind: RpcKind,
         request: &(impl Serialize + Sync),
     ) -> Result<T, RPCError<Types>> {
         let body = vec![storage::codec::encode(request).into()];
-        self.ask(Lane::Control, kind, body, self.network.timing.election_min).await
+        self.call(ConnectionClass::Control, kind, body, self.network.timing.election_min).await
     }
 }
 
-impl RaftNetworkV2<Types> for Peer {
+impl RaftNetworkV2<Types> for PeerClient {
     type SnapshotData = Box<Checkpoint>;
 
     async fn append_entries(
@@ -287,14 +296,14 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let lane = match catch_up_bytes(&request) {
+        let class = match catch_up_bytes(&request) {
             // A lagging voter is needed for the quorum, so it catches up without throttling.
-            Some(_) if self.network.replica.votes(self.target) => Lane::CatchUp,
-            Some(_) => return Box::pin(self.fill(request)).await,
-            None if request.entries.is_empty() => Lane::Control,
-            None => Lane::Data,
+            Some(_) if self.network.replica.is_voter(self.target) => ConnectionClass::CatchUp,
+            Some(_) => return Box::pin(self.append_throttled(request)).await,
+            None if request.entries.is_empty() => ConnectionClass::Control,
+            None => ConnectionClass::Data,
         };
-        self.append(request, lane, APPEND_WITHIN).await
+        self.append(request, class, APPEND_TIMEOUT).await
     }
 
     fn stream_append<S>(
@@ -305,7 +314,7 @@ impl RaftNetworkV2<Types> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, Box::pin(without_lone_commits(input)), option)
+        stream_append_sequential(self, Box::pin(coalesce_commit_updates(input)), option)
     }
 
     async fn vote(
@@ -313,7 +322,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.control(Kind::Vote, &request).await
+        self.call_control(RpcKind::Vote, &request).await
     }
 
     async fn pre_vote(
@@ -321,7 +330,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.control(Kind::PreVote, &request).await
+        self.call_control(RpcKind::PreVote, &request).await
     }
 
     async fn full_snapshot(
@@ -334,7 +343,7 @@ impl RaftNetworkV2<Types> for Peer {
         let marker = codec::SnapshotMarker { vote, checkpoint: *snapshot.snapshot };
         let body = vec![storage::codec::encode(&marker).into()];
         tokio::select! {
-            answer = self.ask(Lane::Data, Kind::Marker, body, MARKER_WITHIN) => Ok(answer?),
+            response = self.call(ConnectionClass::Data, RpcKind::Marker, body, MARKER_TIMEOUT) => Ok(response?),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
@@ -344,7 +353,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.control(Kind::TransferLeader, &request).await
+        self.call_control(RpcKind::TransferLeader, &request).await
     }
 }
 
@@ -355,40 +364,40 @@ mod tests {
     use futures::channel::mpsc;
     use storage::{Index, Position, Term};
 
-    fn at(index: u64) -> LogId {
+    fn id(index: u64) -> LogId {
         log_id(Position::new(Term::new(1), Index::new(index)))
     }
 
     /// Builds a request that carries either the entry after `committed` or no entries.
     fn request(committed: u64, has_entry: bool) -> AppendEntriesRequest<Types> {
-        let entry = Entry { log_id: at(committed + 1), payload: EntryPayload::Blank };
+        let entry = Entry { log_id: id(committed + 1), payload: EntryPayload::Blank };
         AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
-            prev_log_id: Some(at(committed)),
+            prev_log_id: Some(id(committed)),
             entries: has_entry.then_some(entry).into_iter().collect(),
-            leader_commit: Some(at(committed)),
+            leader_commit: Some(id(committed)),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn commit_index_is_piggybacked_on_entries_or_sent_after_a_delay() {
         let (sender, receiver) = mpsc::unbounded();
-        let mut sent = Box::pin(without_lone_commits(receiver));
+        let mut sent = Box::pin(coalesce_commit_updates(receiver));
         let mut next = async || sent.next().await.map(|it| (it.leader_commit, it.entries.len()));
 
         sender.unbounded_send(request(1, false)).unwrap();
         sender.unbounded_send(request(2, false)).unwrap();
         sender.unbounded_send(request(3, true)).unwrap();
-        assert_eq!(next().await, Some((Some(at(3)), 1)), "earlier commit updates are superseded");
+        assert_eq!(next().await, Some((Some(id(3)), 1)), "earlier commit updates are superseded");
 
         let before = Instant::now();
         sender.unbounded_send(request(4, false)).unwrap();
-        assert_eq!(next().await, Some((Some(at(4)), 0)));
-        assert_eq!(before.elapsed(), COMMIT_WITHIN);
+        assert_eq!(next().await, Some((Some(id(4)), 0)));
+        assert_eq!(before.elapsed(), COMMIT_DELAY);
 
         sender.unbounded_send(request(5, false)).unwrap();
         drop(sender);
-        assert_eq!(next().await, Some((Some(at(5)), 0)), "the last update is still sent");
+        assert_eq!(next().await, Some((Some(id(5)), 0)), "the last update is still sent");
         assert_eq!(next().await, None);
     }
 
@@ -397,7 +406,7 @@ mod tests {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();
             let data = ProposedData { kind: EntryKind::Data, payload, placed: None, ticket: None };
-            Entry { log_id: at(index), payload: EntryPayload::Normal(data) }
+            Entry { log_id: id(index), payload: EntryPayload::Normal(data) }
         };
         let entries = sizes.iter().zip(1..).map(entry).collect();
         AppendEntriesRequest { entries, ..request(0, false) }
@@ -407,17 +416,17 @@ mod tests {
     async fn commit_update_is_delayed_longer_for_records_than_for_commands() {
         let requests = stream::iter([batches(&[100]), request(1, false)]).chain(stream::pending());
         let before = Instant::now();
-        assert_eq!(without_lone_commits(requests).take(2).count().await, 2);
-        assert_eq!(before.elapsed(), RECORDS_COMMIT_WITHIN);
+        assert_eq!(coalesce_commit_updates(requests).take(2).count().await, 2);
+        assert_eq!(before.elapsed(), RECORDS_COMMIT_DELAY);
     }
 
     #[test]
     fn split_append_requests_are_contiguous() {
-        let half = PIECE_BYTES / 2;
-        let mut request = batches(&[half, half, 1, 2 * PIECE_BYTES, 1, 1]);
+        let half = CHUNK_BYTES / 2;
+        let mut request = batches(&[half, half, 1, 2 * CHUNK_BYTES, 1, 1]);
         for (previous, count) in [(0, 2), (2, 1), (3, 1), (4, 2)] {
-            let piece = first_piece(&mut request);
-            assert_eq!((piece.prev_log_id, piece.entries.len()), (Some(at(previous)), count));
+            let chunk = split_first_chunk(&mut request);
+            assert_eq!((chunk.prev_log_id, chunk.entries.len()), (Some(id(previous)), count));
         }
         assert!(request.entries.is_empty());
     }

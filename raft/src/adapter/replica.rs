@@ -16,10 +16,10 @@ pub(crate) struct Replica {
     /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
     /// The new start of the log after a snapshot marker was installed, until the log is purged up to it.
-    installed: Mutex<Option<Marker>>,
+    installed_marker: Mutex<Option<Marker>>,
     /// The index up to which the supervisor wants the log purged. The checkpoint at that index becomes the next
     /// snapshot.
-    wanted: Mutex<Option<Index>>,
+    purge_target: Mutex<Option<Index>>,
     /// The indices of the durable checkpoints.
     checkpointed: Mutex<BTreeSet<Index>>,
     /// The voters in the last applied membership.
@@ -41,8 +41,8 @@ impl Replica {
             group: log.group(),
             log,
             watermark: watch::Sender::new(watermark),
-            installed: Mutex::default(),
-            wanted: Mutex::default(),
+            installed_marker: Mutex::default(),
+            purge_target: Mutex::default(),
             checkpointed: Mutex::default(),
             voters: RwLock::default(),
             followers: Followers::default(),
@@ -50,12 +50,12 @@ impl Replica {
         }
     }
 
-    pub(crate) fn note_members(&self, membership: &StoredMembership) {
+    pub(crate) fn update_voters(&self, membership: &StoredMembership) {
         *self.voters.write().expect(UNPOISONED) = membership.voter_ids().collect();
     }
 
     /// Returns whether `member` is a voter.
-    pub(crate) fn votes(&self, member: Member) -> bool {
+    pub(crate) fn is_voter(&self, member: Member) -> bool {
         self.voters.read().expect(UNPOISONED).contains(&member.raft_id())
     }
 
@@ -67,12 +67,12 @@ impl Replica {
     }
 
     /// Returns whether the log contains exactly this entry or starts right after it.
-    pub(crate) fn log_holds(&self, at: Position) -> io::Result<bool> {
+    pub(crate) fn log_contains(&self, position: Position) -> io::Result<bool> {
         let state = self.log.state();
-        if state.purged.is_some_and(|purged| purged.position == at) {
+        if state.purged.is_some_and(|purged| purged.position == position) {
             return Ok(true);
         }
-        Ok(self.log.header(at.index)?.is_some_and(|header| header.position == at))
+        Ok(self.log.header(position.index)?.is_some_and(|header| header.position == position))
     }
 
     /// Returns the offset of the first record that has not been purged.
@@ -81,31 +81,31 @@ impl Replica {
     }
 
     pub(crate) fn install(&self, marker: Marker) {
-        *self.installed.lock().expect(UNPOISONED) = Some(marker);
+        *self.installed_marker.lock().expect(UNPOISONED) = Some(marker);
     }
 
     /// Removes and returns the installed marker if it is at `index`.
     pub(crate) fn take_installed(&self, index: Index) -> Option<Marker> {
-        let mut installed = self.installed.lock().expect(UNPOISONED);
+        let mut installed = self.installed_marker.lock().expect(UNPOISONED);
         installed.take_if(|marker| marker.position.index == index)
     }
 
-    pub(crate) fn want_purge(&self, upto: Index) {
-        *self.wanted.lock().expect(UNPOISONED) = Some(upto);
+    pub(crate) fn set_purge_target(&self, upto: Index) {
+        *self.purge_target.lock().expect(UNPOISONED) = Some(upto);
     }
 
-    pub(crate) fn wanted_purge(&self) -> Option<Index> {
-        *self.wanted.lock().expect(UNPOISONED)
+    pub(crate) fn purge_target(&self) -> Option<Index> {
+        *self.purge_target.lock().expect(UNPOISONED)
     }
 
     /// Records a completed purge and clears the purge target, unless the target has advanced in the meantime.
-    pub(crate) fn purged(&self, upto: Index) {
-        self.wanted.lock().expect(UNPOISONED).take_if(|wanted| *wanted <= upto);
+    pub(crate) fn record_purge(&self, upto: Index) {
+        self.purge_target.lock().expect(UNPOISONED).take_if(|target| *target <= upto);
         self.checkpointed.lock().expect(UNPOISONED).retain(|index| *index >= upto);
     }
 
-    pub(crate) fn note_checkpoint(&self, at: Index) {
-        self.checkpointed.lock().expect(UNPOISONED).insert(at);
+    pub(crate) fn record_checkpoint(&self, index: Index) {
+        self.checkpointed.lock().expect(UNPOISONED).insert(index);
         self.purgeable.notify_one();
     }
 

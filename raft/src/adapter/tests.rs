@@ -8,7 +8,7 @@ use crate::NoCommands;
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Entry, LogId, StoredMembership, Types, Vote};
 use crate::adapter::log_store::{LogStore, blocking};
-use crate::adapter::machine::{Builder, StateMachine};
+use crate::adapter::machine::{CheckpointSnapshotBuilder, StateMachine};
 use crate::adapter::replica::Replica;
 use futures::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 struct GapFillingStore<T>(T);
 
 /// Returns blank entries for the gap between `last` and `first`, in `last`'s term.
-fn fill(last: Option<LogId>, first: LogId) -> impl Iterator<Item = Entry> {
+fn gap_entries(last: Option<LogId>, first: LogId) -> impl Iterator<Item = Entry> {
     let next = last.map_or(0, |last| last.index + 1);
     let term = last.unwrap_or(first).leader_id.term;
     (next..first.index).map(move |index| Entry {
@@ -60,9 +60,9 @@ impl RaftLogStorage<Types> for GapFillingStore<LogStore> {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let last = self.0.get_log_state().await?.last_log_id;
-        let filling: Vec<Entry> = fill(last, entries[0].log_id()).collect();
-        if !filling.is_empty() {
-            self.0.append(filling, IOFlushed::noop()).await?;
+        let blanks: Vec<Entry> = gap_entries(last, entries[0].log_id()).collect();
+        if !blanks.is_empty() {
+            self.0.append(blanks, IOFlushed::noop()).await?;
         }
         self.0.append(entries, callback).await
     }
@@ -76,7 +76,7 @@ impl RaftLogStorage<Types> for GapFillingStore<LogStore> {
 
 impl RaftStateMachine<Types> for GapFillingStore<StateMachine> {
     type SnapshotData = Box<Checkpoint>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = CheckpointSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         self.0.applied_state().await
@@ -87,14 +87,17 @@ impl RaftStateMachine<Types> for GapFillingStore<StateMachine> {
     {
         let entries: Vec<EntryResponder<Types>> = entries.try_collect().await?;
         let (last, _) = self.0.applied_state().await?;
-        let filling = fill(last, entries[0].0.log_id()).map(|entry| (entry, None));
-        let all: Vec<_> = filling.chain(entries).map(Ok).collect();
+        let blanks = gap_entries(last, entries[0].0.log_id()).map(|entry| (entry, None));
+        let all: Vec<_> = blanks.chain(entries).map(Ok).collect();
         self.0.apply(futures::stream::iter(all)).await
     }
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(
+        &mut self,
+        force: bool,
+    ) -> Option<CheckpointSnapshotBuilder> {
         self.0.try_create_snapshot_builder(force).await
     }
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> CheckpointSnapshotBuilder {
         self.0.get_snapshot_builder().await
     }
     async fn install_snapshot(
@@ -135,7 +138,7 @@ impl StoreBuilder<Types, GapFillingStore<LogStore>, GapFillingStore<StateMachine
 {
     async fn build(&self) -> Result<StoreFixture, openraft::StorageError<Types>> {
         let engine = self.engine;
-        let built = blocking(move || {
+        let fixture = blocking(move || {
             let dir = tempfile::tempdir()?;
             let store = Store::open(StoreOptions {
                 dir: dir.path().to_owned(),
@@ -153,16 +156,16 @@ impl StoreBuilder<Types, GapFillingStore<LogStore>, GapFillingStore<StateMachine
                 GapFillingStore(machine),
             ))
         });
-        Ok(built.await.unwrap())
+        Ok(fixture.await.unwrap())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_suite_passes_on_segments() {
+async fn openraft_storage_suite_passes_on_the_segment_engine() {
     Suite::test_all(EmptyStoreBuilder { engine: EngineKind::Segment }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_suite_passes_on_sled() {
+async fn openraft_storage_suite_passes_on_the_sled_engine() {
     Suite::test_all(EmptyStoreBuilder { engine: EngineKind::Sled }).await.unwrap();
 }

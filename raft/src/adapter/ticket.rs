@@ -60,7 +60,7 @@ pub trait ProposalObserver: Send + Sync + 'static {
 
 #[derive(Debug, Default)]
 struct ProposalTrackerState {
-    place: Option<AssignedPosition>,
+    assigned: Option<AssignedPosition>,
     flushed: Option<Instant>,
     committed: Option<Instant>,
     follower: Option<NodeId>,
@@ -68,16 +68,16 @@ struct ProposalTrackerState {
 }
 
 impl ProposalTrackerState {
-    fn tell(&mut self) {
-        let Some(place) = self.place else { return };
-        let due = match self.waiter {
+    fn notify_waiter(&mut self) {
+        let Some(assigned) = self.assigned else { return };
+        let is_due = match self.waiter {
             Some((EarlyAckStage::Appended, _)) => true,
             Some((EarlyAckStage::Flushed, _)) => self.flushed.is_some(),
             None => false,
         };
-        if due && let Some((_, waiter)) = self.waiter.take() {
+        if is_due && let Some((_, waiter)) = self.waiter.take() {
             // The proposer may have stopped waiting.
-            waiter.send(place).ok();
+            waiter.send(assigned).ok();
         }
     }
 }
@@ -85,10 +85,10 @@ impl ProposalTrackerState {
 /// Travels with a proposal from the proposer to the log store.
 #[derive(Default)]
 pub(crate) struct ProposalTracker {
-    handed: OnceLock<Instant>,
+    submitted_at: OnceLock<Instant>,
     progress: Mutex<ProposalTrackerState>,
     observer: Option<Arc<dyn ProposalObserver>>,
-    followers: Option<Arc<dyn FollowerObserver>>,
+    follower_observer: Option<Arc<dyn FollowerObserver>>,
 }
 
 impl ProposalTracker {
@@ -97,84 +97,89 @@ impl ProposalTracker {
         Self::default()
     }
 
-    /// Creates a ticket whose proposer is notified at the stage `when`, before the commit.
-    pub(crate) fn early(when: EarlyAckStage) -> (Self, oneshot::Receiver<AssignedPosition>) {
-        let (waiter, heard) = oneshot::channel();
+    /// Creates a ticket whose proposer is notified at the stage `stage`, before the commit.
+    pub(crate) fn with_early_ack(
+        stage: EarlyAckStage,
+    ) -> (Self, oneshot::Receiver<AssignedPosition>) {
+        let (waiter, receiver) = oneshot::channel();
         let progress = ProposalTrackerState {
-            waiter: Some((when, waiter)),
+            waiter: Some((stage, waiter)),
             ..ProposalTrackerState::default()
         };
-        (Self { progress: Mutex::new(progress), ..Self::default() }, heard)
+        (Self { progress: Mutex::new(progress), ..Self::default() }, receiver)
     }
 
     /// Sets the observer of the proposal's progress.
-    pub(crate) fn with_witness(mut self, observer: Option<Arc<dyn ProposalObserver>>) -> Self {
+    pub(crate) fn with_observer(mut self, observer: Option<Arc<dyn ProposalObserver>>) -> Self {
         self.observer = observer;
         self
     }
 
     /// Sets the observer that is notified when followers store the entry.
-    pub(crate) fn with_followers(mut self, observer: Option<Arc<dyn FollowerObserver>>) -> Self {
-        self.followers = observer;
+    pub(crate) fn with_follower_observer(
+        mut self,
+        observer: Option<Arc<dyn FollowerObserver>>,
+    ) -> Self {
+        self.follower_observer = observer;
         self
     }
 
     /// Returns the follower observer, if any.
-    pub(crate) fn followers(&self) -> Option<Arc<dyn FollowerObserver>> {
-        self.followers.clone()
+    pub(crate) fn follower_observer(&self) -> Option<Arc<dyn FollowerObserver>> {
+        self.follower_observer.clone()
     }
 
     /// Marks the proposal as submitted, just before the log store appends it.
-    pub(crate) fn hand(&self) {
-        self.handed.get_or_init(Instant::now);
+    pub(crate) fn mark_submitted(&self) {
+        self.submitted_at.get_or_init(Instant::now);
         if let Some(observer) = &self.observer {
             observer.submitted();
         }
     }
 
     /// Returns whether the entry may be in the log.
-    pub(crate) fn submitted(&self) -> bool {
-        self.handed.get().is_some()
+    pub(crate) fn is_submitted(&self) -> bool {
+        self.submitted_at.get().is_some()
     }
 
     /// Records the position at which the entry was appended.
-    pub(crate) fn place(&self, place: AssignedPosition) {
+    pub(crate) fn mark_appended(&self, assigned: AssignedPosition) {
         if let Some(observer) = &self.observer {
-            observer.placed(place.base_offset);
+            observer.placed(assigned.base_offset);
         }
-        self.with(|progress| progress.place = Some(place));
+        self.update(|progress| progress.assigned = Some(assigned));
     }
 
     /// Returns the entry's position in the local log, if it has been appended.
-    pub(crate) fn placed(&self) -> Option<AssignedPosition> {
-        self.progress.lock().expect("nothing panics under this lock").place
+    pub(crate) fn assigned_position(&self) -> Option<AssignedPosition> {
+        self.progress.lock().expect("nothing panics under this lock").assigned
     }
 
-    /// Records that the entry was flushed locally. The commit thread may call this before [`ProposalTracker::place`] is called.
-    pub(crate) fn flush(&self) {
-        self.with(|progress| progress.flushed = Some(Instant::now()));
+    /// Records that the entry was flushed locally. The commit thread may call this before [`ProposalTracker::mark_appended`] is called.
+    pub(crate) fn mark_flushed(&self) {
+        self.update(|progress| progress.flushed = Some(Instant::now()));
     }
 
     /// Records the commit time and the follower that completed the quorum.
-    pub(crate) fn commit(&self, at: Option<Instant>, follower: Option<NodeId>) {
-        self.with(|progress| (progress.committed, progress.follower) = (at, follower));
+    pub(crate) fn mark_committed(&self, committed_at: Option<Instant>, follower: Option<NodeId>) {
+        self.update(|progress| (progress.committed, progress.follower) = (committed_at, follower));
     }
 
     /// Returns the stages that the proposal has reached.
     pub(crate) fn timeline(&self) -> Timeline {
         let progress = self.progress.lock().expect("nothing panics under this lock");
         Timeline {
-            submitted: self.handed.get().copied(),
+            submitted: self.submitted_at.get().copied(),
             flushed: progress.flushed,
             committed: progress.committed,
             follower: progress.follower,
         }
     }
 
-    fn with(&self, change: impl FnOnce(&mut ProposalTrackerState)) {
+    fn update(&self, change: impl FnOnce(&mut ProposalTrackerState)) {
         let mut progress = self.progress.lock().expect("nothing panics under this lock");
         change(&mut progress);
-        progress.tell();
+        progress.notify_waiter();
     }
 }
 
@@ -185,38 +190,38 @@ pub(crate) enum AppendLockGuard {
     /// Shared: other proposals may append concurrently.
     Shared(OwnedRwLockReadGuard<()>),
     /// Exclusive: no other data is in flight, so the log end offset does not change.
-    Alone(OwnedRwLockWriteGuard<()>),
+    Exclusive(OwnedRwLockWriteGuard<()>),
     /// Exclusive, and held jointly by all batches of one sequence.
-    Together(Arc<OwnedRwLockWriteGuard<()>>),
+    Sequence(Arc<OwnedRwLockWriteGuard<()>>),
 }
 
 /// The resources that a proposal holds until openraft is done with it, even if the proposer stopped waiting. An
 /// abandoned proposal may still advance the log end offset, and its payload is still in memory.
 #[expect(dead_code, reason = "the fields are only held until dropped")]
 pub(crate) struct ProposalResources {
-    pub(crate) bytes: OwnedSemaphorePermit,
-    pub(crate) turn: Option<AppendLockGuard>,
+    pub(crate) bytes_permit: OwnedSemaphorePermit,
+    pub(crate) append_lock: Option<AppendLockGuard>,
     pub(crate) observer: Option<Arc<dyn ProposalObserver>>,
 }
 
 /// Delivers openraft's result to the proposer and returns the resources that the proposal held.
 pub(crate) struct Completion<T> {
-    ended: oneshot::Sender<(T, ProposalResources)>,
-    held: ProposalResources,
+    reply: oneshot::Sender<(T, ProposalResources)>,
+    resources: ProposalResources,
 }
 
 impl<T> Completion<T> {
     pub(crate) fn new(
-        held: ProposalResources,
+        resources: ProposalResources,
     ) -> (Self, oneshot::Receiver<(T, ProposalResources)>) {
-        let (ended, hears) = oneshot::channel();
-        (Self { ended, held }, hears)
+        let (reply, receiver) = oneshot::channel();
+        (Self { reply, resources }, receiver)
     }
 
     /// Completes the proposal with `result`.
     pub(crate) fn complete(self, result: T) {
         // If the proposer has stopped waiting, the held resources are dropped with the message.
-        drop(self.ended.send((result, self.held)));
+        drop(self.reply.send((result, self.resources)));
     }
 }
 
@@ -225,7 +230,7 @@ mod tests {
     use super::*;
     use storage::{Index, Term};
 
-    const PLACE: AssignedPosition = AssignedPosition {
+    const ASSIGNED: AssignedPosition = AssignedPosition {
         position: Position::new(Term::new(3), Index::new(7)),
         base_offset: Offset::new(40),
     };
@@ -233,35 +238,35 @@ mod tests {
     #[test]
     fn new_ticket_is_not_marked_as_submitted() {
         let ticket = ProposalTracker::new();
-        assert!(!ticket.submitted());
-        ticket.hand();
-        assert!(ticket.submitted());
+        assert!(!ticket.is_submitted());
+        ticket.mark_submitted();
+        assert!(ticket.is_submitted());
     }
 
     #[test]
     fn early_ack_is_sent_when_the_entry_is_appended() {
-        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Appended);
-        ticket.hand();
-        assert!(heard.try_recv().is_err());
-        ticket.place(PLACE);
-        assert_eq!(heard.try_recv(), Ok(PLACE));
+        let (ticket, mut ack) = ProposalTracker::with_early_ack(EarlyAckStage::Appended);
+        ticket.mark_submitted();
+        assert!(ack.try_recv().is_err());
+        ticket.mark_appended(ASSIGNED);
+        assert_eq!(ack.try_recv(), Ok(ASSIGNED));
     }
 
     #[test]
     fn flush_reported_before_the_position_still_completes_the_ticket() {
-        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
-        ticket.flush();
-        assert!(heard.try_recv().is_err());
-        ticket.place(PLACE);
-        assert_eq!(heard.try_recv(), Ok(PLACE));
+        let (ticket, mut ack) = ProposalTracker::with_early_ack(EarlyAckStage::Flushed);
+        ticket.mark_flushed();
+        assert!(ack.try_recv().is_err());
+        ticket.mark_appended(ASSIGNED);
+        assert_eq!(ack.try_recv(), Ok(ASSIGNED));
     }
 
     #[test]
     fn flushed_ack_waits_for_the_flush_after_the_append() {
-        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
-        ticket.place(PLACE);
-        assert!(heard.try_recv().is_err());
-        ticket.flush();
-        assert_eq!(heard.try_recv(), Ok(PLACE));
+        let (ticket, mut ack) = ProposalTracker::with_early_ack(EarlyAckStage::Flushed);
+        ticket.mark_appended(ASSIGNED);
+        assert!(ack.try_recv().is_err());
+        ticket.mark_flushed();
+        assert_eq!(ack.try_recv(), Ok(ASSIGNED));
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 /// How long a proposal waits for the byte budget before it fails with `Busy`.
-const BUSY_AFTER: Duration = Duration::from_millis(100);
+const BUDGET_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The byte budget for in-flight proposals, shared by all groups of a node.
 #[derive(Debug, Clone)]
@@ -37,8 +37,8 @@ impl ProposalBudget {
         deadline: Instant,
     ) -> Result<OwnedSemaphorePermit, NotAppended> {
         let len = u32::try_from(len).unwrap_or(u32::MAX).min(self.bytes_max);
-        let until = deadline.min(Instant::now() + BUSY_AFTER);
-        match timeout_at(until, Arc::clone(&self.bytes).acquire_many_owned(len)).await {
+        let wait_deadline = deadline.min(Instant::now() + BUDGET_TIMEOUT);
+        match timeout_at(wait_deadline, Arc::clone(&self.bytes).acquire_many_owned(len)).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_closed)) => Err(NotAppended::ShuttingDown),
             Err(_elapsed) => Err(NotAppended::Busy),

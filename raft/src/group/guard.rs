@@ -5,7 +5,7 @@
 //! | part of the message | requirement |
 //! |---|---|
 //! | sender | is a member of the group or its current leader, and is the node named in the message's vote |
-//! | term | is at most [`TERM_LEAP_MAX`] ahead of the local term |
+//! | term | is at most [`TERM_JUMP_MAX`] ahead of the local term |
 //! | entries, previous entry, commit index | terms do not decrease, and none exceeds the vote's term |
 //! | those positions, compared with the local commit | do not conflict with any committed entry |
 //! | payloads | record batches have a valid checksum; trims are eight bytes long |
@@ -15,7 +15,7 @@
 use super::state::Inner;
 use crate::adapter::codec::SnapshotMarker;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
-use crate::transport::Breach;
+use crate::transport::ProtocolViolation;
 use crate::{Member, NodeId, Role};
 use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftEntry;
@@ -27,9 +27,9 @@ use storage::{EntryKind, planted};
 
 /// The maximum by which a message's term may exceed the local term. No real cluster holds that many elections, and it
 /// takes 2^32 such jumps to exhaust the term range.
-const TERM_LEAP_MAX: u64 = 1 << 32;
+const TERM_JUMP_MAX: u64 = 1 << 32;
 /// After this long without contact with its group, a replica may have missed a membership change.
-const MISSED_AFTER: Duration = Duration::from_secs(10);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The payload size of a trim entry.
 const TRIM_BYTES: usize = 8;
 
@@ -41,7 +41,7 @@ enum SenderMembership {
     /// A former member, which may not know yet that it was removed.
     Removed,
     /// A node that was never a member.
-    Stranger,
+    NonMember,
 }
 
 /// The replica state against which an incoming message is validated.
@@ -56,21 +56,22 @@ impl MessageValidator {
     /// Captures the replica's state. `may_replicate` asks the upper layer whether a sender that this replica's log does
     /// not list may still be a member.
     pub(crate) fn new(group: &Inner, from: NodeId, may_replicate: impl Fn() -> bool) -> Self {
-        let (named, is_new, vote, committed) = {
+        let (is_listed, is_new, vote, committed) = {
             let metrics = group.raft.metrics();
             let metrics = metrics.borrow_watched();
             let membership = metrics.membership_config.membership();
-            let named = membership.nodes().any(|(id, _)| Member::of(*id).node == from);
+            let is_listed =
+                membership.nodes().any(|(id, _)| Member::from_raft_id(*id).node == from);
             let is_new = membership.nodes().next().is_none();
-            (named, is_new, metrics.vote, metrics.local_committed)
+            (is_listed, is_new, metrics.vote, metrics.local_committed)
         };
         // A new replica knows no members before its first entry, and an old one may have missed a membership change
         // while it was out of contact. A replica in contact with its group knows the current members.
-        let sender = if named {
+        let sender = if is_listed {
             SenderMembership::Member
         } else if !may_replicate() {
-            SenderMembership::Stranger
-        } else if is_new || !works(group) {
+            SenderMembership::NonMember
+        } else if is_new || !is_in_contact(group) {
             SenderMembership::Member
         } else {
             SenderMembership::Removed
@@ -79,9 +80,9 @@ impl MessageValidator {
     }
 
     /// Rejects a sender that is neither a current nor a former member.
-    pub(crate) fn check_known(&self) -> Result<(), Breach> {
-        if self.sender == SenderMembership::Stranger {
-            return breach(format!("node {} is not a member of the group", self.from));
+    pub(crate) fn check_known(&self) -> Result<(), ProtocolViolation> {
+        if self.sender == SenderMembership::NonMember {
+            return violation(format!("node {} is not a member of the group", self.from));
         }
         Ok(())
     }
@@ -89,36 +90,42 @@ impl MessageValidator {
     /// Returns whether the sender was removed from the group without knowing it. Its message is rejected, and it learns
     /// of its removal from the metadata.
     pub(crate) fn is_from_removed(&self, vote: &Vote) -> bool {
-        self.sender == SenderMembership::Removed && !self.is_followed(vote)
+        self.sender == SenderMembership::Removed && !self.is_current_leader(vote)
     }
 
     /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader keeps leading until its
     /// removal is committed (Raft thesis, section 4.2.2).
-    fn is_followed(&self, vote: &Vote) -> bool {
+    fn is_current_leader(&self, vote: &Vote) -> bool {
         self.vote.is_committed() && self.vote.leader_id() == vote.leader_id()
     }
 
     /// Validates the sender and the vote, which every message carries.
-    pub(crate) fn check_vote(&self, vote: &Vote) -> Result<(), Breach> {
+    pub(crate) fn check_vote(&self, vote: &Vote) -> Result<(), ProtocolViolation> {
         let (from, leader) = (self.from, vote.leader_id());
         if self.sender != SenderMembership::Member
-            && !self.is_followed(vote)
+            && !self.is_current_leader(vote)
             && !planted!(StrangerHeard)
         {
-            return breach(format!("node {from} is not a member of the group"));
+            return violation(format!("node {from} is not a member of the group"));
         }
-        let speaker = Member::of(leader.voted_for).node;
-        if speaker != from {
-            return breach(format!("node {from} sent a message on behalf of node {speaker}"));
+        let vote_node = Member::from_raft_id(leader.voted_for).node;
+        if vote_node != from {
+            return violation(format!("node {from} sent a message on behalf of node {vote_node}"));
         }
-        let ours = self.vote.leader_id().term;
-        if leader.term > ours.saturating_add(TERM_LEAP_MAX) {
-            return breach(format!("term {} is too far ahead of local term {ours}", leader.term));
+        let local_term = self.vote.leader_id().term;
+        if leader.term > local_term.saturating_add(TERM_JUMP_MAX) {
+            return violation(format!(
+                "term {} is too far ahead of local term {local_term}",
+                leader.term
+            ));
         }
         Ok(())
     }
 
-    pub(crate) fn check_append(&self, append: &AppendEntriesRequest<Types>) -> Result<(), Breach> {
+    pub(crate) fn check_append(
+        &self,
+        append: &AppendEntriesRequest<Types>,
+    ) -> Result<(), ProtocolViolation> {
         self.check_leader(&append.vote)?;
         if append.vote.leader_id().term < self.vote.leader_id().term {
             return Ok(());
@@ -127,25 +134,25 @@ impl MessageValidator {
         self.check_position(&append.vote, last.as_ref())?;
         self.check_position(&append.vote, append.leader_commit.as_ref())?;
         for entry in &append.entries {
-            let at = entry.log_id();
-            if last.is_some_and(|last| last.leader_id.term > at.leader_id.term) {
-                return breach(format!("entry {at} follows an entry of a later term"));
+            let log_id = entry.log_id();
+            if last.is_some_and(|last| last.leader_id.term > log_id.leader_id.term) {
+                return violation(format!("entry {log_id} follows an entry of a later term"));
             }
-            self.check_position(&append.vote, Some(&at))?;
+            self.check_position(&append.vote, Some(&log_id))?;
             check_payload(entry)?;
-            last = Some(at);
+            last = Some(log_id);
         }
         Ok(())
     }
 
-    pub(crate) fn check_marker(&self, marker: &SnapshotMarker) -> Result<(), Breach> {
+    pub(crate) fn check_marker(&self, marker: &SnapshotMarker) -> Result<(), ProtocolViolation> {
         self.check_leader(&marker.vote)?;
         if marker.vote.leader_id().term < self.vote.leader_id().term {
             return Ok(());
         }
         let checkpoint = &marker.checkpoint;
         if checkpoint.at.is_none() || checkpoint.log_start > checkpoint.next_offset {
-            return breach("snapshot marker has no position or invalid offsets".to_owned());
+            return violation("snapshot marker has no position or invalid offsets".to_owned());
         }
         self.check_position(
             &marker.vote,
@@ -153,62 +160,63 @@ impl MessageValidator {
         )
     }
 
-    fn check_leader(&self, vote: &Vote) -> Result<(), Breach> {
+    fn check_leader(&self, vote: &Vote) -> Result<(), ProtocolViolation> {
         self.check_vote(vote)?;
-        if vote.is_committed() { Ok(()) } else { breach("entries from a candidate".to_owned()) }
+        if vote.is_committed() { Ok(()) } else { violation("entries from a candidate".to_owned()) }
     }
 
-    /// Checks that the log of a leader elected with `vote` could contain an entry at `at`.
-    fn check_position(&self, vote: &Vote, at: Option<&LogId>) -> Result<(), Breach> {
-        let Some(at) = at else { return Ok(()) };
-        if at.leader_id.term > vote.leader_id().term {
-            return breach(format!("entry {at} has a later term than its leader"));
+    /// Checks that the log of a leader elected with `vote` could contain the entry `log_id`.
+    fn check_position(&self, vote: &Vote, log_id: Option<&LogId>) -> Result<(), ProtocolViolation> {
+        let Some(log_id) = log_id else { return Ok(()) };
+        if log_id.leader_id.term > vote.leader_id().term {
+            return violation(format!("entry {log_id} has a later term than its leader"));
         }
         let Some(committed) = &self.committed else { return Ok(()) };
-        let by_term = at.leader_id.term.cmp(&committed.leader_id.term);
-        let by_index = at.index.cmp(&committed.index);
+        let by_term = log_id.leader_id.term.cmp(&committed.leader_id.term);
+        let by_index = log_id.index.cmp(&committed.index);
         // Terms never decrease along a log, and each index has exactly one term.
         if by_term.is_eq() || by_term == by_index {
             Ok(())
         } else {
-            breach(format!("entry {at} conflicts with committed entry {committed}"))
+            violation(format!("entry {log_id} conflicts with committed entry {committed}"))
         }
     }
 }
 
 /// Returns whether the replica recently had contact with its leader or, if it is the leader, with a quorum.
-fn works(group: &Inner) -> bool {
-    let leads = matches!(*group.role.borrow(), Role::Leading { .. } | Role::Taking { .. });
-    if leads {
+fn is_in_contact(group: &Inner) -> bool {
+    let is_leader = matches!(*group.role.borrow(), Role::Leading { .. } | Role::Taking { .. });
+    if is_leader {
         let acked = group.raft.metrics().borrow_watched().last_quorum_acked;
-        acked.is_some_and(|at| at.elapsed() < MISSED_AFTER)
-            || group.liveness.quiescence.is_confirmed_within(MISSED_AFTER)
+        acked.is_some_and(|at| at.elapsed() < CONTACT_TIMEOUT)
+            || group.liveness.quiescence.is_confirmed_within(CONTACT_TIMEOUT)
     } else {
-        group.liveness.heartbeat.heard_within(MISSED_AFTER)
+        group.liveness.heartbeat.has_contact_within(CONTACT_TIMEOUT)
     }
 }
 
-fn check_payload(entry: &Entry) -> Result<(), Breach> {
+fn check_payload(entry: &Entry) -> Result<(), ProtocolViolation> {
     let EntryPayload::Normal(data) = &entry.payload else { return Ok(()) };
-    let at = entry.log_id();
+    let log_id = entry.log_id();
     match data.kind {
         EntryKind::Data if planted!(FollowerDiffers) => Ok(()),
         EntryKind::Data => match RecordBatch::split_stored(data.payload.clone()) {
             Ok(batches) if batches.len() == 1 => Ok(()),
             Ok(batches) => {
-                breach(format!("entry {at} has {} record batches, not 1", batches.len()))
+                violation(format!("entry {log_id} has {} record batches, not 1", batches.len()))
             }
-            Err(error) => breach(format!("entry {at}: {error}")),
+            Err(error) => violation(format!("entry {log_id}: {error}")),
         },
-        EntryKind::Trim if data.payload.len() != TRIM_BYTES => {
-            breach(format!("entry {at}: invalid trim payload of {} bytes", data.payload.len()))
-        }
+        EntryKind::Trim if data.payload.len() != TRIM_BYTES => violation(format!(
+            "entry {log_id}: invalid trim payload of {} bytes",
+            data.payload.len()
+        )),
         EntryKind::Trim | EntryKind::Command | EntryKind::Blank | EntryKind::Membership => Ok(()),
     }
 }
 
-fn breach<T>(why: String) -> Result<T, Breach> {
-    Err(Breach(why))
+fn violation<T>(reason: String) -> Result<T, ProtocolViolation> {
+    Err(ProtocolViolation(reason))
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-/// Returns a guard for a message from node 2 to a replica in term 5 that has committed entry 4.10.
-fn guard() -> MessageValidator {
+/// Returns a validator for a message from node 2 to a replica in term 5 that has committed entry 4.10.
+fn validator() -> MessageValidator {
     MessageValidator {
         from: NodeId(2),
         sender: SenderMembership::Member,
@@ -22,23 +22,26 @@ fn guard() -> MessageValidator {
     }
 }
 
-fn why(checked: Result<(), Breach>) -> String {
-    checked.err().map(|breach| breach.0).unwrap_or_default()
+fn rejection(result: Result<(), ProtocolViolation>) -> String {
+    result.err().map(|breach| breach.0).unwrap_or_default()
 }
 
 #[test]
 fn vote_must_match_its_sender_and_sender_must_be_a_member() {
-    assert_eq!(guard().check_vote(&Vote::new(6, 2)), Ok(()));
+    assert_eq!(validator().check_vote(&Vote::new(6, 2)), Ok(()));
     assert_eq!(
-        why(guard().check_vote(&Vote::new(6, 3))),
+        rejection(validator().check_vote(&Vote::new(6, 3))),
         "node 2 sent a message on behalf of node 3"
     );
-    let stranger = MessageValidator { sender: SenderMembership::Stranger, ..guard() };
-    assert_eq!(why(stranger.check_vote(&Vote::new(6, 2))), "node 2 is not a member of the group");
+    let non_member = MessageValidator { sender: SenderMembership::NonMember, ..validator() };
+    assert_eq!(
+        rejection(non_member.check_vote(&Vote::new(6, 2))),
+        "node 2 is not a member of the group"
+    );
     // The sender was removed while it was leader, and this replica has not committed the removal yet.
-    assert_eq!(stranger.check_vote(&Vote::new_committed(5, 2)), Ok(()));
-    assert!(!stranger.is_from_removed(&Vote::new(6, 2)));
-    let removed = MessageValidator { sender: SenderMembership::Removed, ..stranger };
+    assert_eq!(non_member.check_vote(&Vote::new_committed(5, 2)), Ok(()));
+    assert!(!non_member.is_from_removed(&Vote::new(6, 2)));
+    let removed = MessageValidator { sender: SenderMembership::Removed, ..non_member };
     assert!(removed.is_from_removed(&Vote::new(6, 2)));
     assert!(
         !removed.is_from_removed(&Vote::new_committed(5, 2)),
@@ -48,10 +51,10 @@ fn vote_must_match_its_sender_and_sender_must_be_a_member() {
 
 #[test]
 fn term_too_far_ahead_is_rejected() {
-    assert_eq!(guard().check_vote(&Vote::new(5 + TERM_LEAP_MAX, 2)), Ok(()));
-    for term in [6 + TERM_LEAP_MAX, u64::MAX] {
+    assert_eq!(validator().check_vote(&Vote::new(5 + TERM_JUMP_MAX, 2)), Ok(()));
+    for term in [6 + TERM_JUMP_MAX, u64::MAX] {
         assert_eq!(
-            why(guard().check_vote(&Vote::new(term, 2))),
+            rejection(validator().check_vote(&Vote::new(term, 2))),
             format!("term {term} is too far ahead of local term 5")
         );
     }
@@ -82,7 +85,7 @@ fn append(term: u64, prev: LogId, entries: &[LogId], commit: LogId) -> AppendEnt
 
 #[test]
 fn append_cannot_overwrite_or_roll_back_committed_entries() {
-    for (append, part) in [
+    for (append, expected) in [
         (append(5, id(4, 10), &[id(5, 11), id(5, 12)], id(4, 10)), ""),
         // An uncommitted tail may be replaced, and an old commit index may be repeated.
         (append(6, id(4, 10), &[id(6, 11)], id(3, 7)), ""),
@@ -95,27 +98,27 @@ fn append_cannot_overwrite_or_roll_back_committed_entries() {
         (append(6, id(4, 10), &[id(7, 11)], id(4, 10)), "later term than its leader"),
         (append(7, id(4, 10), &[id(6, 11), id(5, 12)], id(4, 10)), "follows an entry of a later"),
     ] {
-        let why = why(guard().check_append(&append));
-        assert_eq!(why.is_empty(), part.is_empty(), "{append}: {why}");
-        assert!(why.contains(part), "{append}: {why}");
+        let reason = rejection(validator().check_append(&append));
+        assert_eq!(reason.is_empty(), expected.is_empty(), "{append}: {reason}");
+        assert!(reason.contains(expected), "{append}: {reason}");
     }
     let mut candidate = append(6, id(4, 10), &[], id(4, 10));
     candidate.vote = Vote::new(6, 2);
-    assert_eq!(why(guard().check_append(&candidate)), "entries from a candidate");
+    assert_eq!(rejection(validator().check_append(&candidate)), "entries from a candidate");
 }
 
 #[test]
 fn append_with_a_malformed_payload_is_rejected() {
-    let mut broken = batch().to_vec();
-    *broken.last_mut().unwrap() ^= 1;
-    let two = [batch(), batch()].concat();
-    let mut many = batch().to_vec();
+    let mut bad_crc = batch().to_vec();
+    *bad_crc.last_mut().unwrap() ^= 1;
+    let two_batches = [batch(), batch()].concat();
+    let mut bad_count = batch().to_vec();
     // The record count, which the checksum covers.
-    many[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
-    for payload in [Vec::new(), b"batch".to_vec(), broken, two, many] {
+    bad_count[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
+    for payload in [Vec::new(), b"batch".to_vec(), bad_crc, two_batches, bad_count] {
         let mut append = append(5, id(4, 10), &[id(5, 11)], id(4, 10));
         append.entries[0].payload = data(payload.into());
-        assert!(guard().check_append(&append).is_err());
+        assert!(validator().check_append(&append).is_err());
     }
     let mut append = append(5, id(4, 10), &[id(5, 11)], id(4, 10));
     let payload = Bytes::from_static(b"12345");
@@ -125,27 +128,30 @@ fn append_with_a_malformed_payload_is_rejected() {
         placed: None,
         ticket: None,
     });
-    assert!(why(guard().check_append(&append)).contains("invalid trim payload of 5 bytes"));
+    assert!(
+        rejection(validator().check_append(&append)).contains("invalid trim payload of 5 bytes")
+    );
 }
 
 #[test]
 fn snapshot_marker_must_be_consistent_with_commit_index_and_term() {
-    let marker = |term, at: Option<(u64, u64)>| SnapshotMarker {
+    let marker = |term, position: Option<(u64, u64)>| SnapshotMarker {
         vote: Vote::new_committed(term, 2),
         checkpoint: Checkpoint {
-            at: at.map(|(term, index)| Position::new(Term::new(term), Index::new(index))),
+            at: position.map(|(term, index)| Position::new(Term::new(term), Index::new(index))),
             membership: StoredMembership::default(),
             log_start: Offset::ZERO,
             next_offset: Offset::new(3),
             machine: Vec::new(),
         },
     };
-    assert_eq!(guard().check_marker(&marker(5, Some((4, 20)))), Ok(()));
-    for (term, at) in [(5, None), (5, Some((6, 20))), (6, Some((6, 9))), (6, Some((3, 20)))] {
-        assert!(guard().check_marker(&marker(term, at)).is_err(), "{at:?}");
+    assert_eq!(validator().check_marker(&marker(5, Some((4, 20)))), Ok(()));
+    for (term, position) in [(5, None), (5, Some((6, 20))), (6, Some((6, 9))), (6, Some((3, 20)))] {
+        assert!(validator().check_marker(&marker(term, position)).is_err(), "{position:?}");
     }
-    let of_another = SnapshotMarker { vote: Vote::new_committed(6, 3), ..marker(6, Some((4, 20))) };
-    assert!(guard().check_marker(&of_another).is_err());
+    let wrong_sender =
+        SnapshotMarker { vote: Vote::new_committed(6, 3), ..marker(6, Some((4, 20))) };
+    assert!(validator().check_marker(&wrong_sender).is_err());
 }
 
 proptest! {
@@ -156,11 +162,11 @@ proptest! {
         let prev = id(prev.0, prev.1);
         let entry = id(next, prev.index + 1);
         let append = append(term, prev, &[entry], id(commit.0, commit.1));
-        if guard().check_append(&append).is_ok() && term >= 5 {
-            for at in [prev, entry, id(commit.0, commit.1)] {
-                prop_assert!(at.index != 10 || at.leader_id.term == 4);
-                prop_assert!(at.leader_id.term <= term);
-                prop_assert!(at.leader_id.term <= 4 || at.index > 10);
+        if validator().check_append(&append).is_ok() && term >= 5 {
+            for log_id in [prev, entry, id(commit.0, commit.1)] {
+                prop_assert!(log_id.index != 10 || log_id.leader_id.term == 4);
+                prop_assert!(log_id.leader_id.term <= term);
+                prop_assert!(log_id.leader_id.term <= 4 || log_id.index > 10);
             }
         }
     }

@@ -24,7 +24,7 @@ const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
 /// The maximum payload bytes by which an in-sync follower may lag: a few full AppendEntries requests.
 const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
 /// How long a read waits for a quorum to renew an expired leader lease before it is rejected.
-const LEASE_PATIENCE: Duration = Duration::from_millis(200);
+const LEASE_RENEWAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The parameters for opening a group on a node.
 #[derive(Debug, Clone)]
@@ -111,28 +111,28 @@ impl Group {
         match self.role() {
             Role::Leading { .. } => self.has_quorum().then_some(self.inner.node),
             Role::Following { leader, .. } => leader.filter(|_| {
-                self.inner.liveness.heartbeat.heard_within(self.inner.timing.election_max)
+                self.inner.liveness.heartbeat.has_contact_within(self.inner.timing.election_max)
             }),
             Role::Electing { .. } | Role::Taking { .. } => None,
         }
     }
 
     /// Returns the time of this follower's last contact with its leader.
-    pub fn last_heard(&self) -> Option<Instant> {
-        self.inner.liveness.heartbeat.heard()
+    pub fn last_leader_contact(&self) -> Option<Instant> {
+        self.inner.liveness.heartbeat.last_contact()
     }
 
     /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.
     pub fn has_quorum(&self) -> bool {
-        let lately = self.inner.timing.election_max;
-        let leads = matches!(self.role(), Role::Leading { .. });
-        (leads && self.inner.liveness.quiescence.is_confirmed_within(lately))
-            || self.inner.liveness.is_followed_within(lately)
+        let window = self.inner.timing.election_max;
+        let is_leader = matches!(self.role(), Role::Leading { .. });
+        (is_leader && self.inner.liveness.quiescence.is_confirmed_within(window))
+            || self.inner.liveness.is_quorum_acked_within(window)
     }
 
     /// Returns whether this replica leads an idle group and has suspended its Raft heartbeats.
     pub fn is_quiescent(&self) -> bool {
-        self.inner.liveness.quiescence.is_on()
+        self.inner.liveness.quiescence.is_quiescent()
     }
 
     /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this does not wake the
@@ -142,20 +142,20 @@ impl Group {
     }
 
     /// Confirms that a quorum still follows this leader if its lease (`Timing::lease`) has expired. On a leader that is
-    /// partitioned from its followers, this fails after `LEASE_PATIENCE`, so that the leader stops serving stale data.
+    /// partitioned from its followers, this fails after `LEASE_RENEWAL_TIMEOUT`, so that the leader stops serving stale data.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
         let group = &*self.inner;
-        group.liveness.quiescence.end();
+        group.liveness.quiescence.mark_active();
         if group.has_lease() || planted!(ServeDeposed) {
             return Ok(());
         }
         // A leader that was just quiescent gets more time: its followers confirmed it recently, and a thousand groups
         // may wake at once.
-        let lately = group.timing.election_max;
-        let has_woken = group.liveness.quiescence.is_confirmed_within(lately);
-        let patience = if has_woken { lately } else { LEASE_PATIENCE };
+        let window = group.timing.election_max;
+        let was_quiescent = group.liveness.quiescence.is_confirmed_within(window);
+        let timeout = if was_quiescent { window } else { LEASE_RENEWAL_TIMEOUT };
         group.liveness.send_heartbeat();
-        if group.gets_lease(deadline.min(Instant::now() + patience)).await {
+        if group.wait_for_lease(deadline.min(Instant::now() + timeout)).await {
             Ok(())
         } else {
             Err(ReadRefused::NotLeader { leader: None })
@@ -165,13 +165,13 @@ impl Group {
     /// Describes the committed entries that were missing from this replica's log when it was opened. Returns `None`
     /// once they are recovered.
     pub fn loss(&self) -> Option<String> {
-        self.inner.loss.told()
+        self.inner.loss.describe()
     }
 
     /// Returns the follower that most recently lost entries it had acknowledged to this leader, and the last index it
     /// lost.
-    pub fn setback(&self) -> Option<(NodeId, Index)> {
-        self.inner.replica.followers.setback()
+    pub fn last_follower_loss(&self) -> Option<(NodeId, Index)> {
+        self.inner.replica.followers.last_loss()
     }
 
     /// Returns the current watermark.
@@ -200,7 +200,7 @@ impl Group {
     }
 
     /// Returns whether this replica is leader and the other in-sync voters form a quorum without it.
-    pub(crate) fn is_dispensable(&self) -> bool {
+    pub(crate) fn has_quorum_without_leader(&self) -> bool {
         let Some(followers) = self.replicas() else { return false };
         let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
         let in_sync = followers.iter().filter(|f| f.voter && f.in_sync).count();
@@ -212,7 +212,7 @@ impl Group {
         let metrics = self.inner.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let node = |id| Member::of(id).node;
+        let node = |id| Member::from_raft_id(id).node;
         let voters = membership.voter_ids().map(node).collect();
         (voters, membership.learner_ids().map(node).collect())
     }
@@ -225,7 +225,7 @@ impl Group {
     /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does not withdraw the
     /// proposal.
     pub async fn propose(&self, proposal: Proposal, deadline: Instant) -> Outcome {
-        self.propose_followed(proposal, None, deadline, &ProposalProgress::default()).await
+        self.propose_with_progress(proposal, None, deadline, &ProposalProgress::default()).await
     }
 
     /// Proposes an entry that must be ordered relative to other proposals. The observer in `ordered` is notified until
@@ -237,11 +237,11 @@ impl Group {
         deadline: Instant,
     ) -> Outcome {
         let progress = ProposalProgress::default();
-        self.propose_followed(proposal, Some(ordered), deadline, &progress).await
+        self.propose_with_progress(proposal, Some(ordered), deadline, &progress).await
     }
 
     /// Proposes an entry, ordered or not, and records the stages it reaches in `progress`.
-    pub async fn propose_followed(
+    pub async fn propose_with_progress(
         &self,
         proposal: Proposal,
         ordered: Option<Ordered>,
@@ -250,13 +250,13 @@ impl Group {
     ) -> Outcome {
         // Observers track whole entries, so a proposal with an observer is never merged.
         let is_observed = ordered.is_some() || progress.has_follower_observer();
-        match MergeableProposal::of(&proposal, deadline).filter(|_| !is_observed) {
+        match MergeableProposal::try_new(&proposal, deadline).filter(|_| !is_observed) {
             Some(small) => small.propose(&self.inner, &self.merger, progress).await,
             None => propose_alone(&self.inner, proposal, ordered, deadline, progress).await,
         }
     }
 
-    /// Appends `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or
+    /// Appends `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all are committed, or
     /// returns the outcome of a batch that was not committed, in which case earlier batches may have been appended.
     ///
     /// # Panics
@@ -264,11 +264,11 @@ impl Group {
     pub async fn propose_sequence(
         &self,
         batches: Vec<RecordBatch>,
-        begin: Offset,
+        base_offset: Offset,
         deadline: Instant,
     ) -> Outcome {
         assert!(!batches.is_empty(), "a sequence needs at least one batch");
-        propose_sequence(&self.inner, batches, begin, deadline).await
+        propose_sequence(&self.inner, batches, base_offset, deadline).await
     }
 
     /// Returns the term in which this replica is leader, once it has applied all entries committed in earlier terms.
@@ -279,27 +279,27 @@ impl Group {
 
     /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole segments below it.
     pub async fn trim(&self, offset: Offset, deadline: Instant) -> Outcome {
-        self.propose(Proposal::by_quorum(Payload::Trim(offset)), deadline).await
+        self.propose(Proposal::with_quorum_acks(Payload::Trim(offset)), deadline).await
     }
 
     /// Confirms that this replica leads now and has applied everything committed before the call
     /// (Raft §6.4, ReadIndex): the watermark then is linearizable.
     pub async fn linearize(&self, deadline: Instant) -> Result<Watermark, ReadRefused> {
-        if let GroupHealth::Broken(why) = self.health() {
-            return Err(ReadRefused::Broken(why));
+        if let GroupHealth::Broken(reason) = self.health() {
+            return Err(ReadRefused::Broken(reason));
         }
-        let leads = matches!(self.role(), Role::Leading { .. });
-        if leads && (planted!(NoReadIndex) || planted!(ServeDeposed)) {
+        let is_leader = matches!(self.role(), Role::Leading { .. });
+        if is_leader && (planted!(NoReadIndex) || planted!(ServeDeposed)) {
             return Ok(self.watermark());
         }
-        self.inner.liveness.quiescence.end();
+        self.inner.liveness.quiescence.mark_active();
         let handle = &self.inner.raft;
-        let confirmed = handle
+        let read_index = handle
             .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await });
-        match timeout_at(deadline, confirmed).await {
+        match timeout_at(deadline, read_index).await {
             Ok(Ok(_read_log_id)) => Ok(self.watermark()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
-                let leader = forward.leader_id.map(|id| Member::of(id).node);
+                let leader = forward.leader_id.map(|id| Member::from_raft_id(id).node);
                 Err(ReadRefused::NotLeader { leader })
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
@@ -321,8 +321,8 @@ impl Group {
         let is_cached = log.is_offset_cached(from);
         let read = move || log.read(from, watermark.high_watermark, bytes_max);
         let payloads = if is_cached { read()? } else { blocking(read).await? };
-        let stored = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
-        payloads.into_iter().map(stored).collect()
+        let parse = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
+        payloads.into_iter().map(parse).collect()
     }
 
     /// Returns the header of the first committed data entry that ends after `from` and whose max timestamp is at least
@@ -340,46 +340,49 @@ impl Group {
         let Some(replicas) = self.replicas() else {
             return Err(ReadRefused::NotLeader { leader: self.leader() });
         };
-        let can = |replica: &&ReplicaProgress| {
+        let is_eligible = |replica: &&ReplicaProgress| {
             replica.member.node == to && replica.voter && replica.in_sync
         };
-        let Some(successor) = replicas.iter().find(can) else {
+        let Some(successor) = replicas.iter().find(is_eligible) else {
             return Err(ReadRefused::TimedOut);
         };
-        self.inner.liveness.quiescence.forbid_in(self.role().term());
+        self.inner.liveness.quiescence.forbid_in_term(self.role().term());
         self.inner.liveness.wake();
         let to = successor.member.raft_id();
-        let asking =
+        let transfer =
             self.inner.raft.call(|raft| async move { raft.trigger().transfer_leader(to).await });
-        asking.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
+        transfer.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
     }
 
     /// Returns the progress of each follower, or `None` if this replica is not the leader.
     pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
-        let confirming = self.inner.liveness.quiescence.confirming(self.inner.timing.election_max);
+        let confirming =
+            self.inner.liveness.quiescence.confirmed_followers(self.inner.timing.election_max);
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
         let committed = metrics.local_committed.map_or(0, |committed| committed.index);
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let lately = self.inner.timing.election_max;
-        let heard = |node: &u64| {
-            let at = metrics.heartbeat.as_ref().and_then(|all| all.get(node));
-            at.and_then(Option::as_ref).is_some_and(|at| at.elapsed() < lately)
+        let window = self.inner.timing.election_max;
+        let acked_recently = |node: &u64| {
+            let acked_at = metrics.heartbeat.as_ref().and_then(|all| all.get(node));
+            acked_at.and_then(Option::as_ref).is_some_and(|acked_at| acked_at.elapsed() < window)
         };
         let followers = replication.iter().filter(|(id, _)| **id != self.inner.member.raft_id());
         Some(
             followers
                 .map(|(node, matching)| {
                     let matching = matching.map(|matching| Index::new(matching.index));
-                    let alive = heard(node) || confirming.contains(&Member::of(*node));
+                    let alive =
+                        acked_recently(node) || confirming.contains(&Member::from_raft_id(*node));
                     let committed = Index::new(committed);
                     ReplicaProgress {
-                        member: Member::of(*node),
+                        member: Member::from_raft_id(*node),
                         voter: voters.contains(node),
                         matching,
                         alive,
-                        in_sync: alive && matching.is_some_and(|has| self.is_close(has, committed)),
+                        in_sync: alive
+                            && matching.is_some_and(|last| self.is_within_lag(last, committed)),
                     }
                 })
                 .collect(),
@@ -387,7 +390,7 @@ impl Group {
     }
 
     /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to count as in sync.
-    fn is_close(&self, matching: Index, committed: Index) -> bool {
+    fn is_within_lag(&self, matching: Index, committed: Index) -> bool {
         if matching >= committed {
             return true;
         }
@@ -396,11 +399,36 @@ impl Group {
         {
             return false;
         }
-        let lacking = matching.next()..committed.next();
+        let missing = matching.next()..committed.next();
         let count = usize::try_from(lag).unwrap_or(usize::MAX);
         // If the log cannot be read, the lag is unknown, so treat the follower as out of sync.
-        let Ok(headers) = self.inner.log.headers(lacking, count) else { return false };
+        let Ok(headers) = self.inner.log.headers(missing, count) else { return false };
         let bytes: u64 = headers.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
         bytes <= IN_SYNC_LAG_BYTES_MAX
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Group {
+    #[deprecated(note = "renamed to `last_leader_contact`")]
+    pub fn last_heard(&self) -> Option<Instant> {
+        self.last_leader_contact()
+    }
+
+    #[deprecated(note = "renamed to `last_follower_loss`")]
+    pub fn setback(&self) -> Option<(NodeId, Index)> {
+        self.last_follower_loss()
+    }
+
+    #[deprecated(note = "renamed to `propose_with_progress`")]
+    pub async fn propose_followed(
+        &self,
+        proposal: Proposal,
+        ordered: Option<Ordered>,
+        deadline: Instant,
+        progress: &ProposalProgress,
+    ) -> Outcome {
+        self.propose_with_progress(proposal, ordered, deadline, progress).await
     }
 }

@@ -29,43 +29,43 @@ enum LogLossState {
 
 impl LostEntries {
     /// Compares a newly opened log with its recorded commit position.
-    pub(crate) fn of(log: &Log) -> std::io::Result<Self> {
+    pub(crate) fn detect(log: &Log) -> std::io::Result<Self> {
         let next = log.state().last.map_or(Index::ZERO, |last| last.index.next());
-        let standing = match log.noted_committed()? {
+        let state = match log.saved_committed()? {
             Some(committed) if committed.index >= next => {
                 LogLossState::Missing { from: next, committed }
             }
             Some(_) | None => LogLossState::None,
         };
-        Ok(Self(Mutex::new(standing)))
+        Ok(Self(Mutex::new(state)))
     }
 
     /// Returns whether entries are missing that may still be recovered.
-    pub(crate) fn is_open(&self) -> bool {
-        matches!(*self.standing(), LogLossState::Missing { .. })
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(*self.state(), LogLossState::Missing { .. })
     }
 
     /// Checks whether the missing entries were recovered or replaced, once `applied` has reached them.
-    pub(crate) fn look(&self, log: &Log, name: &str, applied: Option<Index>) {
-        let LogLossState::Missing { from, committed } = *self.standing() else { return };
+    pub(crate) fn check(&self, log: &Log, name: &str, applied: Option<Index>) {
+        let LogLossState::Missing { from, committed } = *self.state() else { return };
         if applied < Some(committed.index) {
             return;
         }
-        let Some(is_back) = has_again(log, committed) else { return };
-        if is_back {
+        let Some(is_recovered) = has_recovered(log, committed) else { return };
+        if is_recovered {
             tracing::info!(group = %log.group(), "{name} has recovered its lost log entries");
-            *self.standing() = LogLossState::None;
+            *self.state() = LogLossState::None;
         } else {
-            *self.standing() = LogLossState::Replaced { from, committed };
-            if let Some(why) = self.told() {
-                tracing::error!(group = %log.group(), "{name}: {why}");
+            *self.state() = LogLossState::Replaced { from, committed };
+            if let Some(message) = self.describe() {
+                tracing::error!(group = %log.group(), "{name}: {message}");
             }
         }
     }
 
     /// Describes the loss for health reports and log messages.
-    pub(crate) fn told(&self) -> Option<String> {
-        match *self.standing() {
+    pub(crate) fn describe(&self) -> Option<String> {
+        match *self.state() {
             LogLossState::None => None,
             LogLossState::Missing { from, committed } => Some(format!(
                 "its log ended before entry {from}, although entries up to {} were committed; \
@@ -79,13 +79,13 @@ impl LostEntries {
         }
     }
 
-    fn standing(&self) -> MutexGuard<'_, LogLossState> {
+    fn state(&self) -> MutexGuard<'_, LogLossState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
 
 /// Returns whether the log has recovered the lost entry `committed`, or `None` while it has no entry at that index.
-fn has_again(log: &Log, committed: Position) -> Option<bool> {
+fn has_recovered(log: &Log, committed: Position) -> Option<bool> {
     let purged = log.state().purged.map(|marker| marker.position.index);
     if purged >= Some(committed.index) {
         return Some(true);
@@ -105,7 +105,7 @@ mod tests {
         EngineKind, Entry, EntryKind, GroupId, Marker, Offset, Store, StoreOptions, Term,
     };
 
-    fn at(term: u64, index: u64) -> Position {
+    fn position(term: u64, index: u64) -> Position {
         Position { term: Term::new(term), index: Index::new(index) }
     }
 
@@ -121,13 +121,22 @@ mod tests {
         })
         .unwrap();
         let log = store.log(GroupId::new(1)).unwrap();
-        assert_eq!(has_again(&log, at(1, 0)), None, "the leader has not sent it yet");
-        let blank = Entry { position: at(2, 0), kind: EntryKind::Blank, payload: Bytes::new() };
+        assert_eq!(has_recovered(&log, position(1, 0)), None, "the leader has not sent it yet");
+        let blank =
+            Entry { position: position(2, 0), kind: EntryKind::Blank, payload: Bytes::new() };
         log.append(vec![blank], Box::new(drop)).unwrap();
-        assert_eq!(has_again(&log, at(2, 0)), Some(true));
-        assert_eq!(has_again(&log, at(1, 0)), Some(false), "a different entry has that index");
-        assert_eq!(has_again(&log, at(2, 5)), None, "a marker arrived, but the log is not purged");
-        log.purge(Marker { position: at(2, 7), next_offset: Offset::ZERO }).unwrap();
-        assert_eq!(has_again(&log, at(2, 5)), Some(true));
+        assert_eq!(has_recovered(&log, position(2, 0)), Some(true));
+        assert_eq!(
+            has_recovered(&log, position(1, 0)),
+            Some(false),
+            "a different entry has that index"
+        );
+        assert_eq!(
+            has_recovered(&log, position(2, 5)),
+            None,
+            "a marker arrived, but the log is not purged"
+        );
+        log.purge(Marker { position: position(2, 7), next_offset: Offset::ZERO }).unwrap();
+        assert_eq!(has_recovered(&log, position(2, 5)), Some(true));
     }
 }

@@ -62,7 +62,7 @@ pub enum Step {
 struct CurrentMembership {
     members: Membership,
     /// The new voter set during joint consensus.
-    next: Option<BTreeSet<Member>>,
+    joint_voters: Option<BTreeSet<Member>>,
     is_committed: bool,
 }
 
@@ -73,88 +73,97 @@ impl Membership {
     }
 
     /// Converts an openraft membership.
-    pub(crate) fn of(stored: &config::Membership) -> Self {
+    pub(crate) fn from_raft(stored: &config::Membership) -> Self {
         Self {
-            voters: stored.voter_ids().map(Member::of).collect(),
-            learners: stored.learner_ids().map(Member::of).collect(),
+            voters: stored.voter_ids().map(Member::from_raft_id).collect(),
+            learners: stored.learner_ids().map(Member::from_raft_id).collect(),
         }
     }
 
-    pub(crate) fn has(&self, member: &Member) -> bool {
+    pub(crate) fn contains(&self, member: &Member) -> bool {
         self.voters.contains(member) || self.learners.contains(member)
     }
 
     /// Returns the members that are not in `other`.
-    fn without(&self, other: &Self) -> BTreeSet<Member> {
-        self.voters.union(&self.learners).filter(|member| !other.has(member)).copied().collect()
+    fn difference(&self, other: &Self) -> BTreeSet<Member> {
+        self.voters
+            .union(&self.learners)
+            .filter(|member| !other.contains(member))
+            .copied()
+            .collect()
     }
 }
 
 /// Implements the table in the module documentation. `caught_up` lists the in-sync followers.
 fn next_step(
-    present: &CurrentMembership,
-    wanted: &Membership,
-    us: Member,
+    current: &CurrentMembership,
+    target: &Membership,
+    local: Member,
     caught_up: &[Member],
 ) -> Step {
-    let CurrentMembership { members, next, is_committed } = present;
-    if let Some(next) = next {
-        return if planted!(JointStays) { Step::Done } else { Step::Conclude(next.clone()) };
+    let CurrentMembership { members, joint_voters, is_committed } = current;
+    if let Some(joint_voters) = joint_voters {
+        return if planted!(JointStays) {
+            Step::Done
+        } else {
+            Step::Conclude(joint_voters.clone())
+        };
     }
-    if !members.has(&us) && members != wanted {
+    if !members.contains(&local) && members != target {
         return Step::Settle;
     }
-    let unwanted: BTreeSet<Member> =
-        members.learners.iter().filter(|member| !wanted.has(member)).copied().collect();
-    if !unwanted.is_empty() {
-        return Step::Remove(unwanted);
+    let extra_learners: BTreeSet<Member> =
+        members.learners.iter().filter(|member| !target.contains(member)).copied().collect();
+    if !extra_learners.is_empty() {
+        return Step::Remove(extra_learners);
     }
-    let stay = || members.voters.intersection(&wanted.voters).copied();
-    if planted!(LeavesFirst) && (1..members.voters.len()).contains(&stay().count()) {
-        return Step::Replace(stay().collect());
+    let retained_voters = || members.voters.intersection(&target.voters).copied();
+    if planted!(LeavesFirst) && (1..members.voters.len()).contains(&retained_voters().count()) {
+        return Step::Replace(retained_voters().collect());
     }
-    let missing = wanted.without(members);
+    let missing = target.difference(members);
     if !missing.is_empty() {
         return Step::Add(missing);
     }
-    if members.voters == wanted.voters {
+    if members.voters == target.voters {
         return if *is_committed { Step::Done } else { Step::Settle };
     }
     let is_behind =
         |member: &&Member| !members.voters.contains(member) && !caught_up.contains(member);
-    let behind: Vec<Member> = wanted.voters.iter().filter(is_behind).copied().collect();
+    let behind: Vec<Member> = target.voters.iter().filter(is_behind).copied().collect();
     if !behind.is_empty() {
         return Step::CatchUp(behind);
     }
     // Entering joint consensus without a live quorum of the new voters would stall the group, and cannot be undone.
-    let is_away = |member: &&Member| **member != us && !caught_up.contains(member);
-    let away: Vec<Member> = wanted.voters.iter().filter(is_away).copied().collect();
-    if 2 * away.len() >= wanted.voters.len() {
-        return Step::CatchUp(away);
+    let is_unavailable = |member: &&Member| **member != local && !caught_up.contains(member);
+    let unavailable: Vec<Member> = target.voters.iter().filter(is_unavailable).copied().collect();
+    if 2 * unavailable.len() >= target.voters.len() {
+        return Step::CatchUp(unavailable);
     }
-    let stays = |member: &&Member| members.voters.contains(member) && caught_up.contains(member);
-    if !wanted.voters.contains(&us)
-        && let Some(successor) = wanted.voters.iter().find(stays)
+    let is_successor =
+        |member: &&Member| members.voters.contains(member) && caught_up.contains(member);
+    if !target.voters.contains(&local)
+        && let Some(successor) = target.voters.iter().find(is_successor)
     {
         return Step::HandOver(*successor);
     }
-    Step::Replace(wanted.voters.clone())
+    Step::Replace(target.voters.clone())
 }
 
 impl Group {
-    /// Takes one step towards the membership `wanted` if this replica is leader, and returns that step. On return, the
+    /// Takes one step towards the membership `target` if this replica is leader, and returns that step. On return, the
     /// step has either completed or has an unknown outcome, which the next call resolves. The future is boxed to reduce
     /// compile time, as in `Node`.
-    pub fn approach<'a>(
+    pub fn step_towards<'a>(
         &'a self,
-        wanted: &'a Membership,
+        target: &'a Membership,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Step, String>> {
         async move {
             if !matches!(self.role(), Role::Leading { .. }) {
                 return Err("this replica is not the leader".to_owned());
             }
-            let (step, as_of) = self.plan(wanted);
+            let (step, planned_from) = self.plan(target);
             let ids = |members: &BTreeSet<Member>| {
                 members.iter().map(|member| member.raft_id()).collect()
             };
@@ -162,18 +171,18 @@ impl Group {
                 // A deposed leader may not know that the membership has changed, so confirm leadership first.
                 Step::Done => {
                     let confirmed = self.linearize(deadline).await;
-                    return confirmed.map(|_| step).map_err(|why| why.to_string());
+                    return confirmed.map(|_| step).map_err(|error| error.to_string());
                 }
                 Step::Settle | Step::CatchUp(_) => return Ok(step),
                 Step::HandOver(successor) => {
-                    let asked = self.transfer_leader(successor.node).await;
-                    return asked
+                    let result = self.transfer_leader(successor.node).await;
+                    return result
                         .map(|()| step)
-                        .map_err(|why| format!("leadership transfer failed: {why:?}"));
+                        .map_err(|error| format!("leadership transfer failed: {error:?}"));
                 }
-                Step::Add(new) => {
+                Step::Add(learners) => {
                     let node = |member: &Member| (member.raft_id(), EmptyNode::default());
-                    ChangeMembers::AddNodes(new.iter().map(node).collect())
+                    ChangeMembers::AddNodes(learners.iter().map(node).collect())
                 }
                 Step::Remove(members) => ChangeMembers::RemoveNodes(ids(members)),
                 Step::Conclude(voters) | Step::Replace(voters) => {
@@ -183,13 +192,13 @@ impl Group {
             // Without a lease, openraft rejects the change, and that error is returned below.
             drop(self.renew_lease(deadline).await);
             // The change has no effect if the membership has changed since it was planned.
-            let unless_changed =
-                [Precondition::LastMembershipLogId { last_membership_log_id: as_of }];
-            let keeps_old_voters = !wanted.learners.is_empty();
-            let making = self.inner.raft.call(|raft| async move {
-                raft.change_membership_if(changes, keeps_old_voters, unless_changed).await
+            let preconditions =
+                [Precondition::LastMembershipLogId { last_membership_log_id: planned_from }];
+            let keeps_old_voters = !target.learners.is_empty();
+            let change = self.inner.raft.call(|raft| async move {
+                raft.change_membership_if(changes, keeps_old_voters, preconditions).await
             });
-            match timeout_at(deadline, making).await {
+            match timeout_at(deadline, change).await {
                 Ok(Ok(_)) => Ok(step),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_elapsed) => {
@@ -200,38 +209,52 @@ impl Group {
         .boxed()
     }
 
-    /// Returns the step that [`Group::approach`] would take now.
-    pub fn next_step(&self, wanted: &Membership) -> Step {
-        self.plan(wanted).0
+    /// Returns the step that [`Group::step_towards`] would take now.
+    pub fn next_step(&self, target: &Membership) -> Step {
+        self.plan(target).0
     }
 
     /// Returns the next step and the log id of the membership from which it was derived.
-    fn plan(&self, wanted: &Membership) -> (Step, Option<config::LogId>) {
-        let (present, as_of) = self.present();
+    fn plan(&self, target: &Membership) -> (Step, Option<config::LogId>) {
+        let (current, log_id) = self.current_membership();
         let followers = self.replicas().unwrap_or_default();
         let in_sync = followers.iter().filter(|replica| replica.in_sync);
         let caught_up: Vec<Member> = in_sync.map(|replica| replica.member).collect();
-        (next_step(&present, wanted, self.inner.member, &caught_up), as_of)
+        (next_step(&current, target, self.inner.member, &caught_up), log_id)
     }
 
     /// Returns the newest membership in the log and its log id.
-    fn present(&self) -> (CurrentMembership, Option<config::LogId>) {
+    fn current_membership(&self) -> (CurrentMembership, Option<config::LogId>) {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let stored = &metrics.membership_config;
         let membership = stored.membership();
-        let members = |ids: &BTreeSet<u64>| ids.iter().map(|id| Member::of(*id)).collect();
-        let at = *stored.log_id();
-        let next = match membership.get_joint_config().as_slice() {
+        let members =
+            |ids: &BTreeSet<u64>| ids.iter().map(|id| Member::from_raft_id(*id)).collect();
+        let log_id = *stored.log_id();
+        let joint_voters = match membership.get_joint_config().as_slice() {
             [_, .., newest] => Some(members(newest)),
             [] | [_] => None,
         };
-        let present = CurrentMembership {
-            members: Membership::of(membership),
-            next,
-            is_committed: at <= metrics.local_committed,
+        let current = CurrentMembership {
+            members: Membership::from_raft(membership),
+            joint_voters,
+            is_committed: log_id <= metrics.local_committed,
         };
-        (present, at)
+        (current, log_id)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Group {
+    #[deprecated(note = "renamed to `step_towards`")]
+    pub fn approach<'a>(
+        &'a self,
+        target: &'a Membership,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Step, String>> {
+        self.step_towards(target, deadline)
     }
 }
 
@@ -242,63 +265,84 @@ mod tests {
     use proptest::prelude::*;
 
     fn set(ids: &[u64]) -> BTreeSet<Member> {
-        ids.iter().map(|id| Member::founder(NodeId(*id))).collect()
+        ids.iter().map(|id| Member::initial(NodeId(*id))).collect()
     }
 
     fn membership(voters: &[u64], learners: &[u64]) -> Membership {
         Membership { voters: set(voters), learners: set(learners) }
     }
 
-    fn present(voters: &[u64], learners: &[u64]) -> CurrentMembership {
-        CurrentMembership { members: membership(voters, learners), next: None, is_committed: true }
+    fn committed(voters: &[u64], learners: &[u64]) -> CurrentMembership {
+        CurrentMembership {
+            members: membership(voters, learners),
+            joint_voters: None,
+            is_committed: true,
+        }
     }
 
     #[test]
     fn next_membership_step_depends_on_the_current_configuration() {
-        let member = |id| Member::founder(NodeId(id));
-        let joint =
-            CurrentMembership { next: Some(set(&[1, 2, 4])), ..present(&[1, 2, 3, 4], &[]) };
-        let uncommitted = CurrentMembership { is_committed: false, ..present(&[1, 2, 4], &[]) };
-        for (present, wanted, caught_up, expected) in [
+        let member = |id| Member::initial(NodeId(id));
+        let joint = CurrentMembership {
+            joint_voters: Some(set(&[1, 2, 4])),
+            ..committed(&[1, 2, 3, 4], &[])
+        };
+        let uncommitted = CurrentMembership { is_committed: false, ..committed(&[1, 2, 4], &[]) };
+        for (current, target, caught_up, expected) in [
             (
-                present(&[1, 2, 3], &[]),
+                committed(&[1, 2, 3], &[]),
                 membership(&[1, 2, 4], &[]),
                 &[2, 3][..],
                 Step::Add(set(&[4])),
             ),
             (
-                present(&[1, 2, 3], &[4]),
+                committed(&[1, 2, 3], &[4]),
                 membership(&[1, 2, 4], &[]),
                 &[2, 3],
                 Step::CatchUp(vec![member(4)]),
             ),
             (
-                present(&[1, 2, 3], &[4]),
+                committed(&[1, 2, 3], &[4]),
                 membership(&[1, 2, 4], &[]),
                 &[4],
                 Step::Replace(set(&[1, 2, 4])),
             ),
             (joint, membership(&[5], &[]), &[], Step::Conclude(set(&[1, 2, 4]))),
             (uncommitted, membership(&[1, 2, 4], &[]), &[], Step::Settle),
-            (present(&[1, 2, 4], &[]), membership(&[1, 2, 4], &[]), &[], Step::Done),
+            (committed(&[1, 2, 4], &[]), membership(&[1, 2, 4], &[]), &[], Step::Done),
             // The leader is removed and another voter stays.
             (
-                present(&[1, 2, 3], &[4]),
+                committed(&[1, 2, 3], &[4]),
                 membership(&[2, 3, 4], &[]),
                 &[3, 4],
                 Step::HandOver(member(3)),
             ),
             // The only remaining voter is offline.
-            (present(&[1, 2, 3], &[]), membership(&[3], &[]), &[2], Step::CatchUp(vec![member(3)])),
-            // No current voter stays.
-            (present(&[1], &[4]), membership(&[4], &[]), &[4], Step::Replace(set(&[4]))),
-            // The reassignment was cancelled or has a new target.
-            (present(&[1, 2, 3], &[4]), membership(&[1, 2, 3], &[]), &[4], Step::Remove(set(&[4]))),
-            (present(&[1, 2, 3], &[4]), membership(&[1, 2, 5], &[]), &[4], Step::Remove(set(&[4]))),
-            // A learner that is in the target stays a learner.
-            (present(&[1, 2, 3], &[4]), membership(&[1, 2, 3], &[4]), &[], Step::Done),
             (
-                present(&[1, 2, 3], &[4]),
+                committed(&[1, 2, 3], &[]),
+                membership(&[3], &[]),
+                &[2],
+                Step::CatchUp(vec![member(3)]),
+            ),
+            // No current voter stays.
+            (committed(&[1], &[4]), membership(&[4], &[]), &[4], Step::Replace(set(&[4]))),
+            // The reassignment was cancelled or has a new target.
+            (
+                committed(&[1, 2, 3], &[4]),
+                membership(&[1, 2, 3], &[]),
+                &[4],
+                Step::Remove(set(&[4])),
+            ),
+            (
+                committed(&[1, 2, 3], &[4]),
+                membership(&[1, 2, 5], &[]),
+                &[4],
+                Step::Remove(set(&[4])),
+            ),
+            // A learner that is in the target stays a learner.
+            (committed(&[1, 2, 3], &[4]), membership(&[1, 2, 3], &[4]), &[], Step::Done),
+            (
+                committed(&[1, 2, 3], &[4]),
                 membership(&[1, 2, 4], &[3]),
                 &[2, 4],
                 Step::Replace(set(&[1, 2, 4])),
@@ -306,9 +350,9 @@ mod tests {
         ] {
             let caught_up: Vec<Member> = caught_up.iter().copied().map(member).collect();
             assert_eq!(
-                next_step(&present, &wanted, member(1), &caught_up),
+                next_step(&current, &target, member(1), &caught_up),
                 expected,
-                "{present:?}"
+                "{current:?}"
             );
         }
     }
@@ -319,47 +363,47 @@ mod tests {
         fn membership_steps_converge_to_any_target(
             voters in prop::collection::btree_set(1..6_u64, 1..5),
             learners in prop::collection::btree_set(1..6_u64, 0..3),
-            wanted in prop::collection::btree_set(1..6_u64, 1..5),
+            target in prop::collection::btree_set(1..6_u64, 1..5),
         ) {
-            let ids = |of: &BTreeSet<u64>| of.iter().copied().collect::<Vec<u64>>();
+            let ids = |nodes: &BTreeSet<u64>| nodes.iter().copied().collect::<Vec<u64>>();
             let learners: Vec<u64> = learners.difference(&voters).copied().collect();
-            let mut present = present(&ids(&voters), &learners);
-            let wanted = membership(&ids(&wanted), &[]);
-            let mut leader = *present.members.voters.first().unwrap();
+            let mut current = committed(&ids(&voters), &learners);
+            let target = membership(&ids(&target), &[]);
+            let mut leader = *current.members.voters.first().unwrap();
             for _ in 0..10 {
-                let all = present.members.without(&Membership::default());
+                let all = current.members.difference(&Membership::default());
                 let followers: Vec<Member> = all.into_iter().filter(|it| *it != leader).collect();
-                match next_step(&present, &wanted, leader, &followers) {
+                match next_step(&current, &target, leader, &followers) {
                     Step::Done => break,
-                    Step::Remove(some) => present.members.learners.retain(|it| !some.contains(it)),
-                    Step::Add(some) => present.members.learners.extend(some),
+                    Step::Remove(members) => current.members.learners.retain(|it| !members.contains(it)),
+                    Step::Add(members) => current.members.learners.extend(members),
                     Step::HandOver(successor) => {
-                        prop_assert!(wanted.voters.contains(&successor));
+                        prop_assert!(target.voters.contains(&successor));
                         leader = successor;
                     }
                     Step::Replace(new) => {
-                        prop_assert!(new.iter().all(|it| present.members.has(it)), "new voters are already members");
-                        present.members.learners.retain(|it| !new.contains(it));
-                        present.members.voters = new;
-                        leader = *present.members.voters.first().unwrap();
+                        prop_assert!(new.iter().all(|it| current.members.contains(it)), "new voters are already members");
+                        current.members.learners.retain(|it| !new.contains(it));
+                        current.members.voters = new;
+                        leader = *current.members.voters.first().unwrap();
                     }
                     step @ (Step::Settle | Step::Conclude(_) | Step::CatchUp(_)) => {
                         prop_assert!(false, "{:?}", step);
                     }
                 }
             }
-            prop_assert_eq!(present.members, wanted);
+            prop_assert_eq!(current.members, target);
         }
     }
 
     #[test]
     fn removed_leader_makes_no_further_membership_changes() {
-        let [left, stays] = [1, 2].map(|node| Member::founder(NodeId(node)));
-        let members = Membership::of_voters([stays]);
-        let present =
-            CurrentMembership { members: members.clone(), next: None, is_committed: true };
-        assert_eq!(next_step(&present, &members, left, &[stays]), Step::Done);
-        let again = Membership::of_voters([left, stays]);
-        assert_eq!(next_step(&present, &again, left, &[stays]), Step::Settle);
+        let [removed, remaining] = [1, 2].map(|node| Member::initial(NodeId(node)));
+        let members = Membership::of_voters([remaining]);
+        let current =
+            CurrentMembership { members: members.clone(), joint_voters: None, is_committed: true };
+        assert_eq!(next_step(&current, &members, removed, &[remaining]), Step::Done);
+        let rejoined = Membership::of_voters([removed, remaining]);
+        assert_eq!(next_step(&current, &rejoined, removed, &[remaining]), Step::Settle);
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The maximum delay between attempts while the leader's lease is expired (its group was quiescent, it was just
 /// elected, or its disk stalled).
-const LEASE_RETRY: Duration = Duration::from_millis(20);
+const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The content of a proposal.
 #[derive(Debug, Clone)]
@@ -52,10 +52,10 @@ pub struct Proposal {
 impl Proposal {
     /// Creates a proposal for a command, acknowledged once it is committed and applied.
     pub fn command(command: Vec<u8>) -> Self {
-        Self::by_quorum(Payload::Command(command.into()))
+        Self::with_quorum_acks(Payload::Command(command.into()))
     }
 
-    pub(crate) fn by_quorum(payload: Payload) -> Self {
+    pub(crate) fn with_quorum_acks(payload: Payload) -> Self {
         Self { payload, acks: Acks::Quorum, expected_end: None, merged_bytes_max: 0 }
     }
 }
@@ -83,7 +83,7 @@ pub struct Ordered {
 /// The progress of a proposal, which remains available after the proposer stops waiting.
 #[derive(Default)]
 pub struct ProposalProgress {
-    followers: Option<Arc<dyn FollowerObserver>>,
+    follower_observer: Option<Arc<dyn FollowerObserver>>,
     /// The ticket of the latest attempt.
     ticket: Mutex<Option<Arc<ProposalTracker>>>,
     /// The progress of the merge that the proposal joined, used until the proposal has its own ticket.
@@ -91,9 +91,9 @@ pub struct ProposalProgress {
 }
 
 impl ProposalProgress {
-    /// Creates the progress for a future proposal. The observer `followers` is notified as followers store it.
-    pub fn new(followers: Option<Arc<dyn FollowerObserver>>) -> Self {
-        Self { followers, ..Self::default() }
+    /// Creates the progress for a future proposal. The observer `follower_observer` is notified as followers store it.
+    pub fn new(follower_observer: Option<Arc<dyn FollowerObserver>>) -> Self {
+        Self { follower_observer, ..Self::default() }
     }
 
     /// Returns the times at which the proposal reached each stage.
@@ -107,15 +107,15 @@ impl ProposalProgress {
     }
 
     pub(super) fn has_follower_observer(&self) -> bool {
-        self.followers.is_some()
+        self.follower_observer.is_some()
     }
 
-    pub(crate) fn follow(&self, merge: &Arc<Self>) {
+    pub(crate) fn link_merge(&self, merge: &Arc<Self>) {
         self.merge.get_or_init(|| Arc::clone(merge));
     }
 
-    fn begin(&self, ticket: ProposalTracker) -> Arc<ProposalTracker> {
-        let ticket = Arc::new(ticket.with_followers(self.followers.clone()));
+    fn start_attempt(&self, ticket: ProposalTracker) -> Arc<ProposalTracker> {
+        let ticket = Arc::new(ticket.with_follower_observer(self.follower_observer.clone()));
         *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
         ticket
     }
@@ -125,16 +125,16 @@ impl ProposalProgress {
 struct ProposalRejection(NotAppended);
 
 impl From<ProposalRejection> for Outcome {
-    fn from(ProposalRejection(why): ProposalRejection) -> Self {
-        Self::NotAppended(why)
+    fn from(ProposalRejection(reason): ProposalRejection) -> Self {
+        Self::NotAppended(reason)
     }
 }
 
 /// The result of one attempt to submit a proposal to openraft.
 enum SubmitOutcome {
-    For(Outcome),
+    Done(Outcome),
     /// The lease had expired. The proposal's resources are returned for another attempt.
-    LeaseStale(ProposalResources),
+    LeaseExpired(ProposalResources),
 }
 
 type ProposalCompletion = (ClientWriteResult<Types>, ProposalResources);
@@ -152,15 +152,16 @@ pub(crate) async fn propose_alone(
     let write = PreparedProposal { kind, payload, acks, progress };
     let admitted = match admit(group, &write, expected_end, deadline).await {
         Ok(admitted) => admitted,
-        Err(refused) => return refused.into(),
+        Err(rejection) => return rejection.into(),
     };
-    let AdmittedProposal { term, bytes, turn } = admitted;
+    let AdmittedProposal { term, bytes_permit, append_lock } = admitted;
     let observer = match ordered {
         Some(ordered) if ordered.term != term => return not_leader(None).into(),
         Some(ordered) => Some(ordered.observer),
         None => None,
     };
-    append(group, write, term, ProposalResources { bytes, turn, observer }, deadline).await
+    append(group, write, term, ProposalResources { bytes_permit, append_lock, observer }, deadline)
+        .await
 }
 
 /// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
@@ -174,16 +175,23 @@ pub(crate) async fn propose_once(
 ) -> Outcome {
     let (kind, payload) = Payload::Batch(batch).into_entry();
     let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
-    let AdmittedProposal { term, bytes, turn } = match admit(group, &write, None, admit_by).await {
-        Ok(admitted) => admitted,
-        Err(refused) => return refused.into(),
-    };
-    group.liveness.quiescence.end();
-    match attempt(group, &write, term, ProposalResources { bytes, turn, observer: None }, deadline)
-        .await
+    let AdmittedProposal { term, bytes_permit, append_lock } =
+        match admit(group, &write, None, admit_by).await {
+            Ok(admitted) => admitted,
+            Err(rejection) => return rejection.into(),
+        };
+    group.liveness.quiescence.mark_active();
+    match attempt(
+        group,
+        &write,
+        term,
+        ProposalResources { bytes_permit, append_lock, observer: None },
+        deadline,
+    )
+    .await
     {
-        SubmitOutcome::For(outcome) => outcome,
-        SubmitOutcome::LeaseStale(_) => not_leader(None).into(),
+        SubmitOutcome::Done(outcome) => outcome,
+        SubmitOutcome::LeaseExpired(_) => not_leader(None).into(),
     }
 }
 
@@ -198,8 +206,8 @@ struct PreparedProposal<'a> {
 /// The term and resources of a proposal that has passed admission.
 struct AdmittedProposal {
     term: Term,
-    bytes: OwnedSemaphorePermit,
-    turn: Option<AppendLockGuard>,
+    bytes_permit: OwnedSemaphorePermit,
+    append_lock: Option<AppendLockGuard>,
 }
 
 /// Performs all checks and reservations that precede submission to the core. Any failure here is definite.
@@ -209,20 +217,24 @@ async fn admit(
     expected_end: Option<Offset>,
     deadline: Instant,
 ) -> Result<AdmittedProposal, ProposalRejection> {
-    leading(group, deadline).await?;
-    let bytes = group.room.take(write.payload.len(), deadline).await.map_err(ProposalRejection)?;
-    let turn = match (write.kind, expected_end) {
-        (_, Some(_)) => Some(AppendLockGuard::Alone(alone(group, deadline).await?)),
-        (EntryKind::Data, None) => Some(shared(group, deadline).await?),
+    wait_until_leading(group, deadline).await?;
+    let bytes_permit = group
+        .proposal_budget
+        .take(write.payload.len(), deadline)
+        .await
+        .map_err(ProposalRejection)?;
+    let append_lock = match (write.kind, expected_end) {
+        (_, Some(_)) => Some(AppendLockGuard::Exclusive(lock_exclusive(group, deadline).await?)),
+        (EntryKind::Data, None) => Some(lock_shared(group, deadline).await?),
         (_, None) => None,
     };
     // Read the term before checking the log end offset. If another leader appends after the check, the term changes and
     // the core rejects the proposal.
-    let term = leading(group, deadline).await?;
+    let term = wait_until_leading(group, deadline).await?;
     if let Some(expected) = expected_end {
-        ends_at(group, expected)?;
+        check_log_end(group, expected)?;
     }
-    Ok(AdmittedProposal { term, bytes, turn })
+    Ok(AdmittedProposal { term, bytes_permit, append_lock })
 }
 
 /// Returns the term in which this replica is leader. Waits while it is elected but not ready to serve.
@@ -230,12 +242,15 @@ pub(crate) async fn leading_term(
     group: &Arc<Inner>,
     deadline: Instant,
 ) -> Result<Term, NotAppended> {
-    leading(group, deadline).await.map_err(|ProposalRejection(why)| why)
+    wait_until_leading(group, deadline).await.map_err(|ProposalRejection(reason)| reason)
 }
 
-async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, ProposalRejection> {
-    if let GroupHealth::Broken(why) = group.health() {
-        return Err(ProposalRejection(NotAppended::Broken(why)));
+async fn wait_until_leading(
+    group: &Arc<Inner>,
+    deadline: Instant,
+) -> Result<Term, ProposalRejection> {
+    if let GroupHealth::Broken(reason) = group.health() {
+        return Err(ProposalRejection(NotAppended::Broken(reason)));
     }
     if group.closing.is_cancelled() {
         return Err(ProposalRejection(NotAppended::ShuttingDown));
@@ -261,74 +276,74 @@ fn not_leader(leader: Option<NodeId>) -> ProposalRejection {
     ProposalRejection(NotAppended::NotLeader { leader })
 }
 
-async fn shared(
+async fn lock_shared(
     group: &Arc<Inner>,
     deadline: Instant,
 ) -> Result<AppendLockGuard, ProposalRejection> {
-    match timeout_at(deadline, Arc::clone(&group.turns).read_owned()).await {
-        Ok(turn) => Ok(AppendLockGuard::Shared(turn)),
+    match timeout_at(deadline, Arc::clone(&group.append_lock).read_owned()).await {
+        Ok(guard) => Ok(AppendLockGuard::Shared(guard)),
         Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
     }
 }
 
 /// Acquires the append lock exclusively, so that no data is in flight and the log end offset is stable.
-async fn alone(
+async fn lock_exclusive(
     group: &Arc<Inner>,
     deadline: Instant,
 ) -> Result<OwnedRwLockWriteGuard<()>, ProposalRejection> {
-    match timeout_at(deadline, Arc::clone(&group.turns).write_owned()).await {
-        Ok(turn) => Ok(turn),
+    match timeout_at(deadline, Arc::clone(&group.append_lock).write_owned()).await {
+        Ok(guard) => Ok(guard),
         Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
     }
 }
 
-/// Proposes `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or returns
+/// Proposes `batches` contiguously, starting at exactly the offset `base_offset`. Returns once all are committed, or returns
 /// the outcome of the first batch that was not. Batches before that one may have been appended.
 pub(crate) async fn propose_sequence(
     group: &Arc<Inner>,
     batches: Vec<RecordBatch>,
-    begin: Offset,
+    base_offset: Offset,
     deadline: Instant,
 ) -> Outcome {
     let admitted = async {
-        leading(group, deadline).await?;
-        let turn = alone(group, deadline).await?;
-        let term = leading(group, deadline).await?;
+        wait_until_leading(group, deadline).await?;
+        let guard = lock_exclusive(group, deadline).await?;
+        let term = wait_until_leading(group, deadline).await?;
         if !planted!(CopyUnchecked) {
-            ends_at(group, begin)?;
+            check_log_end(group, base_offset)?;
         }
-        Ok((Arc::new(turn), term))
+        Ok((Arc::new(guard), term))
     };
-    let (turn, term) = match admitted.await {
+    let (guard, term) = match admitted.await {
         Ok(admitted) => admitted,
-        Err(ProposalRejection(why)) => return Outcome::NotAppended(why),
+        Err(ProposalRejection(reason)) => return Outcome::NotAppended(reason),
     };
-    let mut ends = SequenceOutcomes::default();
-    let mut running = FuturesUnordered::new();
+    let mut outcomes = SequenceOutcomes::default();
+    let mut in_flight = FuturesUnordered::new();
     for batch in batches {
-        let (observer, placed) = AppendNotifier::new();
-        running.push(append_next(group, batch, term, Arc::clone(&turn), observer, deadline));
+        let (observer, appended) = AppendNotifier::new();
+        in_flight.push(append_next(group, batch, term, Arc::clone(&guard), observer, deadline));
         // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
         // release their budget.
-        tokio::pin!(placed);
-        let is_placed = loop {
+        tokio::pin!(appended);
+        let is_appended = loop {
             tokio::select! {
                 biased;
-                place = &mut placed => break place.is_ok(),
-                Some(outcome) = running.next() => ends.note(outcome),
+                result = &mut appended => break result.is_ok(),
+                Some(outcome) = in_flight.next() => outcomes.record(outcome),
             }
-            if ends.failed.is_some() {
+            if outcomes.failed.is_some() {
                 break false;
             }
         };
-        if !is_placed {
+        if !is_appended {
             break;
         }
     }
-    while let Some(outcome) = running.next().await {
-        ends.note(outcome);
+    while let Some(outcome) = in_flight.next().await {
+        outcomes.record(outcome);
     }
-    ends.failed.or(ends.last.map(Outcome::Appended)).expect("a sequence has a batch")
+    outcomes.failed.or(outcomes.last.map(Outcome::Appended)).expect("a sequence has a batch")
 }
 
 /// Proposes the next batch of a sequence.
@@ -336,20 +351,24 @@ async fn append_next(
     group: &Arc<Inner>,
     batch: RecordBatch,
     term: Term,
-    turn: Arc<OwnedRwLockWriteGuard<()>>,
+    guard: Arc<OwnedRwLockWriteGuard<()>>,
     observer: AppendNotifier,
     deadline: Instant,
 ) -> Outcome {
     let progress = &ProposalProgress::default();
     let (kind, payload) = (EntryKind::Data, batch.into_bytes());
     let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
-    let bytes = match group.room.take(write.payload.len(), deadline).await {
-        Ok(bytes) => bytes,
+    let bytes_permit = match group.proposal_budget.take(write.payload.len(), deadline).await {
+        Ok(bytes_permit) => bytes_permit,
         Err(why) => return why.into_outcome(),
     };
     let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
-    let held = ProposalResources { bytes, turn: Some(AppendLockGuard::Together(turn)), observer };
-    append(group, write, term, held, deadline).await
+    let resources = ProposalResources {
+        bytes_permit,
+        append_lock: Some(AppendLockGuard::Sequence(guard)),
+        observer,
+    };
+    append(group, write, term, resources, deadline).await
 }
 
 /// The combined outcomes of the batches of a sequence.
@@ -362,12 +381,12 @@ struct SequenceOutcomes {
 }
 
 impl SequenceOutcomes {
-    fn note(&mut self, outcome: Outcome) {
+    fn record(&mut self, outcome: Outcome) {
         match outcome {
-            Outcome::Appended(at) => {
-                let is_later = |last: &Appended| last.position.index < at.position.index;
+            Outcome::Appended(appended) => {
+                let is_later = |last: &Appended| last.position.index < appended.position.index;
                 if self.last.as_ref().is_none_or(is_later) {
-                    self.last = Some(at);
+                    self.last = Some(appended);
                 }
             }
             Outcome::NotAppended(_) | Outcome::Unknown(_) => {
@@ -382,8 +401,8 @@ struct AppendNotifier(Mutex<Option<oneshot::Sender<()>>>);
 
 impl AppendNotifier {
     fn new() -> (Self, oneshot::Receiver<()>) {
-        let (tell, heard) = oneshot::channel();
-        (Self(Mutex::new(Some(tell))), heard)
+        let (sender, receiver) = oneshot::channel();
+        (Self(Mutex::new(Some(sender))), receiver)
     }
 }
 
@@ -391,13 +410,13 @@ impl ProposalObserver for AppendNotifier {
     fn submitted(&self) {}
 
     fn placed(&self, _base_offset: Offset) {
-        let tell = self.0.lock().expect("nothing panics under this lock").take();
+        let sender = self.0.lock().expect("nothing panics under this lock").take();
         // The proposer may have given up.
-        tell.and_then(|tell| tell.send(()).ok());
+        sender.and_then(|sender| sender.send(()).ok());
     }
 }
 
-fn ends_at(group: &Inner, expected: Offset) -> Result<(), ProposalRejection> {
+fn check_log_end(group: &Inner, expected: Offset) -> Result<(), ProposalRejection> {
     let end = group.log.state().next_offset;
     if end == expected { Ok(()) } else { Err(ProposalRejection(NotAppended::Conflict { end })) }
 }
@@ -407,18 +426,18 @@ async fn append(
     group: &Arc<Inner>,
     write: PreparedProposal<'_>,
     term: Term,
-    mut held: ProposalResources,
+    mut resources: ProposalResources,
     deadline: Instant,
 ) -> Outcome {
-    group.liveness.quiescence.end();
+    group.liveness.quiescence.mark_active();
     loop {
-        match attempt(group, &write, term, held, deadline).await {
-            SubmitOutcome::For(outcome) => return outcome,
-            SubmitOutcome::LeaseStale(back) => held = back,
+        match attempt(group, &write, term, resources, deadline).await {
+            SubmitOutcome::Done(outcome) => return outcome,
+            SubmitOutcome::LeaseExpired(returned) => resources = returned,
         }
         // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
         group.liveness.send_heartbeat();
-        group.gets_lease(deadline.min(Instant::now() + LEASE_RETRY)).await;
+        group.wait_for_lease(deadline.min(Instant::now() + LEASE_RETRY_INTERVAL)).await;
         if Instant::now() >= deadline {
             return not_leader(None).into();
         }
@@ -429,40 +448,40 @@ async fn attempt(
     group: &Arc<Inner>,
     write: &PreparedProposal<'_>,
     term: Term,
-    held: ProposalResources,
+    resources: ProposalResources,
     deadline: Instant,
 ) -> SubmitOutcome {
-    let alone = planted!(AckOnLeaderAlone) && write.kind == EntryKind::Data;
-    let acks = if alone { Acks::Leader } else { write.acks };
-    let (ticket, heard) = match acks {
+    let skips_quorum = planted!(AckOnLeaderAlone) && write.kind == EntryKind::Data;
+    let acks = if skips_quorum { Acks::Leader } else { write.acks };
+    let (ticket, ack) = match acks {
         Acks::Quorum => (ProposalTracker::new(), None),
-        Acks::Leader => with_some(ProposalTracker::early(EarlyAckStage::Flushed)),
-        Acks::None => with_some(ProposalTracker::early(EarlyAckStage::Appended)),
+        Acks::Leader => with_some(ProposalTracker::with_early_ack(EarlyAckStage::Flushed)),
+        Acks::None => with_some(ProposalTracker::with_early_ack(EarlyAckStage::Appended)),
     };
-    let ticket = write.progress.begin(ticket.with_witness(held.observer.clone()));
-    let (completion, ended) = Completion::new(held);
+    let ticket = write.progress.start_attempt(ticket.with_observer(resources.observer.clone()));
+    let (completion, completed) = Completion::new(resources);
     let data = ProposedData {
         kind: write.kind,
         payload: write.payload.clone(),
         placed: None,
         ticket: Some(Arc::clone(&ticket)),
     };
-    let writing = group.raft.call(|raft| async move {
+    let submit = group.raft.call(|raft| async move {
         raft.write(data).with_leader(term.get()).responder(completion).await
     });
-    match timeout_at(deadline, writing).await {
+    match timeout_at(deadline, submit).await {
         Ok(Ok(())) => {}
-        Ok(Err(_fatal)) => return SubmitOutcome::For(group.stopped().into_outcome()),
+        Ok(Err(_fatal)) => return SubmitOutcome::Done(group.stop_reason().into_outcome()),
         // The core's queue stayed full, so the core never saw the proposal.
-        Err(_elapsed) => return SubmitOutcome::For(Outcome::NotAppended(NotAppended::Busy)),
+        Err(_elapsed) => return SubmitOutcome::Done(Outcome::NotAppended(NotAppended::Busy)),
     }
     let deadline_passed = sleep_until(deadline);
     tokio::select! {
         biased;
-        ended = ended => ending(group, ended, &ticket),
-        place = early(heard) => SubmitOutcome::For(Outcome::Appended(appended(place, Vec::new()))),
-        () = deadline_passed => SubmitOutcome::For(match ticket.placed() {
-            Some(place) if planted!(AckTruncated) => Outcome::Appended(appended(place, Vec::new())),
+        completed = completed => resolve_outcome(group, completed, &ticket),
+        assigned = wait_for_early_ack(ack) => SubmitOutcome::Done(Outcome::Appended(appended(assigned, Vec::new()))),
+        () = deadline_passed => SubmitOutcome::Done(match ticket.assigned_position() {
+            Some(assigned) if planted!(AckTruncated) => Outcome::Appended(appended(assigned, Vec::new())),
             _ => Outcome::Unknown("the deadline passed".into()),
         }),
     }
@@ -474,57 +493,64 @@ fn with_some<A, B>((first, second): (A, B)) -> (A, Option<B>) {
 
 /// Waits for the early acknowledgement. Never completes if none was requested or the ticket was dropped; `ended` then
 /// provides the outcome.
-async fn early(heard: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
-    match heard {
-        Some(heard) => match heard.await {
-            Ok(place) => place,
-            Err(_gone) => std::future::pending().await,
+async fn wait_for_early_ack(ack: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
+    match ack {
+        Some(ack) => match ack.await {
+            Ok(assigned) => assigned,
+            Err(_dropped) => std::future::pending().await,
         },
         None => std::future::pending().await,
     }
 }
 
-fn appended(place: AssignedPosition, answer: Vec<u8>) -> Appended {
-    Appended { position: place.position, base_offset: place.base_offset, answer }
+fn appended(assigned: AssignedPosition, response: Vec<u8>) -> Appended {
+    Appended { position: assigned.position, base_offset: assigned.base_offset, answer: response }
 }
 
 /// Combines openraft's result with the ticket to determine the outcome.
-fn ending(
+fn resolve_outcome(
     group: &Arc<Inner>,
-    ended: Result<ProposalCompletion, oneshot::error::RecvError>,
+    completed: Result<ProposalCompletion, oneshot::error::RecvError>,
     ticket: &ProposalTracker,
 ) -> SubmitOutcome {
-    let outcome = match ended {
-        Ok((Ok(written), _)) => {
-            let position = crate::adapter::config::position(&written.log_id);
-            let ApplyResult { base_offset, reply, committed } = written.data;
-            ticket.commit(committed, group.replica.followers.first_with(position));
+    let outcome = match completed {
+        Ok((Ok(response), _)) => {
+            let position = crate::adapter::config::position(&response.log_id);
+            let ApplyResult { base_offset, reply, committed } = response.data;
+            ticket.mark_committed(committed, group.replica.followers.first_to_store(position));
             Outcome::Appended(appended(AssignedPosition { position, base_offset }, reply))
         }
         // openraft returns this only for a proposal without an index. If it ever did so for one submitted to the log,
         // neither reporting "not appended" nor retrying would be correct.
-        Ok((Err(ClientWriteError::ForwardToLeader(forward)), held)) if !ticket.submitted() => {
-            return refused(&forward, held);
+        Ok((Err(ClientWriteError::ForwardToLeader(forward)), resources))
+            if !ticket.is_submitted() =>
+        {
+            return handle_rejection(&forward, resources);
         }
-        Ok((Err(error), _)) => match ticket.placed() {
-            Some(place) if planted!(AckTruncated) => Outcome::Appended(appended(place, Vec::new())),
+        Ok((Err(error), _)) => match ticket.assigned_position() {
+            Some(assigned) if planted!(AckTruncated) => {
+                Outcome::Appended(appended(assigned, Vec::new()))
+            }
             _ => Outcome::Unknown(error.to_string()),
         },
-        Err(_dropped) if ticket.submitted() => {
+        Err(_dropped) if ticket.is_submitted() => {
             Outcome::Unknown("the group stopped before the entry was committed".into())
         }
-        Err(_dropped) => group.stopped().into_outcome(),
+        Err(_dropped) => group.stop_reason().into_outcome(),
     };
-    SubmitOutcome::For(outcome)
+    SubmitOutcome::Done(outcome)
 }
 
 /// Handles a proposal that openraft rejected before assigning it an index.
-fn refused(forward: &ForwardToLeader<Types>, held: ProposalResources) -> SubmitOutcome {
+fn handle_rejection(
+    forward: &ForwardToLeader<Types>,
+    resources: ProposalResources,
+) -> SubmitOutcome {
     match forward.reason {
-        ForwardReason::LeaseExpired => SubmitOutcome::LeaseStale(held),
-        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
-            SubmitOutcome::For(not_leader(forward.leader_id.map(|id| Member::of(id).node)).into())
-        }
+        ForwardReason::LeaseExpired => SubmitOutcome::LeaseExpired(resources),
+        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => SubmitOutcome::Done(
+            not_leader(forward.leader_id.map(|id| Member::from_raft_id(id).node)).into(),
+        ),
     }
 }
 

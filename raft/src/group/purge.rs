@@ -37,8 +37,9 @@ mod tests {
     use storage::{Position, Term};
 
     /// Builds sealed segment boundaries from (index, next offset) pairs.
-    fn ends(of: &[(u64, u64)]) -> Vec<SealedEnd> {
-        of.iter()
+    fn ends(pairs: &[(u64, u64)]) -> Vec<SealedEnd> {
+        pairs
+            .iter()
             .map(|(index, next)| SealedEnd {
                 appended_ms: None,
                 marker: Marker {
@@ -51,8 +52,8 @@ mod tests {
             .collect()
     }
 
-    fn checkpoints(of: &[u64]) -> BTreeSet<Index> {
-        of.iter().copied().map(Index::new).collect()
+    fn checkpoints(indices: &[u64]) -> BTreeSet<Index> {
+        indices.iter().copied().map(Index::new).collect()
     }
 
     fn watermark(log_start: u64, high: u64) -> Watermark {

@@ -38,16 +38,16 @@ pub(crate) struct Inner {
     pub(crate) raft: RaftHandle,
     pub(crate) replica: Arc<Replica>,
     pub(crate) role: watch::Sender<Role>,
-    pub(crate) broken: Mutex<Option<String>>,
+    pub(crate) failure: Mutex<Option<String>>,
     /// The budget of in-flight proposal bytes, shared by all groups.
-    pub(crate) room: ProposalBudget,
+    pub(crate) proposal_budget: ProposalBudget,
     /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
-    pub(crate) turns: Arc<RwLock<()>>,
+    pub(crate) append_lock: Arc<RwLock<()>>,
     pub(crate) liveness: Arc<ReplicaLiveness>,
     pub(crate) loss: LostEntries,
-    pub(crate) tally: Arc<RaftCounters>,
-    pub(crate) announcer: Arc<LeadershipChangeLogger>,
-    pub(crate) paces: Arc<CatchUpRateLimiters>,
+    pub(crate) counters: Arc<RaftCounters>,
+    pub(crate) leadership_logger: Arc<LeadershipChangeLogger>,
+    pub(crate) rate_limiters: Arc<CatchUpRateLimiters>,
     /// The node's task tracker; the node waits for these tasks when it shuts down.
     pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,
@@ -55,22 +55,22 @@ pub(crate) struct Inner {
 
 impl Inner {
     pub(crate) fn health(&self) -> GroupHealth {
-        match self.broken.lock().expect("nothing panics under this lock").clone() {
-            Some(why) => GroupHealth::Broken(why),
+        match self.failure.lock().expect("nothing panics under this lock").clone() {
+            Some(reason) => GroupHealth::Broken(reason),
             None => GroupHealth::Running,
         }
     }
 
     /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer leader may still exist.
     pub(crate) fn has_lease(&self) -> bool {
-        self.liveness.is_followed_within(self.timing.lease())
+        self.liveness.is_quorum_acked_within(self.timing.lease())
     }
 
-    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `until`.
-    pub(crate) async fn gets_lease(&self, until: Instant) -> bool {
+    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `deadline`.
+    pub(crate) async fn wait_for_lease(&self, deadline: Instant) -> bool {
         let mut metrics = self.raft.metrics();
         while !self.has_lease() {
-            if !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
+            if !matches!(timeout_at(deadline, metrics.changed()).await, Ok(Ok(()))) {
                 return self.has_lease();
             }
         }
@@ -78,17 +78,17 @@ impl Inner {
     }
 
     /// Records why the group stopped. Only the first reason is kept.
-    pub(crate) fn stop(&self, why: &str) {
-        self.broken
+    pub(crate) fn stop(&self, reason: &str) {
+        self.failure
             .lock()
             .expect("nothing panics under this lock")
-            .get_or_insert_with(|| why.to_owned());
+            .get_or_insert_with(|| reason.to_owned());
     }
 
     /// Returns the reason why the core no longer accepts proposals.
-    pub(crate) fn stopped(&self) -> NotAppended {
+    pub(crate) fn stop_reason(&self) -> NotAppended {
         match self.health() {
-            GroupHealth::Broken(why) => NotAppended::Broken(why),
+            GroupHealth::Broken(reason) => NotAppended::Broken(reason),
             GroupHealth::Running if self.closing.is_cancelled() => NotAppended::ShuttingDown,
             GroupHealth::Running => NotAppended::Broken("its Raft core has stopped".into()),
         }

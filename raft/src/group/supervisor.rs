@@ -4,7 +4,7 @@
 use super::purge::purge_point;
 use super::state::Inner;
 use crate::adapter::config::Types;
-use crate::role::Event;
+use crate::role::RoleEvent;
 use crate::{Member, NodeId, Role};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -16,50 +16,50 @@ use storage::Term;
 use tokio::time::{Instant, sleep_until};
 
 /// How long the other voters of a new group wait for the preferred leader before they campaign.
-pub(crate) const START_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const PREFERRED_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial delay before the preferred leader of a new group retries its election, since other voters may open the
 /// group slightly later. It doubles with each retry.
-const STAND_AGAIN_AFTER: Duration = Duration::from_millis(25);
+const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(25);
 /// The delay between purge attempts. A leader postpones a purge while it is still replicating the affected entries.
-const PURGE_RETRY: Duration = Duration::from_millis(500);
+const PURGE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A placeholder delay for timers that are disabled.
-const FAR: Duration = Duration::from_hours(24);
+const FAR_FUTURE: Duration = Duration::from_hours(24);
 
 /// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group already has its initial
 /// membership.
 pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bool) {
     let mut metrics = group.raft.server_metrics();
     let mut watermarks = group.replica.watermark.subscribe();
-    let mut start_at = start(&group, &voters, is_new).await;
+    let mut bootstrap_at = bootstrap_or_defer(&group, &voters, is_new).await;
     let mut purge_at = None;
     let mut first_election =
         (is_new && voters.first() == Some(&group.node)).then(FirstElection::new);
     loop {
-        let event = observed(&metrics.borrow_watched());
-        step(&group, event);
+        let event = role_event(&metrics.borrow_watched());
+        apply_event(&group, event);
         let watermark = *watermarks.borrow_and_update();
-        step(&group, Event::Applied { term: watermark.term });
-        group.loss.look(&group.log, &group.name, watermark.applied);
+        apply_event(&group, RoleEvent::Applied { term: watermark.term });
+        group.loss.check(&group.log, &group.name, watermark.applied);
         let role = *group.role.borrow();
-        let taking = matches!(role, Role::Taking { .. });
+        let is_taking_over = matches!(role, Role::Taking { .. });
         first_election.take_if(|election| election.is_over(role));
-        let far = Instant::now() + FAR;
+        let far_future = Instant::now() + FAR_FUTURE;
         tokio::select! {
             () = group.closing.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() { break },
-            changed = watermarks.changed(), if taking || group.loss.is_open() => if changed.is_err() { break },
+            changed = watermarks.changed(), if is_taking_over || group.loss.is_missing() => if changed.is_err() { break },
             () = group.replica.purgeable.notified() => purge_at = purge(&group).await,
-            () = sleep_until(purge_at.unwrap_or(far)), if purge_at.is_some() => {
+            () = sleep_until(purge_at.unwrap_or(far_future)), if purge_at.is_some() => {
                 purge_at = purge(&group).await;
             }
-            () = sleep_until(first_election.as_ref().map_or(far, |it| it.next)), if first_election.is_some() => {
+            () = sleep_until(first_election.as_ref().map_or(far_future, |it| it.next_attempt)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);
-                first_election = first_election.map(FirstElection::again);
+                first_election = first_election.map(FirstElection::backoff);
             }
-            () = sleep_until(start_at.unwrap_or(far)), if start_at.is_some() => {
+            () = sleep_until(bootstrap_at.unwrap_or(far_future)), if bootstrap_at.is_some() => {
                 initialize(&group, &voters).await;
-                start_at = None;
+                bootstrap_at = None;
             }
         }
     }
@@ -73,20 +73,20 @@ pub(crate) async fn supervise(group: Arc<Inner>, voters: Vec<NodeId>, is_new: bo
 /// The first election of a new group, at its preferred leader.
 #[derive(Debug)]
 struct FirstElection {
-    began: Instant,
+    started: Instant,
     /// The time of the next election attempt.
-    next: Instant,
+    next_attempt: Instant,
 }
 
 impl FirstElection {
     fn new() -> Self {
-        let began = Instant::now();
-        Self { began, next: began + STAND_AGAIN_AFTER }
+        let started = Instant::now();
+        Self { started, next_attempt: started + ELECTION_RETRY_DELAY }
     }
 
-    fn again(self) -> Self {
-        let next = Instant::now() + self.began.elapsed();
-        Self { next, ..self }
+    fn backoff(self) -> Self {
+        let next_attempt = Instant::now() + self.started.elapsed();
+        Self { next_attempt, ..self }
     }
 
     /// Returns whether a leader was elected or the regular election timer has taken over.
@@ -96,70 +96,79 @@ impl FirstElection {
             Role::Electing { .. } => false,
             Role::Taking { .. } | Role::Leading { .. } => true,
         };
-        has_leader || self.began.elapsed() > START_AFTER
+        has_leader || self.started.elapsed() > PREFERRED_LEADER_TIMEOUT
     }
 }
 
 /// Records and logs why the core stopped. The log's error is preferred, because it is more specific than the core's.
 fn mark_broken(group: &Inner) {
-    let core = || match &group.raft.metrics().borrow_watched().running_state {
+    let core_error = || match &group.raft.metrics().borrow_watched().running_state {
         Err(fatal) => fatal.to_string(),
         Ok(()) => "its Raft core panicked".to_owned(),
     };
-    let why = group.log.failure().or_else(|| group.log.damage()).unwrap_or_else(core);
-    group.stop(&why);
+    let reason = group.log.failure().or_else(|| group.log.corruption()).unwrap_or_else(core_error);
+    group.stop(&reason);
     let (id, node, name) = (group.id, group.node, &group.name);
     match group.log.fault() {
         // The node is about to exit and logs the reason once for all groups.
         _ if group.log.store_failed() => {
-            tracing::debug!(group = %id, %node, "{name} stopped: {why}");
+            tracing::debug!(group = %id, %node, "{name} stopped: {reason}");
         }
-        Some(fault) if fault.passes() => {
-            tracing::warn!(group = %id, %node, "{name} stopped and will be reopened automatically: {why}");
+        Some(fault) if fault.is_transient() => {
+            tracing::warn!(group = %id, %node, "{name} stopped and will be reopened automatically: {reason}");
         }
-        Some(_) | None => tracing::error!(group = %id, %node, "{name} stopped: {why}"),
+        Some(_) | None => tracing::error!(group = %id, %node, "{name} stopped: {reason}"),
     }
 }
 
 /// Converts openraft's server state to a role event.
-fn observed(metrics: &RaftServerMetrics<Types>) -> Event {
+fn role_event(metrics: &RaftServerMetrics<Types>) -> RoleEvent {
     let term = Term::new(metrics.vote.leader_id().term);
     match metrics.state {
-        ServerState::Leader => Event::Wins { term },
-        ServerState::Candidate => Event::Stands { term },
+        ServerState::Leader => RoleEvent::WonElection { term },
+        ServerState::Candidate => RoleEvent::StartedElection { term },
         ServerState::Follower | ServerState::Learner | ServerState::Shutdown => {
-            Event::Follows { term, leader: metrics.current_leader.map(|id| Member::of(id).node) }
+            RoleEvent::BecameFollower {
+                term,
+                leader: metrics.current_leader.map(|id| Member::from_raft_id(id).node),
+            }
         }
     }
 }
 
-fn step(group: &Inner, event: Event) {
-    let mut before = *group.role.borrow();
+fn apply_event(group: &Inner, event: RoleEvent) {
+    let mut previous = *group.role.borrow();
     let changed = group.role.send_if_modified(|role| {
-        before = *role;
-        *role = role.on(event);
-        *role != before
+        previous = *role;
+        *role = role.transition(event);
+        *role != previous
     });
     if !changed {
         return;
     }
-    let now = *group.role.borrow();
+    let current = *group.role.borrow();
     // Any claims referred to the previous leader.
-    group.liveness.quiescence.end();
+    group.liveness.quiescence.mark_active();
     group.liveness.heartbeat.retract();
-    if now.is_campaign() && !(before.is_campaign() && before.term() == now.term()) {
-        let asked = group.liveness.heartbeat.was_asked_to_lead(now.term());
-        let count = if asked { &group.tally.transfers } else { &group.tally.elections };
-        count.add_one();
+    if current.is_campaigning() && !(previous.is_campaigning() && previous.term() == current.term())
+    {
+        let is_transfer = group.liveness.heartbeat.is_transfer_election(current.term());
+        let counter =
+            if is_transfer { &group.counters.transfers } else { &group.counters.elections };
+        counter.increment();
     }
-    if let Role::Leading { term } = now {
-        group.announcer.leads(&group.name, term);
+    if let Role::Leading { term } = current {
+        group.leadership_logger.record_elected(&group.name, term);
     }
 }
 
 /// Bootstraps a new group immediately if this node is its preferred leader. On other voters, returns the time at which
 /// to do so.
-async fn start(group: &Arc<Inner>, voters: &[NodeId], is_new: bool) -> Option<Instant> {
+async fn bootstrap_or_defer(
+    group: &Arc<Inner>,
+    voters: &[NodeId],
+    is_new: bool,
+) -> Option<Instant> {
     match voters.first() {
         Some(preferred) if *preferred == group.node => {
             if is_new {
@@ -170,23 +179,23 @@ async fn start(group: &Arc<Inner>, voters: &[NodeId], is_new: bool) -> Option<In
             }
             None
         }
-        Some(_) if voters.contains(&group.node) => Some(Instant::now() + START_AFTER),
+        Some(_) if voters.contains(&group.node) => Some(Instant::now() + PREFERRED_LEADER_TIMEOUT),
         Some(_) | None => None,
     }
 }
 
 /// Writes the initial membership, unless the group already has one.
 async fn initialize(group: &Inner, voters: &[NodeId]) {
-    let has_one = {
+    let has_membership = {
         let metrics = group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().voter_ids().next().is_some()
     };
-    if has_one || group.log.state().last.is_some() {
+    if has_membership || group.log.state().last.is_some() {
         return;
     }
     let voters: BTreeSet<u64> =
-        voters.iter().map(|node| Member::founder(*node).raft_id()).collect();
+        voters.iter().map(|node| Member::initial(*node).raft_id()).collect();
     if let Err(error) = group.raft.call(|raft| async move { raft.initialize(voters).await }).await {
         // Another voter initialized the group first, with the same membership.
         tracing::debug!(group = %group.id, %error, "not initialized");
@@ -202,12 +211,12 @@ async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     if purged >= Some(target) {
         return None;
     }
-    group.replica.want_purge(target);
+    group.replica.set_purge_target(target);
     let snapshot = group.raft.metrics().borrow_watched().snapshot.map(|last| last.index);
-    let asked = if snapshot >= Some(target.get()) {
+    let result = if snapshot >= Some(target.get()) {
         group.raft.call(|raft| async move { raft.trigger().purge_log(target.get()).await }).await
     } else {
         group.raft.call(|raft| async move { raft.trigger().snapshot().await }).await
     };
-    asked.ok().map(|()| Instant::now() + PURGE_RETRY)
+    result.ok().map(|()| Instant::now() + PURGE_RETRY_INTERVAL)
 }

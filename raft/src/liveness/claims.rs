@@ -1,8 +1,8 @@
 //! The exchange of quiescence claims: one message per peer and round replaces the heartbeats of all idle groups.
 
 use super::replica::ReplicaLiveness;
-use crate::adapter::codec::{self, Kind};
-use crate::transport::{Answer, Breach, Lane, Transport};
+use crate::adapter::codec::{self, RpcKind};
+use crate::transport::{ConnectionClass, HandlerResult, ProtocolViolation, Transport};
 use crate::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,21 +51,27 @@ impl QuiescenceClaims {
     }
 
     /// Sends each peer its claims, and wakes the groups whose claims it disputes.
-    pub(crate) fn send(&mut self, patience: Duration) {
+    pub(crate) fn send(&mut self, timeout: Duration) {
         for (peer, (claims, groups)) in std::mem::take(&mut self.by_peer) {
-            let (transport, sent) = (self.transport.clone(), Instant::now());
-            let (kind, body) = (Kind::CLAIMS, vec![storage::codec::encode(&claims).into()]);
+            let (transport, sent_at) = (self.transport.clone(), Instant::now());
+            let (kind, body) = (RpcKind::CLAIMS, vec![storage::codec::encode(&claims).into()]);
             self.tasks.spawn(async move {
-                let call =
-                    transport.call(peer, Lane::Control, kind, GroupId::ZERO, body, sent + patience);
+                let call = transport.call(
+                    peer,
+                    ConnectionClass::Control,
+                    kind,
+                    GroupId::ZERO,
+                    body,
+                    sent_at + timeout,
+                );
                 // Do not wake the groups: heartbeats would not reach an unreachable peer either.
-                let Ok(reply) = call.await else { return };
+                let Ok(response) = call.await else { return };
                 // A peer of an earlier version rejects the message, which counts as disputing every claim.
-                let verdicts = codec::decode_reply::<Vec<bool>>(&reply).ok();
+                let verdicts = codec::decode_reply::<Vec<bool>>(&response).ok();
                 let verdicts = verdicts.and_then(|(verdicts, _)| verdicts.ok()).unwrap_or_default();
-                for (at, group) in groups.iter().enumerate() {
-                    if verdicts.get(at) == Some(&true) {
-                        group.quiescence.confirm(peer, sent);
+                for (index, group) in groups.iter().enumerate() {
+                    if verdicts.get(index) == Some(&true) {
+                        group.quiescence.confirm(peer, sent_at);
                     } else {
                         group.wake();
                     }
@@ -77,13 +83,13 @@ impl QuiescenceClaims {
 
 /// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the claimed term and has
 /// applied the claimed entry.
-pub(crate) fn answer(
+pub(crate) fn handle_claims(
     from: NodeId,
     body: &[u8],
     group: impl Fn(GroupId) -> Option<Arc<ReplicaLiveness>>,
-) -> Answer {
-    let claims: Vec<QuiescenceClaim> =
-        storage::codec::decode(body).map_err(|error| Breach(format!("claims: {error}")))?;
+) -> HandlerResult {
+    let claims: Vec<QuiescenceClaim> = storage::codec::decode(body)
+        .map_err(|error| ProtocolViolation(format!("claims: {error}")))?;
     let now = Instant::now();
     let confirms = |claim: &QuiescenceClaim| {
         let agrees = |group: &Arc<ReplicaLiveness>| {

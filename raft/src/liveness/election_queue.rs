@@ -14,56 +14,59 @@ use storage::GroupId;
 use tokio::time::Instant;
 
 /// The maximum number of groups per node whose election timers run at the same time.
-pub(crate) const STANDING_MAX: usize = 128;
+pub(crate) const CAMPAIGNS_MAX: usize = 128;
 
 /// A group that has had no recent contact with a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaderlessGroup {
     pub(crate) group: GroupId,
     /// Whether this node is its preferred leader.
-    pub(crate) is_ours: bool,
+    pub(crate) is_preferred: bool,
 }
 
 /// The queue of leaderless groups waiting to campaign.
 #[derive(Debug)]
 pub(crate) struct ElectionQueue {
     /// The length of a group's time slot.
-    turn: Duration,
+    slot_duration: Duration,
     /// The groups that currently have a slot, with its start time.
-    standing: BTreeMap<GroupId, Instant>,
+    campaigning: BTreeMap<GroupId, Instant>,
     /// The groups whose slot ended without a leader. They queue behind groups that have not had a slot.
-    passed: BTreeSet<GroupId>,
+    timed_out: BTreeSet<GroupId>,
 }
 
 impl ElectionQueue {
-    pub(crate) fn new(turn: Duration) -> Self {
-        Self { turn, standing: BTreeMap::new(), passed: BTreeSet::new() }
+    pub(crate) fn new(slot_duration: Duration) -> Self {
+        Self { slot_duration, campaigning: BTreeMap::new(), timed_out: BTreeSet::new() }
     }
 
-    /// Returns the groups that may campaign now: at most [`STANDING_MAX`] of those in `leaderless`.
+    /// Returns the groups that may campaign now: at most [`CAMPAIGNS_MAX`] of those in `leaderless`.
     pub(crate) fn admit(
         &mut self,
         leaderless: &[LeaderlessGroup],
         now: Instant,
     ) -> BTreeSet<GroupId> {
-        let all: BTreeSet<GroupId> = leaderless.iter().map(|waiting| waiting.group).collect();
-        self.passed.retain(|group| all.contains(group));
-        let (turn, passed) = (self.turn, &mut self.passed);
-        self.standing.retain(|group, since| {
-            let is_over = now.duration_since(*since) >= turn;
-            if is_over && all.contains(group) {
-                passed.insert(*group);
+        let leaderless_ids: BTreeSet<GroupId> =
+            leaderless.iter().map(|waiting| waiting.group).collect();
+        self.timed_out.retain(|group| leaderless_ids.contains(group));
+        let (slot_duration, timed_out) = (self.slot_duration, &mut self.timed_out);
+        self.campaigning.retain(|group, since| {
+            let is_expired = now.duration_since(*since) >= slot_duration;
+            if is_expired && leaderless_ids.contains(group) {
+                timed_out.insert(*group);
             }
-            !is_over && all.contains(group)
+            !is_expired && leaderless_ids.contains(group)
         });
         let mut waiting: Vec<&LeaderlessGroup> =
-            leaderless.iter().filter(|next| !self.standing.contains_key(&next.group)).collect();
-        waiting.sort_by_key(|next| (self.passed.contains(&next.group), !next.is_ours, next.group));
-        for next in waiting.into_iter().take(STANDING_MAX.saturating_sub(self.standing.len())) {
-            self.passed.remove(&next.group);
-            self.standing.insert(next.group, now);
+            leaderless.iter().filter(|next| !self.campaigning.contains_key(&next.group)).collect();
+        waiting.sort_by_key(|next| {
+            (self.timed_out.contains(&next.group), !next.is_preferred, next.group)
+        });
+        for next in waiting.into_iter().take(CAMPAIGNS_MAX.saturating_sub(self.campaigning.len())) {
+            self.timed_out.remove(&next.group);
+            self.campaigning.insert(next.group, now);
         }
-        self.standing.keys().copied().collect()
+        self.campaigning.keys().copied().collect()
     }
 }
 
@@ -71,55 +74,56 @@ impl ElectionQueue {
 mod tests {
     use super::*;
 
-    const TURN: Duration = Duration::from_secs(2);
+    const SLOT: Duration = Duration::from_secs(2);
 
     fn groups(ids: std::ops::Range<u64>) -> Vec<LeaderlessGroup> {
-        ids.map(|id| LeaderlessGroup { group: GroupId::new(id), is_ours: id % 3 == 0 }).collect()
+        ids.map(|id| LeaderlessGroup { group: GroupId::new(id), is_preferred: id % 3 == 0 })
+            .collect()
     }
 
     fn count(admitted: &BTreeSet<GroupId>) -> u64 {
         u64::try_from(admitted.len()).unwrap()
     }
 
-    const MOST: u64 = 128;
+    const LIMIT: u64 = 128;
 
     #[test]
     fn groups_within_the_limit_all_campaign_in_every_round() {
-        let mut queue = ElectionQueue::new(TURN);
-        let (few, now) = (groups(0..MOST), Instant::now());
-        assert_eq!(count(&queue.admit(&few, now)), MOST);
-        assert_eq!(count(&queue.admit(&few, now + TURN)), MOST);
+        let mut queue = ElectionQueue::new(SLOT);
+        let (few, now) = (groups(0..LIMIT), Instant::now());
+        assert_eq!(count(&queue.admit(&few, now)), LIMIT);
+        assert_eq!(count(&queue.admit(&few, now + SLOT)), LIMIT);
     }
 
     #[test]
     fn elections_are_batched_with_preferred_leader_groups_first() {
-        let mut queue = ElectionQueue::new(TURN);
+        let mut queue = ElectionQueue::new(SLOT);
         let now = Instant::now();
         let first = queue.admit(&groups(0..1000), now);
-        assert_eq!(count(&first), MOST);
+        assert_eq!(count(&first), LIMIT);
         assert!(first.iter().all(|group| group.get() % 3 == 0));
     }
 
     #[test]
     fn group_that_elects_a_leader_frees_its_election_slot() {
-        let mut queue = ElectionQueue::new(TURN);
+        let mut queue = ElectionQueue::new(SLOT);
         let (all, now) = (groups(0..1000), Instant::now());
         let first = queue.admit(&all, now);
         let rest: Vec<LeaderlessGroup> =
             all.into_iter().filter(|waiting| !first.contains(&waiting.group)).collect();
         let second = queue.admit(&rest, now);
-        assert_eq!(count(&second), MOST);
+        assert_eq!(count(&second), LIMIT);
         assert!(first.is_disjoint(&second));
     }
 
     #[test]
     fn no_group_is_starved_when_no_election_succeeds() {
-        let mut queue = ElectionQueue::new(TURN);
+        let mut queue = ElectionQueue::new(SLOT);
         let (all, start) = (groups(0..1000), Instant::now());
-        let mut had_turn = BTreeSet::new();
-        for turn in 0..8 {
-            had_turn.append(&mut queue.admit(&all, start + TURN * turn));
+        let mut admitted = BTreeSet::new();
+        for round in 0..8 {
+            admitted.append(&mut queue.admit(&all, start + SLOT * round));
         }
-        assert_eq!(count(&had_turn), 1000);
+        assert_eq!(count(&admitted), 1000);
     }
 }

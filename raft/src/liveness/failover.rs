@@ -7,6 +7,8 @@
 //! | has sent nothing, not even a transport heartbeat, and the group has had no leader contact | after `election_min` or longer: see `election_timeout` |
 //! | is alive, and only its disk or this group hangs | after openraft's timeout, if heartbeats stop |
 //!
+//! The `election_timeout` module decides how much longer than `election_min` a leader may be silent.
+//!
 //! Failure detection is only a hint and never weakens the voting rules. A follower that suspects its leader releases
 //! its own lease on that leader (so that it would grant a vote) and starts a pre-vote. Peers that still have contact
 //! with the leader reject it, as they would any other. A false suspicion costs one message. If a leader hangs and then
@@ -32,17 +34,17 @@ use tokio_util::task::TaskTracker;
 
 /// The delay between the campaigns of two followers: enough for a pre-vote and a vote persisted on both disks. It
 /// doubles each round, because a busy machine may need longer.
-const TURN: Duration = Duration::from_millis(100);
+const SLOT_DURATION: Duration = Duration::from_millis(100);
 /// The delay before the first campaign, so that the other followers have also detected the failure and will grant their
 /// votes.
-const NOTICE: Duration = Duration::from_millis(50);
+const DETECTION_GRACE: Duration = Duration::from_millis(50);
 /// The delay before the first campaign after a leader went silent, which each follower detects with its own timer.
-const SILENCE_NOTICE: Duration = Duration::from_millis(20);
+const SILENCE_GRACE: Duration = Duration::from_millis(20);
 /// The number of times each follower campaigns before falling back to the election timeout.
 const ROUNDS: u32 = 6;
 
 /// Starts a failover for the groups led by any peer whose process exits.
-pub(crate) async fn watch(
+pub(crate) async fn watch_peer_exits(
     mut events: Receiver<PeerEvent>,
     groups: impl Fn() -> Vec<Arc<ReplicaLiveness>>,
     tasks: TaskTracker,
@@ -54,9 +56,11 @@ pub(crate) async fn watch(
             event = events.recv() => event,
         };
         match event {
-            Ok(PeerEvent::Down(gone)) => {
-                for group in groups().into_iter().filter(|group| group.leader() == Some(gone)) {
-                    tasks.spawn(succeed(group, gone, Instant::now() + NOTICE, || false));
+            Ok(PeerEvent::Down(failed)) => {
+                for group in groups().into_iter().filter(|group| group.leader() == Some(failed)) {
+                    tasks.spawn(fail_over(group, failed, Instant::now() + DETECTION_GRACE, || {
+                        false
+                    }));
                 }
             }
             Ok(PeerEvent::Up(_)) | Err(RecvError::Lagged(_)) => {}
@@ -76,46 +80,48 @@ impl LeaderFailureDetector {
         Self { transport, tasks }
     }
 
-    /// Schedules a failover if both the group's leader and its node will have been silent for `silence` by the next
+    /// Schedules a failover if both the group's leader and its node will have been silent for `timeout` by the next
     /// round.
-    pub(crate) fn look(
+    pub(crate) fn check(
         &self,
         group: &Arc<ReplicaLiveness>,
-        silence: Duration,
+        timeout: Duration,
         next_round: Instant,
     ) {
         let Role::Following { leader: Some(leader), .. } = group.role() else { return };
         let heartbeat = &group.heartbeat;
-        let Some(heard) = heartbeat.heard().filter(|heard| *heard + silence <= next_round) else {
+        let Some(group_contact) =
+            heartbeat.last_contact().filter(|group_contact| *group_contact + timeout <= next_round)
+        else {
             return;
         };
-        let Some(alive) = self.transport.last_heard(leader) else { return };
-        let since = heard.max(alive);
-        let due = since + silence;
-        if due <= next_round && heartbeat.doubt(since) {
+        let Some(node_contact) = self.transport.last_contact(leader) else { return };
+        let since = group_contact.max(node_contact);
+        let deadline = since + timeout;
+        if deadline <= next_round && heartbeat.mark_suspected(since) {
             let (group, transport) = (Arc::clone(group), self.transport.clone());
             self.tasks.spawn(async move {
                 let is_back = || {
-                    group.heartbeat.heard() > Some(heard)
-                        || transport.last_heard(leader) > Some(alive)
+                    group.heartbeat.last_contact() > Some(group_contact)
+                        || transport.last_contact(leader) > Some(node_contact)
                 };
                 tokio::select! {
                     () = group.closing.cancelled() => return,
-                    () = sleep_until(due) => {}
+                    () = sleep_until(deadline) => {}
                 }
                 if !is_back() {
                     tracing::debug!(group = %group.id, "the leader, node {leader}, does not respond");
-                    succeed(Arc::clone(&group), leader, due + SILENCE_NOTICE, is_back).await;
+                    fail_over(Arc::clone(&group), leader, deadline + SILENCE_GRACE, is_back).await;
                 }
             });
         }
     }
 }
 
-/// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or `gone` is back.
-async fn succeed(
+/// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or `failed` is back.
+async fn fail_over(
     group: Arc<ReplicaLiveness>,
-    gone: NodeId,
+    failed: NodeId,
     start: Instant,
     is_back: impl Fn() -> bool,
 ) {
@@ -126,23 +132,24 @@ async fn succeed(
             .membership_config
             .membership()
             .voter_ids()
-            .map(|id| Member::of(id).node)
+            .map(|id| Member::from_raft_id(id).node)
             .collect();
         (metrics.vote, voters)
     };
     group.heartbeat.retract();
     // A transfer request that names another replica only releases this replica's lease on the current leader.
-    let released = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
-    let releasing =
-        group.raft.call(|raft| async move { raft.handle_transfer_leader(released).await });
-    if releasing.await.is_err() {
+    let request = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
+    let release = group.raft.call(|raft| async move { raft.handle_transfer_leader(request).await });
+    if release.await.is_err() {
         return;
     }
-    let Some((turn, turns)) = turn(group.id, group.member.node, gone, &voters) else { return };
-    let (mut round, mut pace, mut has_waited) = (start, TURN, false);
+    let Some((slot, slots)) = campaign_slot(group.id, group.member.node, failed, &voters) else {
+        return;
+    };
+    let (mut round_start, mut spacing, mut has_waited) = (start, SLOT_DURATION, false);
     for _ in 0..ROUNDS {
-        let due = round + pace * turn;
-        (round, pace) = (round + pace * turns, pace * 2);
+        let due = round_start + spacing * slot;
+        (round_start, spacing) = (round_start + spacing * slots, spacing * 2);
         tokio::select! {
             () = group.closing.cancelled() => return,
             () = sleep_until(due) => {}
@@ -153,7 +160,7 @@ async fn succeed(
                 has_waited = true;
                 continue;
             }
-            Role::Following { leader: Some(leader), .. } if leader != gone => return,
+            Role::Following { leader: Some(leader), .. } if leader != failed => return,
             Role::Taking { .. } | Role::Leading { .. } => return,
             Role::Following { .. } | Role::Electing { .. } => {}
         }
@@ -164,42 +171,44 @@ async fn succeed(
 }
 
 /// Returns this node's slot and the number of slots, or `None` if it is not a voter.
-fn turn(
+fn campaign_slot(
     group: GroupId,
     node: NodeId,
-    gone: NodeId,
+    failed: NodeId,
     voters: &BTreeSet<NodeId>,
 ) -> Option<(u32, u32)> {
-    let living: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != gone).collect();
-    let place = u64::try_from(living.iter().position(|voter| *voter == node)?).ok()?;
-    let turns = u64::try_from(living.len()).ok()?;
-    let turn = (place + group.get()) % turns;
-    Some((u32::try_from(turn).ok()?, u32::try_from(turns).ok()?))
+    let survivors: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != failed).collect();
+    let position = u64::try_from(survivors.iter().position(|voter| *voter == node)?).ok()?;
+    let slots = u64::try_from(survivors.len()).ok()?;
+    let slot = (position + group.get()) % slots;
+    Some((u32::try_from(slot).ok()?, u32::try_from(slots).ok()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn turns(group: u64, gone: u64) -> Vec<Option<(u32, u32)>> {
+    fn slots(group: u64, failed: u64) -> Vec<Option<(u32, u32)>> {
         let voters = [1, 2, 3].map(NodeId).into();
         let nodes = [1, 2, 3].map(NodeId).into_iter();
-        nodes.map(|node| turn(GroupId::new(group), node, NodeId(gone), &voters)).collect()
+        nodes
+            .map(|node| campaign_slot(GroupId::new(group), node, NodeId(failed), &voters))
+            .collect()
     }
 
     #[test]
     fn each_surviving_voter_gets_a_distinct_failover_rank() {
-        assert_eq!(turns(0, 3), [Some((0, 2)), Some((1, 2)), None]);
+        assert_eq!(slots(0, 3), [Some((0, 2)), Some((1, 2)), None]);
     }
 
     #[test]
     fn failover_order_rotates_between_groups() {
-        assert_eq!(turns(1, 3), [Some((1, 2)), Some((0, 2)), None]);
+        assert_eq!(slots(1, 3), [Some((1, 2)), Some((0, 2)), None]);
     }
 
     #[test]
     fn non_voter_has_no_failover_rank() {
         let voters = [1, 2].map(NodeId).into();
-        assert_eq!(turn(GroupId::ZERO, NodeId(3), NodeId(1), &voters), None);
+        assert_eq!(campaign_slot(GroupId::ZERO, NodeId(3), NodeId(1), &voters), None);
     }
 }

@@ -18,131 +18,134 @@ pub(crate) struct Heartbeat(Mutex<ElectionTimerState>);
 #[derive(Debug, Default)]
 struct ElectionTimerState {
     /// The time of the last contact with the leader.
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
     /// The time until which this replica of a new group defers to the preferred leader.
-    waits_until: Option<Instant>,
+    deferred_until: Option<Instant>,
     /// When this replica last confirmed a quiescence claim. Cleared by a Raft message from the leader, or when the
     /// replica abandons that leader.
-    confirmed: Option<Instant>,
-    /// Two samples of the applied index: `settled` is the older one, `settling` the more recent.
+    confirmed_at: Option<Instant>,
+    /// Two samples of the applied index: `settled` is the older one, `latest_sample` the more recent.
     settled: Option<Index>,
-    settling: Option<(Instant, Index)>,
+    latest_sample: Option<(Instant, Index)>,
     /// The start of the leader silence for which a failover check has been scheduled.
-    doubted: Option<Instant>,
+    suspected_since: Option<Instant>,
     /// The term whose leader requested a leadership transfer to this replica.
-    asked_in: Option<Term>,
+    transfer_term: Option<Term>,
     /// Whether the core's election timer is running.
-    clock_runs: bool,
+    timer_running: bool,
 }
 
 /// The action that a group takes in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HeartbeatAction {
-    Beat,
-    Rest,
-    RunClock,
+    Send,
+    Skip,
+    RunElectionTimer,
 }
 
 impl Heartbeat {
-    /// Creates the state of a replica that does not campaign for `time`, unless its group elects a leader and then
+    /// Creates the state of a replica that does not campaign for `delay`, unless its group elects a leader and then
     /// loses it.
-    pub(crate) fn waiting(time: Duration) -> Self {
-        let waits_until = Some(Instant::now() + time);
-        Self(Mutex::new(ElectionTimerState { waits_until, ..ElectionTimerState::default() }))
+    pub(crate) fn deferred(delay: Duration) -> Self {
+        let waits_until = Some(Instant::now() + delay);
+        Self(Mutex::new(ElectionTimerState {
+            deferred_until: waits_until,
+            ..ElectionTimerState::default()
+        }))
     }
 
     /// Records a message from a leader that this replica accepted.
-    pub(crate) fn hear(&self) {
-        let mut signs = self.signs();
-        (signs.heard, signs.confirmed) = (Some(Instant::now()), None);
+    pub(crate) fn record_contact(&self) {
+        let mut state = self.state();
+        (state.last_contact, state.confirmed_at) = (Some(Instant::now()), None);
     }
 
     /// Records that this replica confirmed a claim of its quiescent leader.
     pub(crate) fn confirm(&self, now: Instant) {
-        let mut signs = self.signs();
-        (signs.heard, signs.confirmed) = (Some(now), Some(now));
+        let mut state = self.state();
+        (state.last_contact, state.confirmed_at) = (Some(now), Some(now));
     }
 
-    /// Returns whether this replica confirmed a claim within `time` and has not retracted it.
-    pub(crate) fn has_confirmed_within(&self, time: Duration) -> bool {
-        self.signs().confirmed.is_some_and(|confirmed| confirmed.elapsed() < time)
+    /// Returns whether this replica confirmed a claim within `window` and has not retracted it.
+    pub(crate) fn has_confirmed_within(&self, window: Duration) -> bool {
+        self.state().confirmed_at.is_some_and(|confirmed| confirmed.elapsed() < window)
     }
 
     /// Retracts the last confirmation, because this replica no longer supports that leader.
     pub(crate) fn retract(&self) {
-        self.signs().confirmed = None;
+        self.state().confirmed_at = None;
     }
 
     /// Returns the time of the last contact with the leader.
-    pub(crate) fn heard(&self) -> Option<Instant> {
-        self.signs().heard
+    pub(crate) fn last_contact(&self) -> Option<Instant> {
+        self.state().last_contact
     }
 
     /// Marks the leader silence that began at `since` as handled. Returns whether it was not marked before.
-    pub(crate) fn doubt(&self, since: Instant) -> bool {
-        self.signs().doubted.replace(since) != Some(since)
+    pub(crate) fn mark_suspected(&self, since: Instant) -> bool {
+        self.state().suspected_since.replace(since) != Some(since)
     }
 
     /// Records that the leader of `term` requested a leadership transfer to this replica.
-    pub(crate) fn ask_to_lead(&self, term: Term) {
-        self.signs().asked_in = Some(term);
+    pub(crate) fn record_transfer_request(&self, term: Term) {
+        self.state().transfer_term = Some(term);
     }
 
     /// Returns whether this replica's campaign in `term` was caused by a leadership transfer.
-    pub(crate) fn was_asked_to_lead(&self, term: Term) -> bool {
-        self.signs().asked_in.is_some_and(|asked| asked.get() + 1 == term.get())
+    pub(crate) fn is_transfer_election(&self, term: Term) -> bool {
+        self.state().transfer_term.is_some_and(|requested| requested.get() + 1 == term.get())
     }
 
-    /// Returns whether the last contact with the leader was within `time`.
-    pub(crate) fn heard_within(&self, time: Duration) -> bool {
-        self.heard().is_some_and(|heard| heard.elapsed() < time)
+    /// Returns whether the last contact with the leader was within `window`.
+    pub(crate) fn has_contact_within(&self, window: Duration) -> bool {
+        self.last_contact().is_some_and(|contact| contact.elapsed() < window)
     }
 
     /// Returns the most recent sample of the applied index that is at least [`SETTLED_AFTER`] old.
     pub(crate) fn settled(&self) -> Option<Index> {
-        self.signs().settled
+        self.state().settled
     }
 
-    /// Returns whether this replica confirmed a claim of its quiescent leader after `moment` and so has nothing to do.
-    pub(super) fn rests_beyond(&self, moment: Instant) -> bool {
-        let signs = self.signs();
-        !signs.clock_runs && signs.confirmed > Some(moment)
+    /// Returns whether this replica confirmed a claim of its quiescent leader after `cutoff` and so has nothing to do.
+    pub(super) fn is_quiescent_after(&self, cutoff: Instant) -> bool {
+        let state = self.state();
+        !state.timer_running && state.confirmed_at > Some(cutoff)
     }
 
-    pub(super) fn act(&self, role: Role, is_turn: bool, since: Instant) -> HeartbeatAction {
-        let signs = self.signs();
+    pub(super) fn action(&self, role: Role, is_due: bool, since: Instant) -> HeartbeatAction {
+        let state = self.state();
         match role {
-            Role::Leading { .. } | Role::Taking { .. } if is_turn => HeartbeatAction::Beat,
-            Role::Leading { .. } | Role::Taking { .. } => HeartbeatAction::Rest,
-            Role::Following { .. } | Role::Electing { .. } => match signs.heard {
-                Some(heard) if heard >= since => HeartbeatAction::Rest,
-                None if signs.waits_until.is_some_and(|until| until > Instant::now()) => {
-                    HeartbeatAction::Rest
+            Role::Leading { .. } | Role::Taking { .. } if is_due => HeartbeatAction::Send,
+            Role::Leading { .. } | Role::Taking { .. } => HeartbeatAction::Skip,
+            Role::Following { .. } | Role::Electing { .. } => match state.last_contact {
+                Some(contact) if contact >= since => HeartbeatAction::Skip,
+                None if state.deferred_until.is_some_and(|until| until > Instant::now()) => {
+                    HeartbeatAction::Skip
                 }
-                Some(_) | None => HeartbeatAction::RunClock,
+                Some(_) | None => HeartbeatAction::RunElectionTimer,
             },
         }
     }
 
     /// Samples the applied index for [`Heartbeat::settled`].
-    pub(super) fn settle(&self, applied: Option<Index>, now: Instant) {
-        let mut signs = self.signs();
+    pub(super) fn sample_applied(&self, applied: Option<Index>, now: Instant) {
+        let mut state = self.state();
         let Some(applied) = applied else { return };
-        match signs.settling {
+        match state.latest_sample {
             Some((since, _)) if now.duration_since(since) < SETTLED_AFTER => {}
-            earlier => {
-                signs.settled = earlier.map(|(_, index)| index);
-                signs.settling = Some((now, applied));
+            previous => {
+                state.settled = previous.map(|(_, index)| index);
+                state.latest_sample = Some((now, applied));
             }
         }
     }
 
     /// Records whether the core's election timer runs. Returns whether that is a change.
     pub(super) fn set_timer_running(&self, running: bool) -> bool {
-        std::mem::replace(&mut self.signs().clock_runs, running) != running
+        std::mem::replace(&mut self.state().timer_running, running) != running
     }
 
-    fn signs(&self) -> std::sync::MutexGuard<'_, ElectionTimerState> {
+    fn state(&self) -> std::sync::MutexGuard<'_, ElectionTimerState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
@@ -153,15 +156,15 @@ mod tests {
     use crate::NodeId;
 
     const TERM: Term = Term::new(3);
-    const LEADS: Role = Role::Leading { term: TERM };
-    const FOLLOWS: Role = Role::Following { term: TERM, leader: Some(NodeId(2)) };
+    const LEADER: Role = Role::Leading { term: TERM };
+    const FOLLOWER: Role = Role::Following { term: TERM, leader: Some(NodeId(2)) };
 
     #[test]
     fn leader_sends_heartbeats_only_in_its_scheduled_round() {
         let (heartbeat, now) = (Heartbeat::default(), Instant::now());
-        for role in [LEADS, Role::Taking { term: TERM }] {
-            assert_eq!(heartbeat.act(role, false, now), HeartbeatAction::Rest);
-            assert_eq!(heartbeat.act(role, true, now), HeartbeatAction::Beat);
+        for role in [LEADER, Role::Taking { term: TERM }] {
+            assert_eq!(heartbeat.action(role, false, now), HeartbeatAction::Skip);
+            assert_eq!(heartbeat.action(role, true, now), HeartbeatAction::Send);
         }
     }
 
@@ -169,27 +172,27 @@ mod tests {
     fn follower_election_timer_runs_unless_a_heartbeat_arrived() {
         let heartbeat = Heartbeat::default();
         let before = Instant::now();
-        for role in [FOLLOWS, Role::Electing { term: TERM }] {
-            assert_eq!(heartbeat.act(role, true, before), HeartbeatAction::RunClock);
+        for role in [FOLLOWER, Role::Electing { term: TERM }] {
+            assert_eq!(heartbeat.action(role, true, before), HeartbeatAction::RunElectionTimer);
         }
-        heartbeat.hear();
-        assert_eq!(heartbeat.act(FOLLOWS, true, before), HeartbeatAction::Rest);
+        heartbeat.record_contact();
+        assert_eq!(heartbeat.action(FOLLOWER, true, before), HeartbeatAction::Skip);
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(heartbeat.act(FOLLOWS, true, later), HeartbeatAction::RunClock);
+        assert_eq!(heartbeat.action(FOLLOWER, true, later), HeartbeatAction::RunElectionTimer);
     }
 
     #[test]
     fn new_group_replica_delays_its_election_for_the_preferred_leader() {
         let now = Instant::now();
-        let act = |heartbeat: &Heartbeat| heartbeat.act(FOLLOWS, true, now);
-        assert_eq!(act(&Heartbeat::waiting(Duration::ZERO)), HeartbeatAction::RunClock);
-        let waiting = Heartbeat::waiting(Duration::from_hours(1));
-        assert_eq!(act(&waiting), HeartbeatAction::Rest);
-        waiting.hear();
+        let action = |heartbeat: &Heartbeat| heartbeat.action(FOLLOWER, true, now);
+        assert_eq!(action(&Heartbeat::deferred(Duration::ZERO)), HeartbeatAction::RunElectionTimer);
+        let deferred = Heartbeat::deferred(Duration::from_hours(1));
+        assert_eq!(action(&deferred), HeartbeatAction::Skip);
+        deferred.record_contact();
         let later = Instant::now() + Duration::from_millis(1);
         assert_eq!(
-            waiting.act(FOLLOWS, true, later),
-            HeartbeatAction::RunClock,
+            deferred.action(FOLLOWER, true, later),
+            HeartbeatAction::RunElectionTimer,
             "the group lost its leader"
         );
     }
@@ -198,12 +201,12 @@ mod tests {
     fn applied_index_becomes_settled_after_a_delay() {
         let (heartbeat, start) = (Heartbeat::default(), Instant::now());
         let at = |count: u32| start + SETTLED_AFTER * count;
-        heartbeat.settle(Some(Index::new(7)), at(0));
+        heartbeat.sample_applied(Some(Index::new(7)), at(0));
         assert_eq!(heartbeat.settled(), None);
-        heartbeat.settle(Some(Index::new(8)), at(0) + SETTLED_AFTER / 2);
-        heartbeat.settle(Some(Index::new(9)), at(1));
+        heartbeat.sample_applied(Some(Index::new(8)), at(0) + SETTLED_AFTER / 2);
+        heartbeat.sample_applied(Some(Index::new(9)), at(1));
         assert_eq!(heartbeat.settled(), Some(Index::new(7)));
-        heartbeat.settle(Some(Index::new(9)), at(2));
+        heartbeat.sample_applied(Some(Index::new(9)), at(2));
         assert_eq!(heartbeat.settled(), Some(Index::new(9)));
     }
 }

@@ -34,16 +34,16 @@ struct State {
     /// The followers as of the last time that the group became quiescent.
     followers: Vec<Follower>,
     /// The term in which this leader started a leadership transfer.
-    forbidden_in: Option<Term>,
+    transfer_term: Option<Term>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     /// The group was used since the last round.
     #[default]
-    Used,
+    Active,
     /// The group is awake and has been idle since `since`.
-    Unused { since: Instant },
+    Idle { since: Instant },
     /// The group has been quiescent since `since`, and its log ends at `last`.
     Quiescent { since: Instant, last: Position },
 }
@@ -51,44 +51,49 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Follower {
     member: Member,
-    votes: bool,
+    is_voter: bool,
     /// The send time of the latest claim that this follower confirmed.
-    confirmed: Option<Instant>,
+    confirmed_at: Option<Instant>,
 }
 
 impl Quiescence {
     /// Marks the group as active. Returns whether it was quiescent.
-    pub(crate) fn end(&self) -> bool {
+    pub(crate) fn mark_active(&self) -> bool {
         matches!(std::mem::take(&mut self.state().phase), Phase::Quiescent { .. })
     }
 
     /// Prevents quiescence in `term` because a leadership transfer has started. The leader accepts no more writes in
     /// this term, so if the transfer fails, its followers must time out and elect a new leader.
-    pub(crate) fn forbid_in(&self, term: Term) {
-        self.state().forbidden_in = Some(term);
+    pub(crate) fn forbid_in_term(&self, term: Term) {
+        self.state().transfer_term = Some(term);
     }
 
     /// Returns whether claims currently replace the group's heartbeats.
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         matches!(self.state().phase, Phase::Quiescent { .. })
     }
 
-    /// Returns the followers that confirmed a claim within `time`.
-    pub(crate) fn confirming(&self, time: Duration) -> Vec<Member> {
+    /// Returns the followers that confirmed a claim within `window`.
+    pub(crate) fn confirmed_followers(&self, window: Duration) -> Vec<Member> {
         let state = self.state();
-        state.followers.iter().filter(|it| it.confirmed_within(time)).map(|it| it.member).collect()
+        state
+            .followers
+            .iter()
+            .filter(|it| it.confirmed_within(window))
+            .map(|it| it.member)
+            .collect()
     }
 
-    /// Returns whether the voters that confirmed a claim within `time` form a quorum together with the leader.
-    pub(crate) fn is_confirmed_within(&self, time: Duration) -> bool {
-        self.state().is_confirmed_within(time)
+    /// Returns whether the voters that confirmed a claim within `window` form a quorum together with the leader.
+    pub(crate) fn is_confirmed_within(&self, window: Duration) -> bool {
+        self.state().is_confirmed_within(window)
     }
 
     /// Performs the transition of the module's state diagram that is due, if any. If the group is quiescent afterwards,
     /// calls `claim` with each follower and the last entry, and returns `true`.
     ///
     /// `idle` returns the last entry and the followers if the leader has no outstanding work. All closures run under
-    /// the state's lock, so a concurrent [`Quiescence::end`] cannot be lost.
+    /// the state's lock, so a concurrent [`Quiescence::mark_active`] cannot be lost.
     pub(super) fn advance(
         &self,
         now: Instant,
@@ -99,22 +104,22 @@ impl Quiescence {
     ) -> bool {
         let mut state = self.state();
         match state.phase {
-            Phase::Used => state.phase = Phase::Unused { since: now },
-            Phase::Unused { since } if now < since + IDLE_AFTER => {}
-            Phase::Unused { .. } => {
+            Phase::Active => state.phase = Phase::Idle { since: now },
+            Phase::Idle { since } if now < since + IDLE_AFTER => {}
+            Phase::Idle { .. } => {
                 if let Some((last, followers)) = idle()
-                    && state.forbidden_in != Some(last.term)
+                    && state.transfer_term != Some(last.term)
                 {
                     state.phase = Phase::Quiescent { since: now, last };
                     state.followers = followers;
                 }
             }
             Phase::Quiescent { since, last } => {
-                let is_followed = now < since + confirm_timeout
+                let has_quorum = now < since + confirm_timeout
                     || state.followers.is_empty()
                     || state.is_confirmed_within(confirm_timeout);
-                if !is_followed || role() != (Role::Leading { term: last.term }) {
-                    state.phase = Phase::Used;
+                if !has_quorum || role() != (Role::Leading { term: last.term }) {
+                    state.phase = Phase::Active;
                 }
             }
         }
@@ -125,10 +130,10 @@ impl Quiescence {
         true
     }
 
-    /// Records that `node` confirmed the claim that was sent at `sent`.
-    pub(super) fn confirm(&self, node: NodeId, sent: Instant) {
+    /// Records that `node` confirmed the claim that was sent at `sent_at`.
+    pub(super) fn confirm(&self, node: NodeId, sent_at: Instant) {
         for follower in self.state().followers.iter_mut().filter(|it| it.member.node == node) {
-            follower.confirmed = follower.confirmed.max(Some(sent));
+            follower.confirmed_at = follower.confirmed_at.max(Some(sent_at));
         }
     }
 
@@ -138,20 +143,20 @@ impl Quiescence {
 }
 
 impl State {
-    fn is_confirmed_within(&self, time: Duration) -> bool {
-        let voters = || self.followers.iter().filter(|follower| follower.votes);
-        let confirmed = voters().filter(|follower| follower.confirmed_within(time)).count();
+    fn is_confirmed_within(&self, window: Duration) -> bool {
+        let voters = || self.followers.iter().filter(|follower| follower.is_voter);
+        let confirmed = voters().filter(|follower| follower.confirmed_within(window)).count();
         confirmed > 0 && 2 * confirmed >= voters().count()
     }
 }
 
 impl Follower {
     pub(super) fn new(member: Member, votes: bool) -> Self {
-        Self { member, votes, confirmed: None }
+        Self { member, is_voter: votes, confirmed_at: None }
     }
 
-    fn confirmed_within(&self, time: Duration) -> bool {
-        self.confirmed.is_some_and(|sent| sent.elapsed() < time)
+    fn confirmed_within(&self, window: Duration) -> bool {
+        self.confirmed_at.is_some_and(|sent_at| sent_at.elapsed() < window)
     }
 }
 
@@ -161,20 +166,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn quorum_counts_only_recently_confirmed_voters() {
-        let lately = Duration::from_secs(1);
+        let window = Duration::from_secs(1);
         let follower = |node| Follower {
-            member: Member::founder(NodeId(node)),
-            votes: node <= 5,
-            confirmed: None,
+            member: Member::initial(NodeId(node)),
+            is_voter: node <= 5,
+            confirmed_at: None,
         };
         let quiescence = Quiescence::default();
-        assert!(!quiescence.is_confirmed_within(lately), "it was never quiescent");
+        assert!(!quiescence.is_confirmed_within(window), "it was never quiescent");
         quiescence.state().followers = (2..=6).map(follower).collect();
         for (node, is_majority) in [(2, false), (6, false), (3, true)] {
             quiescence.confirm(NodeId(node), Instant::now());
-            assert_eq!(quiescence.is_confirmed_within(lately), is_majority, "with node {node}");
+            assert_eq!(quiescence.is_confirmed_within(window), is_majority, "with node {node}");
         }
-        tokio::time::advance(lately).await;
-        assert!(!quiescence.is_confirmed_within(lately));
+        tokio::time::advance(window).await;
+        assert!(!quiescence.is_confirmed_within(window));
     }
 }

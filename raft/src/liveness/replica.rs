@@ -49,13 +49,14 @@ impl ReplicaLiveness {
         }
     }
 
-    /// Returns whether this replica is leader and a quorum responded to its core within `time`.
-    pub(crate) fn is_followed_within(&self, time: Duration) -> bool {
+    /// Returns whether this replica is leader and a quorum responded to its core within `window`.
+    pub(crate) fn is_quorum_acked_within(&self, window: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let is_alone = || metrics.membership_config.voter_ids().eq([self.member.raft_id()]);
+        let is_sole_voter = || metrics.membership_config.voter_ids().eq([self.member.raft_id()]);
         metrics.state == ServerState::Leader
-            && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_alone())
+            && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < window)
+                || is_sole_voter())
     }
 
     /// Triggers a heartbeat round on the core without waiting. If the core's queue is full, the round is dropped and
@@ -66,15 +67,15 @@ impl ReplicaLiveness {
     pub(crate) fn send_heartbeat(&self) {
         let trigger = self.raft.call(|raft| async move { raft.trigger().heartbeat().await });
         match coop::unconstrained(trigger).now_or_never() {
-            Some(Ok(())) => self.counters.heartbeats.add_one(),
+            Some(Ok(())) => self.counters.heartbeats.increment(),
             Some(Err(_stopped)) => {}
-            None => self.counters.heartbeats_dropped.add_one(),
+            None => self.counters.heartbeats_dropped.increment(),
         }
     }
 
     /// Marks a leader's group as active. If it was quiescent, heartbeats resume immediately.
     pub(crate) fn wake(&self) {
-        if self.quiescence.end() {
+        if self.quiescence.mark_active() {
             self.send_heartbeat();
         }
     }
@@ -96,12 +97,12 @@ impl ReplicaLiveness {
         let last = self.replica.log.state().last?;
         let is_done = self.role() == Role::Leading { term: last.term }
             && self.replica.watermark.borrow().applied == Some(last.index)
-            && self.is_followed_within(self.timing.election_max.min(IDLE_AFTER));
+            && self.is_quorum_acked_within(self.timing.election_max.min(IDLE_AFTER));
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let (members, local) = (metrics.membership_config.membership(), self.member.raft_id());
         let [voters] = members.get_joint_config().as_slice() else { return None };
-        let follower = |id: u64| Follower::new(Member::of(id), voters.contains(&id));
+        let follower = |id: u64| Follower::new(Member::from_raft_id(id), voters.contains(&id));
         let followers = members.nodes().map(|(id, _)| *id).filter(|id| *id != local).map(follower);
         (is_done && voters.contains(&local)).then(|| (last, followers.collect()))
     }

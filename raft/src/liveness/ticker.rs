@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 const GROUPS_PER_POLL: usize = 256;
 
 /// Returns the number of rounds between two heartbeats of the same group.
-fn rounds_at_rest(timing: Timing) -> u64 {
+fn rounds_per_heartbeat(timing: Timing) -> u64 {
     let rounds = (timing.election_min * 3 / 4).as_millis() / timing.heartbeat.as_millis().max(1);
     u64::try_from(rounds).unwrap_or(1).max(1)
 }
@@ -44,59 +44,60 @@ fn rounds_at_rest(timing: Timing) -> u64 {
 pub(crate) async fn run(
     groups: impl Fn() -> Vec<Arc<ReplicaLiveness>>,
     timing: Timing,
-    tally: Arc<RaftCounters>,
+    counters: Arc<RaftCounters>,
     transport: Transport,
     tasks: TaskTracker,
     closing: CancellationToken,
 ) {
-    let silences = LeaderFailureDetector::new(transport.clone(), tasks.clone());
+    let detector = LeaderFailureDetector::new(transport.clone(), tasks.clone());
     let mut claims = QuiescenceClaims::new(transport, tasks);
-    let mut rounds = interval(timing.heartbeat);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let at_rest = rounds_at_rest(timing);
+    let mut ticker = interval(timing.heartbeat);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let period = rounds_per_heartbeat(timing);
     // Long enough to repeat an election after a split vote.
     let mut queue = ElectionQueue::new(timing.election_max * 2);
-    let mut patience = AdaptiveElectionTimeout::new(timing.heartbeat, timing.election_min);
+    let mut adaptive_timeout = AdaptiveElectionTimeout::new(timing.heartbeat, timing.election_min);
     for round in 0.. {
         let now = tokio::select! {
             () = closing.cancelled() => return,
-            now = rounds.tick() => now,
+            now = ticker.tick() => now,
         };
         let groups = groups();
-        let silence = patience.silence(now, groups.len(), tally.read().elections);
-        // If the clock started less than `silence` ago, the subtraction fails and no leader contact counts as recent.
-        let since = now.checked_sub(silence).unwrap_or(now);
-        let mut silent = Vec::new();
+        let timeout =
+            adaptive_timeout.next_timeout(now, groups.len(), counters.snapshot().elections);
+        // If the clock started less than `timeout` ago, the subtraction fails and no leader contact counts as recent.
+        let since = now.checked_sub(timeout).unwrap_or(now);
+        let mut leaderless = Vec::new();
         for (count, group) in groups.into_iter().enumerate() {
             if count % GROUPS_PER_POLL == GROUPS_PER_POLL - 1 {
                 yield_now().await;
             }
             let ReplicaLiveness { heartbeat, replica, .. } = &*group;
-            let is_turn = is_turn(round, group.id, at_rest)
+            let is_turn = is_heartbeat_round(round, group.id, period)
                 && !(planted!(SilentAtRest) && group.id.get() % 64 == 63);
             // Fast path: most groups of a large node are quiescent and need only this check.
-            if heartbeat.rests_beyond(since + timing.heartbeat)
-                || (!is_turn && group.quiescence.is_on())
+            if heartbeat.is_quiescent_after(since + timing.heartbeat)
+                || (!is_turn && group.quiescence.is_quiescent())
             {
                 continue;
             }
-            silences.look(&group, silence, now + timing.heartbeat);
-            let act = heartbeat.act(group.role(), is_turn, since);
+            detector.check(&group, timeout, now + timing.heartbeat);
+            let action = heartbeat.action(group.role(), is_turn, since);
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
-            if act == HeartbeatAction::RunClock
+            if action == HeartbeatAction::RunElectionTimer
                 && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)
             {
-                silent.push(group);
+                leaderless.push(group);
                 continue;
             }
             run_clock(&group, false);
-            if act == HeartbeatAction::Beat && !claims.stand_in_for(&group, now) {
-                heartbeat.settle(replica.watermark.borrow().applied, now);
+            if action == HeartbeatAction::Send && !claims.stand_in_for(&group, now) {
+                heartbeat.sample_applied(replica.watermark.borrow().applied, now);
                 group.send_heartbeat();
             }
         }
         claims.send(timing.election_max);
-        run_clocks(&silent, &mut queue, now);
+        run_clocks(&leaderless, &mut queue, now);
     }
 }
 
@@ -104,12 +105,12 @@ pub(crate) async fn run(
 fn run_clocks(silent: &[Arc<ReplicaLiveness>], queue: &mut ElectionQueue, now: Instant) {
     let waiting = |group: &Arc<ReplicaLiveness>| LeaderlessGroup {
         group: group.id,
-        is_ours: group.is_preferred,
+        is_preferred: group.is_preferred,
     };
     let waiting: Vec<LeaderlessGroup> = silent.iter().map(waiting).collect();
-    let standing = queue.admit(&waiting, now);
+    let admitted = queue.admit(&waiting, now);
     for group in silent {
-        run_clock(group, standing.contains(&group.id));
+        run_clock(group, admitted.contains(&group.id));
     }
 }
 
@@ -123,12 +124,12 @@ fn run_clock(group: &ReplicaLiveness, runs: bool) {
 /// Returns whether a group sends its heartbeat in this round. The ids of the groups that a node leads often form a
 /// progression such as every third id; multiplying by the golden ratio spreads any such sequence evenly over the
 /// rounds.
-fn is_turn(round: u64, group: GroupId, at_rest: u64) -> bool {
+fn is_heartbeat_round(round: u64, group: GroupId, period: u64) -> bool {
     const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
-    let place = group.get().wrapping_mul(GOLDEN_RATIO) >> 32;
+    let fraction = group.get().wrapping_mul(GOLDEN_RATIO) >> 32;
     // Treat the upper half of the product as a fraction of 2^32 and scale it to the number of rounds.
-    let turn = (place * at_rest) >> 32;
-    turn == round % at_rest
+    let slot = (fraction * period) >> 32;
+    slot == round % period
 }
 
 #[cfg(test)]
@@ -146,7 +147,7 @@ mod tests {
                 election_min: Duration::from_millis(election_min),
                 election_max: Duration::from_secs(1),
             };
-            assert_eq!(rounds_at_rest(timing), expected);
+            assert_eq!(rounds_per_heartbeat(timing), expected);
             assert!(heartbeat * expected < election_min);
         }
     }
@@ -154,21 +155,22 @@ mod tests {
     #[test]
     fn each_idle_group_gets_one_heartbeat_round_per_cycle() {
         for group in (0..1000).map(GroupId::new) {
-            assert_eq!((0..3).filter(|round| is_turn(*round, group, 3)).count(), 1);
-            assert!((0..9).all(|round| is_turn(round, group, 1)));
+            assert_eq!((0..3).filter(|round| is_heartbeat_round(*round, group, 3)).count(), 1);
+            assert!((0..9).all(|round| is_heartbeat_round(round, group, 1)));
         }
     }
 
     #[test]
     fn idle_heartbeats_are_spread_evenly_over_the_rounds() {
-        for every in 1..=10 {
-            for at_rest in 2..=5 {
-                let led = || (0..1000).map(|place| GroupId::new(7 + place * every));
-                let in_round =
-                    |round| led().filter(|group| is_turn(round, *group, at_rest)).count();
-                let counts: Vec<usize> = (0..at_rest).map(in_round).collect();
-                let (most, least) = (counts.iter().max().unwrap(), counts.iter().min().unwrap());
-                assert!(most - least <= 20, "id stride {every}, {at_rest} rounds: {counts:?}");
+        for stride in 1..=10 {
+            for period in 2..=5 {
+                let groups = || (0..1000).map(|number| GroupId::new(7 + number * stride));
+                let in_round = |round| {
+                    groups().filter(|group| is_heartbeat_round(round, *group, period)).count()
+                };
+                let counts: Vec<usize> = (0..period).map(in_round).collect();
+                let (max, min) = (counts.iter().max().unwrap(), counts.iter().min().unwrap());
+                assert!(max - min <= 20, "id stride {stride}, {period} rounds: {counts:?}");
             }
         }
     }

@@ -1,7 +1,7 @@
-//! The pending calls on one lane to one peer: those waiting to be written and those waiting for a reply.
+//! The pending calls on one connection to one peer: those waiting to be written and those waiting for a reply.
 //!
 //! ```text
-//! enqueue ─▶ waiting ──take──▶ written ──answer──▶ the caller
+//! enqueue ─▶ waiting ──take──▶ written ──reply───▶ the caller
 //!               │                 │
 //!               ▼                 ▼
 //!            NotSent          Unanswered      deadline, lost connection, shutdown
@@ -10,11 +10,11 @@
 //! Until it completes, a call is in exactly one of the two maps, and every transition happens under one lock. `NotSent`
 //! is therefore returned only for a call whose bytes were never passed to a socket. The maps outlive connections, and
 //! correlation ids are never reused, so a late reply cannot match another call. Invariant: the waiting bytes are within
-//! the lane's limit, or only one call is waiting.
+//! the connection's limit, or only one call is waiting.
 
 use super::call_error::CallError;
 use super::frame::{
-    MESSAGE_BYTES_MAX, MESSAGE_HEADER_BYTES, Message, MessageRole, Packer, body_bytes,
+    FrameBuilder, MESSAGE_BYTES_MAX, MESSAGE_HEADER_BYTES, Message, MessageRole, body_bytes,
 };
 use super::node_id::NodeId;
 use bytes::Bytes;
@@ -35,29 +35,29 @@ pub(super) struct OutboundRequest {
     pub(super) body: Vec<Bytes>,
 }
 
-/// The calls of one lane to one peer.
+/// The calls of one connection class to one peer.
 #[derive(Debug)]
-pub(super) struct Calls {
+pub(super) struct PendingCalls {
     to: NodeId,
     queue_bytes_max: usize,
-    /// On the read lane, the limit on written calls. It equals the peer's concurrency limit, so that a cancellation is
+    /// On a read connection, the limit on written calls. It equals the peer's concurrency limit, so that a cancellation is
     /// never queued behind a blocked request.
     written_max: Option<usize>,
     state: Mutex<State>,
-    filled: Notify,
+    writer_wakeup: Notify,
 }
 
 #[derive(Debug)]
 struct State {
-    prospect: ConnectionOutlook,
-    next: u64,
+    outlook: ConnectionOutlook,
+    next_correlation: u64,
     waiting: BTreeMap<u64, QueuedCall>,
     waiting_bytes: usize,
     written: HashMap<u64, oneshot::Sender<CallResult>>,
     /// Cancelled calls that the peer may still be serving. The next frame notifies the peer.
-    given_up: Vec<u64>,
+    cancelled: Vec<u64>,
     /// The time since which the peer has sent nothing although a reply is outstanding.
-    owed_since: Option<Instant>,
+    silent_since: Option<Instant>,
 }
 
 /// Whether queued calls can expect a connection.
@@ -66,21 +66,21 @@ enum ConnectionOutlook {
     /// A connection is established or being established.
     Open,
     /// The last connection attempt failed and the next is not due yet, so calls fail immediately.
-    Away(String),
+    Unavailable(String),
     /// The transport has shut down.
     Closed,
 }
 
 #[derive(Debug)]
 struct QueuedCall {
-    ask: OutboundRequest,
+    request: OutboundRequest,
     deadline: Instant,
-    answer: oneshot::Sender<CallResult>,
+    reply: oneshot::Sender<CallResult>,
 }
 
 impl QueuedCall {
     fn bytes(&self) -> usize {
-        MESSAGE_HEADER_BYTES + body_bytes(&self.ask.body)
+        MESSAGE_HEADER_BYTES + body_bytes(&self.request.body)
     }
 }
 
@@ -89,126 +89,132 @@ impl QueuedCall {
 enum WithdrawnCallState {
     Waiting,
     Written,
-    Settled,
+    Completed,
 }
 
-impl Calls {
-    /// Creates an empty queue for a lane that is about to connect.
+impl PendingCalls {
+    /// Creates an empty queue for a connection that is about to be established.
     pub(super) fn new(to: NodeId, queue_bytes_max: usize, written_max: Option<usize>) -> Self {
         let state = State {
-            prospect: ConnectionOutlook::Open,
-            next: 0,
+            outlook: ConnectionOutlook::Open,
+            next_correlation: 0,
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
             written: HashMap::new(),
-            given_up: Vec::new(),
-            owed_since: None,
+            cancelled: Vec::new(),
+            silent_since: None,
         };
-        Self { to, queue_bytes_max, written_max, state: Mutex::new(state), filled: Notify::new() }
+        Self {
+            to,
+            queue_bytes_max,
+            written_max,
+            state: Mutex::new(state),
+            writer_wakeup: Notify::new(),
+        }
     }
 
     /// Queues a call, or fails immediately if it cannot be sent.
     pub(super) fn enqueue(
         self: &Arc<Self>,
-        ask: OutboundRequest,
+        request: OutboundRequest,
         deadline: Instant,
     ) -> Result<InFlightCall, CallError> {
-        let body_bytes = body_bytes(&ask.body);
+        let body_bytes = body_bytes(&request.body);
         if body_bytes > MESSAGE_BYTES_MAX {
-            let why = format!("body is {body_bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
-            return Err(self.not_sent(why));
+            let reason = format!("body is {body_bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
+            return Err(self.not_sent(reason));
         }
-        let (answer, receiver) = oneshot::channel();
-        let waiting = QueuedCall { ask, deadline, answer };
+        let (reply, receiver) = oneshot::channel();
+        let call = QueuedCall { request, deadline, reply };
         let mut state = self.lock();
-        match &state.prospect {
+        match &state.outlook {
             ConnectionOutlook::Open => {}
-            ConnectionOutlook::Away(why) => return Err(self.not_sent(why.clone())),
+            ConnectionOutlook::Unavailable(reason) => return Err(self.not_sent(reason.clone())),
             ConnectionOutlook::Closed => {
                 return Err(self.not_sent("this node is shutting down".into()));
             }
         }
-        let queued = state.waiting_bytes + waiting.bytes();
+        let queued = state.waiting_bytes + call.bytes();
         if queued > self.queue_bytes_max && !state.waiting.is_empty() {
-            let (held, max) = (state.waiting_bytes, self.queue_bytes_max);
-            let why =
-                format!("queue full: {held} of {max} bytes used, this call needs {body_bytes}");
-            return Err(self.not_sent(why));
+            let (used, max) = (state.waiting_bytes, self.queue_bytes_max);
+            let reason =
+                format!("queue full: {used} of {max} bytes used, this call needs {body_bytes}");
+            return Err(self.not_sent(reason));
         }
-        let correlation = state.next;
-        state.next += 1;
+        let correlation = state.next_correlation;
+        state.next_correlation += 1;
         state.waiting_bytes = queued;
-        state.waiting.insert(correlation, waiting);
+        state.waiting.insert(correlation, call);
         drop(state);
-        self.filled.notify_one();
-        Ok(InFlightCall { calls: Arc::clone(self), correlation, answer: receiver })
+        self.writer_wakeup.notify_one();
+        Ok(InFlightCall { calls: Arc::clone(self), correlation, receiver })
     }
 
     /// Waits for queued calls and packs them into the next frame, after which they count as written. Expired calls fail
     /// instead.
-    pub(super) async fn take_frame(&self) -> Packer {
+    pub(super) async fn take_frame(&self) -> FrameBuilder {
         loop {
             let frame = self.pack(Instant::now());
-            if frame.messages() > 0 {
+            if frame.message_count() > 0 {
                 return frame;
             }
-            self.filled.notified().await;
+            self.writer_wakeup.notified().await;
             // Yield so that other runnable groups can add their calls to the same frame.
             tokio::task::yield_now().await;
         }
     }
 
-    fn pack(&self, now: Instant) -> Packer {
-        let mut frame = Packer::default();
+    fn pack(&self, now: Instant) -> FrameBuilder {
+        let mut frame = FrameBuilder::default();
         let mut state = self.lock();
-        for correlation in std::mem::take(&mut state.given_up) {
+        for correlation in std::mem::take(&mut state.cancelled) {
             let (kind, group, body) = (0, GroupId::ZERO, Vec::new());
-            frame.push(&Message { class: MessageRole::GivenUp, kind, group, correlation, body });
+            frame.push(&Message { role: MessageRole::Cancel, kind, group, correlation, body });
         }
-        while self.written_max.is_none_or(|most| state.written.len() < most) {
+        while self.written_max.is_none_or(|limit| state.written.len() < limit) {
             let Some(first) = state.waiting.first_entry() else { break };
             if first.get().deadline <= now {
-                if let Some((_, waiting)) = state.pop() {
-                    self.settle(waiting.answer, Err(self.not_sent(EXPIRED.into())));
+                if let Some((_, call)) = state.pop() {
+                    self.deliver(call.reply, Err(self.not_sent(EXPIRED.into())));
                 }
                 continue;
             }
-            if !frame.takes(body_bytes(&first.get().ask.body)) {
+            if !frame.fits(body_bytes(&first.get().request.body)) {
                 break;
             }
-            let Some((correlation, waiting)) = state.pop() else { break };
-            let OutboundRequest { kind, group, body } = waiting.ask;
-            frame.push(&Message { class: MessageRole::Request, kind, group, correlation, body });
-            state.written.insert(correlation, waiting.answer);
-            state.owed_since.get_or_insert(now);
+            let Some((correlation, call)) = state.pop() else { break };
+            let OutboundRequest { kind, group, body } = call.request;
+            frame.push(&Message { role: MessageRole::Request, kind, group, correlation, body });
+            state.written.insert(correlation, call.reply);
+            state.silent_since.get_or_insert(now);
         }
         frame
     }
 
     /// Completes a call with the peer's reply. A reply to a cancelled call is ignored.
-    pub(super) fn answer(&self, correlation: u64, answer: Result<Bytes, String>) {
+    pub(super) fn complete(&self, correlation: u64, result: Result<Bytes, String>) {
         let mut state = self.lock();
         if let Some(sender) = state.written.remove(&correlation) {
-            self.settle(sender, answer.map_err(|why| self.unanswered(why)));
+            self.deliver(sender, result.map_err(|reason| self.unanswered(reason)));
         }
         if self.written_max.is_some() {
-            self.filled.notify_one();
+            self.writer_wakeup.notify_one();
         }
         if state.written.is_empty() {
-            // `heard` restarted the timer when these bytes arrived, because the reply was still outstanding then.
-            state.owed_since = None;
+            // `record_activity` restarted the timer when these bytes arrived, because the reply was still outstanding then.
+            state.silent_since = None;
         }
     }
 
     /// Records that data arrived from the peer, which shows that it is alive.
-    pub(super) fn heard(&self, now: Instant) {
+    pub(super) fn record_activity(&self, now: Instant) {
         let mut state = self.lock();
-        state.owed_since = if state.written.is_empty() { None } else { Some(now) };
+        state.silent_since = if state.written.is_empty() { None } else { Some(now) };
     }
 
     /// Returns the time since which the peer has been silent with a reply outstanding.
-    pub(super) fn owed_since(&self) -> Option<Instant> {
-        self.lock().owed_since
+    pub(super) fn silent_since(&self) -> Option<Instant> {
+        self.lock().silent_since
     }
 
     /// Returns the size of the calls waiting to be written.
@@ -217,81 +223,81 @@ impl Calls {
     }
 
     /// Returns whether every written call has received its reply.
-    pub(super) fn are_answered(&self) -> bool {
+    pub(super) fn is_drained(&self) -> bool {
         self.lock().written.is_empty()
     }
 
     /// Lets new calls queue, because a connection attempt is about to start.
     pub(super) fn open(&self) {
         let mut state = self.lock();
-        if !matches!(state.prospect, ConnectionOutlook::Closed) {
-            state.prospect = ConnectionOutlook::Open;
+        if !matches!(state.outlook, ConnectionOutlook::Closed) {
+            state.outlook = ConnectionOutlook::Open;
         }
     }
 
     /// Fails all written calls as unanswered after the connection was lost. Queued calls wait for the next connection.
-    pub(super) fn lost(&self, why: &str) {
+    pub(super) fn fail_written(&self, reason: &str) {
         let mut state = self.lock();
-        state.owed_since = None;
-        state.given_up.clear();
+        state.silent_since = None;
+        state.cancelled.clear();
         for (_, sender) in state.written.drain() {
-            self.settle(sender, Err(self.unanswered(why.to_owned())));
+            self.deliver(sender, Err(self.unanswered(reason.to_owned())));
         }
     }
 
     /// Fails queued and future calls, because there is no connection and no attempt is due.
-    pub(super) fn away(&self, why: &str) {
-        self.give_up(why, ConnectionOutlook::Away(why.to_owned()));
+    pub(super) fn mark_unavailable(&self, reason: &str) {
+        self.fail_queued(reason, ConnectionOutlook::Unavailable(reason.to_owned()));
     }
 
     /// Fails all current and future calls, because the node is shutting down.
     pub(super) fn close(&self) {
-        let why = "this node is shutting down";
-        self.lost(why);
-        self.give_up(why, ConnectionOutlook::Closed);
+        let reason = "this node is shutting down";
+        self.fail_written(reason);
+        self.fail_queued(reason, ConnectionOutlook::Closed);
     }
 
-    fn give_up(&self, why: &str, prospect: ConnectionOutlook) {
+    fn fail_queued(&self, reason: &str, outlook: ConnectionOutlook) {
         let mut state = self.lock();
-        while let Some((_, waiting)) = state.pop() {
-            self.settle(waiting.answer, Err(self.not_sent(why.to_owned())));
+        while let Some((_, call)) = state.pop() {
+            self.deliver(call.reply, Err(self.not_sent(reason.to_owned())));
         }
-        state.prospect = prospect;
+        state.outlook = outlook;
     }
 
     /// Removes a call from whichever map contains it.
     fn withdraw(&self, correlation: u64) -> WithdrawnCallState {
         let mut state = self.lock();
-        if let Some(waiting) = state.waiting.remove(&correlation) {
-            state.waiting_bytes -= waiting.bytes();
+        if let Some(call) = state.waiting.remove(&correlation) {
+            state.waiting_bytes -= call.bytes();
             WithdrawnCallState::Waiting
         } else if state.written.remove(&correlation).is_some() {
             if self.written_max.is_some() {
-                state.given_up.push(correlation);
+                state.cancelled.push(correlation);
                 if state.written.is_empty() {
-                    state.owed_since = None;
+                    state.silent_since = None;
                 }
-                self.filled.notify_one();
+                self.writer_wakeup.notify_one();
             }
             WithdrawnCallState::Written
         } else {
-            WithdrawnCallState::Settled
+            WithdrawnCallState::Completed
         }
     }
 
     /// Delivers a call's result. It runs under the lock, so a call that is in neither map always has its result.
     #[expect(clippy::unused_self, reason = "it is called with the lock of self held")]
-    fn settle(&self, sender: oneshot::Sender<CallResult>, answer: CallResult) {
+    fn deliver(&self, sender: oneshot::Sender<CallResult>, result: CallResult) {
         // The caller may have stopped waiting.
-        drop(sender.send(answer));
+        drop(sender.send(result));
     }
 
-    fn not_sent(&self, why: String) -> CallError {
-        CallError::NotSent { to: self.to, why }
+    fn not_sent(&self, reason: String) -> CallError {
+        CallError::NotSent { to: self.to, why: reason }
     }
 
-    fn unanswered(&self, why: String) -> CallError {
-        CallError::Unanswered { to: self.to, why }
+    fn unanswered(&self, reason: String) -> CallError {
+        CallError::Unanswered { to: self.to, why: reason }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -303,33 +309,33 @@ const EXPIRED: &str = "its deadline passed before it was written";
 
 impl State {
     fn pop(&mut self) -> Option<(u64, QueuedCall)> {
-        let (correlation, waiting) = self.waiting.pop_first()?;
-        self.waiting_bytes -= waiting.bytes();
-        Some((correlation, waiting))
+        let (correlation, call) = self.waiting.pop_first()?;
+        self.waiting_bytes -= call.bytes();
+        Some((correlation, call))
     }
 }
 
 /// An in-flight call. Dropping it withdraws the call.
 #[derive(Debug)]
 pub(super) struct InFlightCall {
-    calls: Arc<Calls>,
+    calls: Arc<PendingCalls>,
     correlation: u64,
-    answer: oneshot::Receiver<CallResult>,
+    receiver: oneshot::Receiver<CallResult>,
 }
 
 impl InFlightCall {
     /// Waits for the reply until `deadline`.
     pub(super) async fn wait(mut self, deadline: Instant) -> CallResult {
-        if let Ok(Ok(answer)) = timeout_at(deadline, &mut self.answer).await {
-            return answer;
+        if let Ok(Ok(result)) = timeout_at(deadline, &mut self.receiver).await {
+            return result;
         }
         match self.calls.withdraw(self.correlation) {
             WithdrawnCallState::Waiting => Err(self.calls.not_sent(EXPIRED.into())),
             WithdrawnCallState::Written => {
                 Err(self.calls.unanswered("no reply by its deadline".into()))
             }
-            WithdrawnCallState::Settled => {
-                self.answer.try_recv().expect("a call that is in neither map has its result")
+            WithdrawnCallState::Completed => {
+                self.receiver.try_recv().expect("a call that is in neither map has its result")
             }
         }
     }
@@ -347,24 +353,24 @@ mod tests {
     use std::time::Duration;
     use storage::GroupId;
 
-    const TWO: NodeId = NodeId(2);
+    const PEER: NodeId = NodeId(2);
 
-    fn asked(calls: &Arc<Calls>) -> InFlightCall {
-        let ask = OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new() };
-        calls.enqueue(ask, Instant::now() + Duration::from_mins(1)).unwrap()
+    fn enqueue_call(calls: &Arc<PendingCalls>) -> InFlightCall {
+        let request = OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new() };
+        calls.enqueue(request, Instant::now() + Duration::from_mins(1)).unwrap()
     }
 
     #[tokio::test]
     async fn peer_that_replied_to_every_call_has_no_outstanding_replies() {
-        let calls = Arc::new(Calls::new(TWO, 1 << 20, None));
-        let tickets = [asked(&calls), asked(&calls)];
+        let calls = Arc::new(PendingCalls::new(PEER, 1 << 20, None));
+        let in_flight = [enqueue_call(&calls), enqueue_call(&calls)];
         drop(calls.take_frame().await);
-        assert!(calls.owed_since().is_some());
+        assert!(calls.silent_since().is_some());
         // Both replies arrive in one read, before either is decoded.
-        calls.heard(Instant::now());
-        calls.answer(tickets[0].correlation, Ok(Bytes::new()));
-        assert!(calls.owed_since().is_some(), "one reply is still outstanding");
-        calls.answer(tickets[1].correlation, Ok(Bytes::new()));
-        assert_eq!(calls.owed_since(), None);
+        calls.record_activity(Instant::now());
+        calls.complete(in_flight[0].correlation, Ok(Bytes::new()));
+        assert!(calls.silent_since().is_some(), "one reply is still outstanding");
+        calls.complete(in_flight[1].correlation, Ok(Bytes::new()));
+        assert_eq!(calls.silent_since(), None);
     }
 }

@@ -12,62 +12,64 @@ use tokio_util::sync::CancellationToken;
 /// in milliseconds.
 #[derive(Debug)]
 pub(super) struct PendingHandshakes {
-    all_max: usize,
+    total_max: usize,
     per_address_max: usize,
-    waiting: Mutex<HandshakeQueue>,
+    queue: Mutex<HandshakeQueue>,
 }
 
 #[derive(Debug, Default)]
 struct HandshakeQueue {
-    next: u64,
+    next_id: u64,
     oldest_first: VecDeque<(u64, IpAddr, CancellationToken)>,
 }
 
 /// A handshake slot, released on drop.
 #[derive(Debug)]
 pub(super) struct HandshakeSlot {
-    of: Arc<PendingHandshakes>,
-    number: u64,
+    handshakes: Arc<PendingHandshakes>,
+    id: u64,
     /// Cancelled when the connection is evicted.
-    pub(super) taken: CancellationToken,
+    pub(super) evicted: CancellationToken,
 }
 
 impl PendingHandshakes {
     pub(super) fn new(limits: &Limits) -> Arc<Self> {
         Arc::new(Self {
-            all_max: limits.greetings_max,
+            total_max: limits.greetings_max,
             per_address_max: limits.greetings_per_address_max,
-            waiting: Mutex::default(),
+            queue: Mutex::default(),
         })
     }
 
-    pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> HandshakeSlot {
-        let taken = CancellationToken::new();
-        let mut waiting = self.lock();
-        let number = waiting.next;
-        waiting.next += 1;
-        let all = &mut waiting.oldest_first;
-        let same = |(_, address, _): &(u64, IpAddr, CancellationToken)| *address == from;
-        let goes = if all.iter().filter(|one| same(one)).count() >= self.per_address_max {
-            all.iter().position(same)
+    pub(super) fn admit(self: &Arc<Self>, from: IpAddr) -> HandshakeSlot {
+        let evicted = CancellationToken::new();
+        let mut queue = self.lock();
+        let id = queue.next_id;
+        queue.next_id += 1;
+        let pending = &mut queue.oldest_first;
+        let is_same_address = |(_, address, _): &(u64, IpAddr, CancellationToken)| *address == from;
+        let victim = if pending.iter().filter(|entry| is_same_address(entry)).count()
+            >= self.per_address_max
+        {
+            pending.iter().position(is_same_address)
         } else {
-            (all.len() >= self.all_max).then_some(0)
+            (pending.len() >= self.total_max).then_some(0)
         };
-        if let Some((.., taken)) = goes.and_then(|at| all.remove(at)) {
-            taken.cancel();
+        if let Some((.., evicted)) = victim.and_then(|index| pending.remove(index)) {
+            evicted.cancel();
         }
-        all.push_back((number, from, taken.clone()));
-        HandshakeSlot { of: Arc::clone(self), number, taken }
+        pending.push_back((id, from, evicted.clone()));
+        HandshakeSlot { handshakes: Arc::clone(self), id, evicted }
     }
 
     fn lock(&self) -> MutexGuard<'_, HandshakeQueue> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.of.lock().oldest_first.retain(|(number, ..)| *number != self.number);
+        self.handshakes.lock().oldest_first.retain(|(id, ..)| *id != self.id);
     }
 }
 
@@ -75,33 +77,33 @@ impl Drop for HandshakeSlot {
 /// peer has abandoned.
 #[derive(Debug)]
 pub(super) struct EstablishedConnections<K> {
-    all_max: usize,
+    total_max: usize,
     per_address_max: usize,
-    by_use: Mutex<HashMap<K, (IpAddr, CancellationToken)>>,
+    by_key: Mutex<HashMap<K, (IpAddr, CancellationToken)>>,
 }
 
 impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
-            all_max: limits.connections_max,
+            total_max: limits.connections_max,
             per_address_max: limits.connections_per_address_max,
-            by_use: Mutex::default(),
+            by_key: Mutex::default(),
         }
     }
 
     /// Checks that the limits allow another connection.
-    pub(super) fn room(&self, key: K, from: IpAddr) -> Result<(), String> {
-        let by_use = self.lock();
-        if by_use.contains_key(&key) {
+    pub(super) fn check_capacity(&self, key: K, from: IpAddr) -> Result<(), String> {
+        let by_key = self.lock();
+        if by_key.contains_key(&key) {
             return Ok(());
         }
-        let same = by_use.values().filter(|(address, _)| *address == from).count();
-        if by_use.len() >= self.all_max || same >= self.per_address_max {
-            let all = by_use.len();
+        let from_address = by_key.values().filter(|(address, _)| *address == from).count();
+        if by_key.len() >= self.total_max || from_address >= self.per_address_max {
+            let total = by_key.len();
             return Err(format!(
-                "too many peer connections: {all} are open, {same} of them from {from}; the limits \
+                "too many peer connections: {total} are open, {from_address} of them from {from}; the limits \
                  are {} in total and {} per address",
-                self.all_max, self.per_address_max
+                self.total_max, self.per_address_max
             ));
         }
         Ok(())
@@ -110,21 +112,21 @@ impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
     /// Registers a connection and closes the previous one with the same key. Returns the token that closes the new one.
     pub(super) fn replace(&self, key: K, from: IpAddr) -> CancellationToken {
         let token = CancellationToken::new();
-        if let Some((_, former)) = self.lock().insert(key, (from, token.clone())) {
-            former.cancel();
+        if let Some((_, previous)) = self.lock().insert(key, (from, token.clone())) {
+            previous.cancel();
         }
         token
     }
 
     /// Releases the slot of a closed connection, unless a newer connection has replaced it.
-    pub(super) fn ended(&self, key: K, token: &CancellationToken) {
+    pub(super) fn release(&self, key: K, token: &CancellationToken) {
         if !token.is_cancelled() {
             self.lock().remove(&key);
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<K, (IpAddr, CancellationToken)>> {
-        self.by_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,43 +150,52 @@ mod tests {
 
     #[test]
     fn oldest_pending_handshake_is_evicted_at_the_limit() {
-        let greetings = PendingHandshakes::new(&limits());
-        let one = greetings.enter(address(1));
-        let two = greetings.enter(address(2));
-        let three = greetings.enter(address(2));
-        let four = greetings.enter(address(2));
-        assert!(two.taken.is_cancelled(), "its address reached the per-address limit");
-        assert!(!one.taken.is_cancelled() && !three.taken.is_cancelled());
-        let five = greetings.enter(address(3));
-        assert!(one.taken.is_cancelled(), "the total limit was reached");
+        let handshakes = PendingHandshakes::new(&limits());
+        let one = handshakes.admit(address(1));
+        let two = handshakes.admit(address(2));
+        let three = handshakes.admit(address(2));
+        let four = handshakes.admit(address(2));
+        assert!(two.evicted.is_cancelled(), "its address reached the per-address limit");
+        assert!(!one.evicted.is_cancelled() && !three.evicted.is_cancelled());
+        let five = handshakes.admit(address(3));
+        assert!(one.evicted.is_cancelled(), "the total limit was reached");
         drop(three);
-        let six = greetings.enter(address(3));
-        assert!([&four, &five, &six].iter().all(|place| !place.taken.is_cancelled()));
+        let six = handshakes.admit(address(3));
+        assert!([&four, &five, &six].iter().all(|slot| !slot.evicted.is_cancelled()));
     }
 
     #[test]
     fn connection_limits_apply_in_total_and_per_address() {
-        let current = EstablishedConnections::new(&limits());
-        let first = current.replace("a", address(1));
-        current.replace("b", address(1));
-        assert!(current.room("c", address(1)).unwrap_err().contains("2 of them from 10.0.0.1"));
-        assert_eq!(current.room("a", address(1)), Ok(()), "a replacement needs no new slot");
-        current.replace("c", address(2));
-        assert!(current.room("d", address(3)).is_err());
-        current.ended("a", &first);
-        assert_eq!(current.room("d", address(3)), Ok(()));
-        assert_eq!(current.lock().len(), 2, "closed connections are removed");
+        let connections = EstablishedConnections::new(&limits());
+        let first = connections.replace("a", address(1));
+        connections.replace("b", address(1));
+        assert!(
+            connections
+                .check_capacity("c", address(1))
+                .unwrap_err()
+                .contains("2 of them from 10.0.0.1")
+        );
+        assert_eq!(
+            connections.check_capacity("a", address(1)),
+            Ok(()),
+            "a replacement needs no new slot"
+        );
+        connections.replace("c", address(2));
+        assert!(connections.check_capacity("d", address(3)).is_err());
+        connections.release("a", &first);
+        assert_eq!(connections.check_capacity("d", address(3)), Ok(()));
+        assert_eq!(connections.lock().len(), 2, "closed connections are removed");
     }
 
     #[test]
     fn closing_a_replaced_connection_keeps_the_newer_one_registered() {
-        let current = EstablishedConnections::new(&limits());
-        let older = current.replace("a", address(1));
-        let newer = current.replace("a", address(1));
+        let connections = EstablishedConnections::new(&limits());
+        let older = connections.replace("a", address(1));
+        let newer = connections.replace("a", address(1));
         assert!(older.is_cancelled());
-        current.ended("a", &older);
-        assert_eq!(current.lock().len(), 1);
-        current.ended("a", &newer);
-        assert_eq!(current.lock().len(), 0);
+        connections.release("a", &older);
+        assert_eq!(connections.lock().len(), 1);
+        connections.release("a", &newer);
+        assert_eq!(connections.lock().len(), 0);
     }
 }

@@ -45,11 +45,11 @@ impl Traffic {
 
     pub(super) fn sent_frame(&self, messages: usize) {
         self.frames_sent.fetch_add(1, Ordering::Relaxed);
-        self.messages_sent.fetch_add(wide(messages), Ordering::Relaxed);
+        self.messages_sent.fetch_add(to_u64(messages), Ordering::Relaxed);
     }
 
     pub(super) fn sent_bytes(&self, bytes: usize) {
-        self.bytes_sent.fetch_add(wide(bytes), Ordering::Relaxed);
+        self.bytes_sent.fetch_add(to_u64(bytes), Ordering::Relaxed);
     }
 
     pub(super) fn received_frame(&self) {
@@ -61,11 +61,11 @@ impl Traffic {
     }
 
     pub(super) fn received_bytes(&self, bytes: usize) {
-        self.bytes_received.fetch_add(wide(bytes), Ordering::Relaxed);
+        self.bytes_received.fetch_add(to_u64(bytes), Ordering::Relaxed);
     }
 }
 
 #[expect(clippy::as_conversions, reason = "a usize has at most 64 bits")]
-fn wide(count: usize) -> u64 {
+fn to_u64(count: usize) -> u64 {
     count as u64
 }

@@ -1,18 +1,18 @@
-//! Keeps one lane to one peer connected, writes its calls and reads their replies.
+//! Keeps one connection class to one peer connected, writes its calls and reads their replies.
 //!
 //! The first connection attempt, and the first one after a healthy connection breaks, are immediate, and calls wait for
 //! them. If such an attempt fails, calls fail immediately until a later attempt succeeds. An inbound handshake from the
 //! peer or a new address triggers an immediate attempt.
 
-use super::backoff::{Backoff, GOOD_AFTER};
-use super::calls::Calls;
+use super::backoff::{Backoff, HEALTHY_AFTER};
+use super::calls::PendingCalls;
 use super::frame::MessageRole;
 use super::handshake::{self, HandshakeResponse};
-use super::lane::Lane;
+use super::lane::ConnectionClass;
 use super::local::LocalNodeContext;
 use super::network::{OutboundNetwork, Socket};
 use super::node_id::NodeId;
-use super::peer::{Peer, Target};
+use super::peer::{DialTarget, Peer};
 use super::tls::{self, PeerTls, Secured};
 use super::wire::{self, FrameReader, FrameWriter};
 use std::convert::Infallible;
@@ -23,22 +23,24 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The number of empty frames that an idle connection sends per `silence_max` period.
-const PULSES_PER_SILENCE: u32 = 4;
+const HEARTBEATS_PER_TIMEOUT: u32 = 4;
 
 /// The reason why a connection attempt failed.
 enum DialError {
     /// The peer's host refused the connection: no process listens on the port.
-    NobodyListens(String),
+    ConnectionRefused(String),
     /// The peer rejected the handshake.
-    Refused(String),
+    Rejected(String),
     /// Any other failure; the peer may be slow or partitioned away.
     Failed(String),
 }
 
 impl DialError {
-    fn why(&self) -> &str {
+    fn reason(&self) -> &str {
         match self {
-            Self::NobodyListens(why) | Self::Refused(why) | Self::Failed(why) => why,
+            Self::ConnectionRefused(reason) | Self::Rejected(reason) | Self::Failed(reason) => {
+                reason
+            }
         }
     }
 }
@@ -46,7 +48,7 @@ impl DialError {
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::ConnectionRefused {
-            Self::NobodyListens(error.to_string())
+            Self::ConnectionRefused(error.to_string())
         } else {
             Self::Failed(error.to_string())
         }
@@ -54,20 +56,20 @@ impl From<io::Error> for DialError {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, lane: Lane) {
-    let calls = peer.calls.of(lane);
+pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, class: ConnectionClass) {
+    let calls = peer.calls.of(class);
     let mut target = peer.target();
     let mut backoff = Backoff::new(local.limits.redial_wait_min, local.limits.redial_wait_max);
-    let mut connected_at: Option<String> = None;
-    let mut why = String::new();
+    let mut last_address: Option<String> = None;
+    let mut reason = String::new();
     loop {
-        let wait = backoff.next(rand::random());
-        if wait.is_zero() {
+        let delay = backoff.next_delay(rand::random());
+        if delay.is_zero() {
             calls.open();
         } else {
-            calls.away(&why);
+            calls.mark_unavailable(&reason);
             tokio::select! {
-                () = sleep(wait) => {}
+                () = sleep(delay) => {}
                 _ = target.changed() => {
                     backoff.reset();
                     continue;
@@ -75,75 +77,77 @@ pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, lane: Lan
             }
         }
         let addresses = target.borrow_and_update().addresses.clone();
-        let first = addresses.first().cloned();
+        let primary = addresses.first().cloned();
         let mut failures: Vec<String> = Vec::new();
         for address in addresses {
-            match dial(&local, &peer, lane, &address).await {
+            match dial(&local, &peer, class, &address).await {
                 Ok(socket) => {
                     calls.open();
-                    peer.connected(&local, lane);
-                    let since = Instant::now();
-                    let end = tokio::select! {
-                        end = converse(&local, calls, lane, socket) => end,
-                        () = moved(&mut target, first.as_deref(), &address) => {
+                    peer.on_connected(&local, class);
+                    let established_at = Instant::now();
+                    let cause = tokio::select! {
+                        cause = run_connection(&local, calls, class, socket) => cause,
+                        () = address_changed(&mut target, primary.as_deref(), &address) => {
                             io::Error::other("the peer's address changed")
                         }
                     };
-                    calls.lost(&end.to_string());
-                    peer.disconnected(lane, &end);
-                    failures = vec![format!("connection lost: {end}")];
-                    if since.elapsed() >= GOOD_AFTER {
+                    calls.fail_written(&cause.to_string());
+                    peer.on_disconnected(class, &cause);
+                    failures = vec![format!("connection lost: {cause}")];
+                    if established_at.elapsed() >= HEALTHY_AFTER {
                         backoff.reset();
                     }
-                    connected_at = Some(address);
+                    last_address = Some(address);
                     break;
                 }
                 Err(error) => {
-                    failures.push(format!("{address}: {}", error.why()));
-                    let why = failures.join("; ");
+                    failures.push(format!("{address}: {}", error.reason()));
+                    let reason = failures.join("; ");
                     match error {
-                        DialError::NobodyListens(_) => {
-                            peer.failed(lane, &why);
-                            if connected_at.as_ref() == Some(&address) {
-                                peer.gone(&local);
+                        DialError::ConnectionRefused(_) => {
+                            peer.on_dial_failed(class, &reason);
+                            if last_address.as_ref() == Some(&address) {
+                                peer.on_exited(&local);
                             }
                         }
-                        DialError::Refused(_) => peer.refused(lane, &why),
-                        DialError::Failed(_) => peer.failed(lane, &why),
+                        DialError::Rejected(_) => peer.on_rejected(class, &reason),
+                        DialError::Failed(_) => peer.on_dial_failed(class, &reason),
                     }
                 }
             }
         }
-        why = failures.join("; ");
+        reason = failures.join("; ");
     }
 }
 
 async fn dial(
     local: &LocalNodeContext,
     peer: &Peer,
-    lane: Lane,
+    class: ConnectionClass,
     address: &str,
 ) -> Result<Secured<Socket>, DialError> {
-    let limit = local.limits.handshake_timeout;
-    let dialling = async {
+    let handshake_timeout = local.limits.handshake_timeout;
+    let attempt = async {
         let hello = local.hello(peer.node, peer.disk());
         let mut socket = connect(local, peer.node, address).await?;
-        let secret = tls::to_prove(&socket, &local.secret);
-        match handshake::greet(&mut socket, lane, &hello, &secret).await? {
+        let secret = tls::handshake_secret(&socket, &local.secret);
+        match handshake::initiate(&mut socket, class, &hello, &secret).await? {
             HandshakeResponse::Accepted => {
-                peer.has_proved();
+                peer.mark_authenticated();
                 Ok(socket)
             }
-            HandshakeResponse::Refused(why) => Err(DialError::Refused(why)),
-            HandshakeResponse::Older => {
-                let why = "the peer runs an older version that cannot authenticate with the cluster secret";
-                Err(DialError::Failed(why.to_owned()))
+            HandshakeResponse::Rejected(reason) => Err(DialError::Rejected(reason)),
+            HandshakeResponse::OlderVersion => {
+                let reason = "the peer runs an older version that cannot authenticate with the cluster secret";
+                Err(DialError::Failed(reason.to_owned()))
             }
         }
     };
-    match timeout(limit, dialling).await {
+    match timeout(handshake_timeout, attempt).await {
         Ok(result) => result,
-        Err(_elapsed) => Err(DialError::Failed(format!("handshake timed out after {limit:?}"))),
+        Err(_elapsed) => {
+            Err(DialError::Failed(format!("handshake timed out after {handshake_timeout:?}")))
+        }
     }
 }
 
@@ -153,121 +157,129 @@ pub(super) async fn connect(
     node: NodeId,
     address: &str,
 ) -> io::Result<Secured<Socket>> {
-    connect_by(&local.dialling, local.tls.as_ref(), node, address).await
+    connect_with(&local.network, local.tls.as_ref(), node, address).await
 }
 
 /// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to plaintext for peers that do
 /// not support it yet.
-pub(super) async fn connect_by(
-    dialling: &OutboundNetwork,
+pub(super) async fn connect_with(
+    network: &OutboundNetwork,
     tls: Option<&Arc<dyn PeerTls>>,
     node: NodeId,
     address: &str,
 ) -> io::Result<Secured<Socket>> {
-    let plain = dialling.dial(address).await?;
+    let plain = network.dial(address).await?;
     let Some(tls) = tls else { return Ok(Secured::Plain(plain)) };
     match tls::connect(plain, tls, node).await {
         Err(error) if tls.takes_plain() && error.kind() != io::ErrorKind::PermissionDenied => {
-            dialling.dial(address).await.map(Secured::Plain)
+            network.dial(address).await.map(Secured::Plain)
         }
-        connected => connected,
+        result => result,
     }
 }
 
 /// Sends requests and reads replies until the connection fails, and returns the error.
-async fn converse(
+async fn run_connection(
     local: &LocalNodeContext,
-    calls: &Calls,
-    lane: Lane,
+    calls: &PendingCalls,
+    class: ConnectionClass,
     socket: Secured<Socket>,
 ) -> io::Error {
-    let idle = local.limits.idle_timeout;
-    let pulse = local.limits.silence_max / PULSES_PER_SILENCE;
-    let pulse = if lane == Lane::Control { pulse.min(local.limits.sign_of_life) } else { pulse };
-    let invalid = tls::until_invalid(local.tls.as_ref(), &socket);
+    let idle_timeout = local.limits.idle_timeout;
+    let interval = local.limits.silence_max / HEARTBEATS_PER_TIMEOUT;
+    let interval = if class == ConnectionClass::Control {
+        interval.min(local.limits.sign_of_life)
+    } else {
+        interval
+    };
+    let cert_invalidated = tls::until_invalid(local.tls.as_ref(), &socket);
     let (read, write) = wire::split(socket);
     let reader = FrameReader::new(read, Arc::clone(&local.traffic));
-    let writer = FrameWriter::new(write, idle, Arc::clone(&local.traffic));
-    let ended = tokio::select! {
-        ended = write_requests(calls, writer, pulse) => ended,
-        ended = read_replies(local, calls, reader) => ended,
-        why = invalid => Err(why),
+    let writer = FrameWriter::new(write, idle_timeout, Arc::clone(&local.traffic));
+    let result = tokio::select! {
+        result = write_requests(calls, writer, interval) => result,
+        result = read_replies(local, calls, reader) => result,
+        error = cert_invalidated => Err(error),
     };
-    match ended {
+    match result {
         Err(error) => error,
         Ok(never) => match never {},
     }
 }
 
-/// Writes queued requests, and an empty frame as a heartbeat whenever the connection has been idle for `pulse`.
+/// Writes queued requests, and an empty frame as a heartbeat whenever the connection has been idle for `interval`.
 async fn write_requests(
-    calls: &Calls,
+    calls: &PendingCalls,
     mut writer: FrameWriter,
-    pulse: Duration,
+    interval: Duration,
 ) -> io::Result<Infallible> {
     loop {
-        let frame = timeout(pulse, calls.take_frame()).await;
+        let frame = timeout(interval, calls.take_frame()).await;
         writer.write(frame.unwrap_or_default()).await?;
     }
 }
 
 async fn read_replies(
     local: &LocalNodeContext,
-    calls: &Calls,
+    calls: &PendingCalls,
     mut reader: FrameReader,
 ) -> io::Result<Infallible> {
-    let idle = local.limits.idle_timeout;
-    let mut leaving = false;
+    let idle_timeout = local.limits.idle_timeout;
+    let mut is_draining = false;
     loop {
         while let Some(messages) = reader.next_frame()? {
             for message in messages {
                 let message = message.map_err(wire::invalid)?;
                 local.traffic.received_message();
-                match message.class {
-                    MessageRole::Reply => calls.answer(message.correlation, Ok(message.body)),
+                match message.role {
+                    MessageRole::Reply => calls.complete(message.correlation, Ok(message.body)),
                     MessageRole::Failure => {
-                        let why = String::from_utf8_lossy(&message.body).into_owned();
-                        calls.answer(message.correlation, Err(why));
+                        let reason = String::from_utf8_lossy(&message.body).into_owned();
+                        calls.complete(message.correlation, Err(reason));
                     }
-                    MessageRole::Leaving => {
-                        leaving = true;
-                        calls.away("the peer is shutting down");
+                    MessageRole::GoAway => {
+                        is_draining = true;
+                        calls.mark_unavailable("the peer is shutting down");
                     }
-                    MessageRole::Request | MessageRole::GivenUp => {
+                    MessageRole::Request | MessageRole::Cancel => {
                         return Err(wire::invalid("expected a reply, got a request"));
                     }
                 }
             }
         }
-        if leaving && calls.are_answered() {
+        if is_draining && calls.is_drained() {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "the peer is shutting down",
             ));
         }
-        let check = calls.owed_since().unwrap_or_else(Instant::now) + idle;
+        let deadline = calls.silent_since().unwrap_or_else(Instant::now) + idle_timeout;
         tokio::select! {
             read = reader.fill() => {
                 read?;
-                calls.heard(Instant::now());
+                calls.record_activity(Instant::now());
             }
-            () = sleep_until(check) => {
-                if calls.owed_since().is_some_and(|since| since.elapsed() >= idle) {
-                    let why = format!("the peer sent nothing for {idle:?} with a request pending");
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, why));
+            () = sleep_until(deadline) => {
+                if calls.silent_since().is_some_and(|since| since.elapsed() >= idle_timeout) {
+                    let reason = format!("the peer sent nothing for {idle_timeout:?} with a request pending");
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
                 }
             }
         }
     }
 }
 
-/// Completes when the peer's primary address differs from both `first`, its value at connection time, and the connected
-/// address `reached`.
-async fn moved(target: &mut watch::Receiver<Target>, first: Option<&str>, reached: &str) {
+/// Completes when the peer's primary address differs from both `primary`, its value at connection time, and the connected
+/// address `connected`.
+async fn address_changed(
+    target: &mut watch::Receiver<DialTarget>,
+    primary: Option<&str>,
+    connected: &str,
+) {
     while target.changed().await.is_ok() {
         let target = target.borrow_and_update();
-        let now = target.addresses.first().map(String::as_str);
-        if now != first && now != Some(reached) {
+        let current = target.addresses.first().map(String::as_str);
+        if current != primary && current != Some(connected) {
             return;
         }
     }

@@ -7,7 +7,7 @@
 //!
 //! All integers are little endian. An empty frame is a heartbeat: it shows that the peer is alive while its handlers
 //! are still working. Invariants: a body is at most [`MESSAGE_BYTES_MAX`]; a length is validated before memory is
-//! allocated for it; and a declared length reserves at most [`CLAIM_BYTES_MAX`] more than has actually arrived.
+//! allocated for it; and a declared length reserves at most [`PREALLOCATE_BYTES_MAX`] more than has actually arrived.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use storage::GroupId;
@@ -23,12 +23,12 @@ const FRAME_BYTES_MAX: usize = MESSAGE_HEADER_BYTES + MESSAGE_BYTES_MAX;
 /// The size up to which messages are packed into one frame: large enough to amortize a write, and small enough not to
 /// delay the first message noticeably.
 const PACK_BYTES_MAX: usize = 256 << 10;
-/// Pieces up to this size are copied next to their headers: cheaper than an `iovec` of their own.
+/// Buffers up to this size are copied next to their headers: cheaper than an `iovec` of their own.
 const COPY_BYTES_MAX: usize = 512;
 /// The minimum buffer space offered to a read.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// The maximum memory reserved based only on a frame header. Frames up to this size are never reallocated.
-const CLAIM_BYTES_MAX: usize = 1 << 20;
+const PREALLOCATE_BYTES_MAX: usize = 1 << 20;
 
 /// The role of a message within its call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,11 +39,11 @@ pub(super) enum MessageRole {
     Reply,
     /// The request failed and gets no reply. The body is the reason, as text.
     Failure,
-    /// Cancels the request with the same correlation id. Used only on the read lane.
-    GivenUp,
-    /// The acceptor is shutting down: it finishes pending requests, and new ones must go elsewhere. Used only on the
-    /// call lane.
-    Leaving,
+    /// Cancels the request with the same correlation id. Used only on read connections.
+    Cancel,
+    /// The acceptor is shutting down: it finishes pending requests, and new ones must go elsewhere. Used only on
+    /// call connections.
+    GoAway,
 }
 
 impl MessageRole {
@@ -52,22 +52,22 @@ impl MessageRole {
             Self::Request => 1,
             Self::Reply => 2,
             Self::Failure => 3,
-            Self::GivenUp => 4,
-            Self::Leaving => 5,
+            Self::Cancel => 4,
+            Self::GoAway => 5,
         }
     }
 
     fn from_code(code: u8) -> Option<Self> {
-        [Self::Request, Self::Reply, Self::Failure, Self::GivenUp, Self::Leaving]
+        [Self::Request, Self::Reply, Self::Failure, Self::Cancel, Self::GoAway]
             .into_iter()
-            .find(|class| class.code() == code)
+            .find(|role| role.code() == code)
     }
 }
 
 /// A message. Its body is a list of buffers when sending, and a single buffer when receiving.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Message<B> {
-    pub(super) class: MessageRole,
+    pub(super) role: MessageRole,
     pub(super) kind: u8,
     pub(super) group: GroupId,
     pub(super) correlation: u64,
@@ -90,22 +90,22 @@ pub(super) enum FrameError {
     Header(usize),
     #[error("unknown message class {0}")]
     Class(u8),
-    #[error("message body declares {claimed} bytes, but only {held} remain in the frame")]
-    Body { claimed: usize, held: usize },
+    #[error("message body declares {declared} bytes, but only {remaining} remain in the frame")]
+    Body { declared: usize, remaining: usize },
 }
 
 /// A builder that packs messages into a frame, as the buffers of one vectored write.
 #[derive(Debug, Default)]
-pub(super) struct Packer {
-    pieces: Vec<Bytes>,
+pub(super) struct FrameBuilder {
+    buffers: Vec<Bytes>,
     scratch: BytesMut,
     bytes: usize,
     messages: usize,
 }
 
-impl Packer {
+impl FrameBuilder {
     /// Returns whether a message with a body of this size fits into the frame. The first message always fits.
-    pub(super) fn takes(&self, body_bytes: usize) -> bool {
+    pub(super) fn fits(&self, body_bytes: usize) -> bool {
         self.messages == 0 || self.bytes + MESSAGE_HEADER_BYTES + body_bytes <= PACK_BYTES_MAX
     }
 
@@ -116,17 +116,17 @@ impl Packer {
     pub(super) fn push(&mut self, message: &Message<Vec<Bytes>>) {
         let body_bytes = body_bytes(&message.body);
         assert!(body_bytes <= MESSAGE_BYTES_MAX, "a body of {body_bytes} bytes exceeds the limit");
-        self.scratch.put_u8(message.class.code());
+        self.scratch.put_u8(message.role.code());
         self.scratch.put_u8(message.kind);
         self.scratch.put_u64_le(message.group.get());
         self.scratch.put_u64_le(message.correlation);
-        self.scratch.put_u32_le(narrow(body_bytes));
-        for piece in &message.body {
-            if piece.len() <= COPY_BYTES_MAX {
-                self.scratch.put_slice(piece);
+        self.scratch.put_u32_le(len_u32(body_bytes));
+        for buffer in &message.body {
+            if buffer.len() <= COPY_BYTES_MAX {
+                self.scratch.put_slice(buffer);
             } else {
-                self.cut_scratch();
-                self.pieces.push(piece.clone());
+                self.flush_scratch();
+                self.buffers.push(buffer.clone());
             }
         }
         self.bytes += MESSAGE_HEADER_BYTES + body_bytes;
@@ -134,49 +134,49 @@ impl Packer {
     }
 
     /// Returns the number of messages added.
-    pub(super) fn messages(&self) -> usize {
+    pub(super) fn message_count(&self) -> usize {
         self.messages
     }
 
     /// Returns the frame as buffers to be written in order.
     pub(super) fn finish(mut self) -> Vec<Bytes> {
-        self.cut_scratch();
-        let crc = self.pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
+        self.flush_scratch();
+        let crc = self.buffers.iter().fold(0, |crc, buffer| crc32c::crc32c_append(crc, buffer));
         let mut header = BytesMut::with_capacity(FRAME_HEADER_BYTES);
-        header.put_u32_le(narrow(self.bytes));
+        header.put_u32_le(len_u32(self.bytes));
         header.put_u32_le(crc);
-        self.pieces.insert(0, header.freeze());
-        self.pieces
+        self.buffers.insert(0, header.freeze());
+        self.buffers
     }
 
-    fn cut_scratch(&mut self) {
+    fn flush_scratch(&mut self) {
         if !self.scratch.is_empty() {
-            self.pieces.push(self.scratch.split().freeze());
+            self.buffers.push(self.scratch.split().freeze());
         }
     }
 }
 
 /// Converts a length that was already checked against [`FRAME_BYTES_MAX`] or [`PACK_BYTES_MAX`].
-fn narrow(bytes: usize) -> u32 {
+fn len_u32(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("a frame is far smaller than 4 GiB")
 }
 
 /// Turns received bytes into frames.
 #[derive(Debug, Default)]
-pub(super) struct Decoder {
+pub(super) struct FrameDecoder {
     buffer: BytesMut,
 }
 
-impl Decoder {
+impl FrameDecoder {
     /// Returns the buffer for the next read, with capacity for the rest of the current frame as far as its declared
     /// length is trusted.
-    pub(super) fn room(&mut self) -> &mut BytesMut {
+    pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
         let missing = match self.header() {
             Some((len, _)) => (FRAME_HEADER_BYTES + len).saturating_sub(self.buffer.len()),
             None => 0,
         };
-        let believed = missing.min(CLAIM_BYTES_MAX.max(self.buffer.len()));
-        self.buffer.reserve(believed.max(READ_BYTES_MIN));
+        let trusted = missing.min(PREALLOCATE_BYTES_MAX.max(self.buffer.len()));
+        self.buffer.reserve(trusted.max(READ_BYTES_MIN));
         &mut self.buffer
     }
 
@@ -200,7 +200,7 @@ impl Decoder {
 
     /// Returns the declared length of a partially received frame (0 if its header is incomplete), or `None` between
     /// frames.
-    pub(super) fn begun(&self) -> Option<usize> {
+    pub(super) fn partial_frame_len(&self) -> Option<usize> {
         match self.header() {
             Some((len, _)) => Some(len),
             None if self.buffer.is_empty() => None,
@@ -228,7 +228,7 @@ impl Iterator for Messages {
         if self.rest.is_empty() {
             return None;
         }
-        let message = self.split();
+        let message = self.parse_next();
         if message.is_err() {
             self.rest.clear();
         }
@@ -237,21 +237,21 @@ impl Iterator for Messages {
 }
 
 impl Messages {
-    fn split(&mut self) -> Result<Message<Bytes>, FrameError> {
+    fn parse_next(&mut self) -> Result<Message<Bytes>, FrameError> {
         if self.rest.len() < MESSAGE_HEADER_BYTES {
             return Err(FrameError::Header(self.rest.len()));
         }
-        let class = self.rest.get_u8();
-        let class = MessageRole::from_code(class).ok_or(FrameError::Class(class))?;
+        let role = self.rest.get_u8();
+        let role = MessageRole::from_code(role).ok_or(FrameError::Class(role))?;
         let kind = self.rest.get_u8();
         let group = GroupId::new(self.rest.get_u64_le());
         let correlation = self.rest.get_u64_le();
-        let claimed = usize::try_from(self.rest.get_u32_le()).expect("a usize has 32 bits");
-        let held = self.rest.len();
-        if claimed > held {
-            return Err(FrameError::Body { claimed, held });
+        let declared = usize::try_from(self.rest.get_u32_le()).expect("a usize has 32 bits");
+        let remaining = self.rest.len();
+        if declared > remaining {
+            return Err(FrameError::Body { declared, remaining });
         }
-        Ok(Message { class, kind, group, correlation, body: self.rest.split_to(claimed) })
+        Ok(Message { role, kind, group, correlation, body: self.rest.split_to(declared) })
     }
 }
 
@@ -261,30 +261,30 @@ mod tests {
     use proptest::prelude::*;
 
     fn request(correlation: u64, body: Vec<Bytes>) -> Message<Vec<Bytes>> {
-        Message { class: MessageRole::Request, kind: 9, group: GroupId::new(3), correlation, body }
+        Message { role: MessageRole::Request, kind: 9, group: GroupId::new(3), correlation, body }
     }
 
-    fn joined(pieces: &[Bytes]) -> Vec<u8> {
-        pieces.concat()
+    fn joined(buffers: &[Bytes]) -> Vec<u8> {
+        buffers.concat()
     }
 
     fn packed(messages: &[Message<Vec<Bytes>>]) -> Vec<u8> {
-        let mut packer = Packer::default();
+        let mut builder = FrameBuilder::default();
         for message in messages {
-            packer.push(message);
+            builder.push(message);
         }
-        joined(&packer.finish())
+        joined(&builder.finish())
     }
 
     /// Feeds a decoder in reads of `step` bytes and asserts that its memory use stays bounded.
     fn decode(bytes: &[u8], step: usize) -> Result<Vec<Message<Bytes>>, FrameError> {
-        let mut decoder = Decoder::default();
+        let mut decoder = FrameDecoder::default();
         let mut messages = Vec::new();
         let mut arrived = 0;
         for chunk in bytes.chunks(step) {
-            decoder.room().extend_from_slice(chunk);
+            decoder.read_buffer().extend_from_slice(chunk);
             arrived += chunk.len();
-            let bound = 2 * (arrived + CLAIM_BYTES_MAX + READ_BYTES_MIN);
+            let bound = 2 * (arrived + PREALLOCATE_BYTES_MAX + READ_BYTES_MIN);
             assert!(decoder.buffer.capacity() <= bound, "{} allocated", decoder.buffer.capacity());
             while let Some(frame) = decoder.next_frame()? {
                 for message in frame {
@@ -313,46 +313,46 @@ mod tests {
     }
 
     #[test]
-    fn large_pieces_are_not_copied() {
+    fn large_buffers_are_not_copied() {
         let large = Bytes::from(vec![1; COPY_BYTES_MAX + 1]);
-        let mut packer = Packer::default();
-        packer.push(&request(0, vec![Bytes::from_static(b"small"), large.clone()]));
-        let pieces = packer.finish();
-        assert!(pieces.iter().any(|piece| piece.as_ptr() == large.as_ptr()));
+        let mut builder = FrameBuilder::default();
+        builder.push(&request(0, vec![Bytes::from_static(b"small"), large.clone()]));
+        let buffers = builder.finish();
+        assert!(buffers.iter().any(|buffer| buffer.as_ptr() == large.as_ptr()));
     }
 
     #[test]
     fn frame_size_limit_applies_except_to_the_first_message() {
-        let mut packer = Packer::default();
-        assert!(packer.takes(MESSAGE_BYTES_MAX));
-        packer.push(&request(0, vec![Bytes::from(vec![0; PACK_BYTES_MAX / 2])]));
+        let mut builder = FrameBuilder::default();
+        assert!(builder.fits(MESSAGE_BYTES_MAX));
+        builder.push(&request(0, vec![Bytes::from(vec![0; PACK_BYTES_MAX / 2])]));
         let rest = PACK_BYTES_MAX / 2 - 2 * MESSAGE_HEADER_BYTES;
-        assert!(packer.takes(rest));
-        assert!(!packer.takes(rest + 1));
+        assert!(builder.fits(rest));
+        assert!(!builder.fits(rest + 1));
     }
 
     #[test]
     fn oversized_frame_length_is_rejected_before_allocation() {
-        let mut decoder = Decoder::default();
-        decoder.room().extend_from_slice(&[0xff; FRAME_HEADER_BYTES]);
+        let mut decoder = FrameDecoder::default();
+        decoder.read_buffer().extend_from_slice(&[0xff; FRAME_HEADER_BYTES]);
         assert_eq!(decoder.next_frame().unwrap_err(), FrameError::TooLarge(0xffff_ffff));
         assert!(decoder.buffer.capacity() <= 2 * READ_BYTES_MIN);
     }
 
     #[test]
-    fn a_body_that_reaches_beyond_its_frame_is_refused() {
+    fn a_body_that_exceeds_its_frame_is_rejected() {
         let mut messages = packed(&[request(1, vec![Bytes::from_static(b"four")])]);
         messages.drain(..FRAME_HEADER_BYTES);
         messages.pop();
         let mut bytes = u32::try_from(messages.len()).unwrap().to_le_bytes().to_vec();
         bytes.extend(crc32c::crc32c(&messages).to_le_bytes());
         bytes.extend(messages);
-        assert_eq!(decode(&bytes, 64), Err(FrameError::Body { claimed: 4, held: 3 }));
+        assert_eq!(decode(&bytes, 64), Err(FrameError::Body { declared: 4, remaining: 3 }));
     }
 
     fn body() -> impl Strategy<Value = Vec<Bytes>> {
-        let piece = proptest::collection::vec(any::<u8>(), 0..2 * COPY_BYTES_MAX);
-        proptest::collection::vec(piece.prop_map(Bytes::from), 0..4)
+        let buffer = proptest::collection::vec(any::<u8>(), 0..2 * COPY_BYTES_MAX);
+        proptest::collection::vec(buffer.prop_map(Bytes::from), 0..4)
     }
 
     proptest! {
@@ -370,15 +370,15 @@ mod tests {
         #[test]
         fn decoding_arbitrary_messages_with_a_valid_checksum_never_panics(
             messages in proptest::collection::vec(any::<u8>(), 0..2048),
-            claim in 0_u32..4096,
-            sound in any::<bool>(),
+            declared in 0_u32..4096,
+            is_len_valid in any::<bool>(),
         ) {
             let len = u32::try_from(messages.len()).unwrap();
-            let mut bytes = if sound { len } else { claim }.to_le_bytes().to_vec();
+            let mut bytes = if is_len_valid { len } else { declared }.to_le_bytes().to_vec();
             bytes.extend(crc32c::crc32c(&messages).to_le_bytes());
             bytes.extend(&messages);
-            if let Ok(found) = decode(&bytes, 512) {
-                prop_assert!(found.len() * MESSAGE_HEADER_BYTES <= messages.len());
+            if let Ok(decoded) = decode(&bytes, 512) {
+                prop_assert!(decoded.len() * MESSAGE_HEADER_BYTES <= messages.len());
             }
         }
 
@@ -393,19 +393,19 @@ mod tests {
                 let messages: Vec<_> =
                     frame.into_iter().zip(0..).map(|(body, id)| request(id, body)).collect();
                 bytes.extend(packed(&messages));
-                expected.extend(messages.into_iter().map(|Message { class, kind, group, correlation, body }| {
-                    Message { class, kind, group, correlation, body: Bytes::from(joined(&body)) }
+                expected.extend(messages.into_iter().map(|Message { role, kind, group, correlation, body }| {
+                    Message { role, kind, group, correlation, body: Bytes::from(joined(&body)) }
                 }));
             }
             prop_assert_eq!(decode(&bytes, step), Ok(expected));
         }
 
         #[test]
-        fn a_flipped_bit_is_noticed(body in body(), at in any::<prop::sample::Index>(), bit in 0_u8..8) {
+        fn a_flipped_bit_is_detected(body in body(), position in any::<prop::sample::Index>(), bit in 0_u8..8) {
             let message = request(1, body);
             let mut bytes = packed(std::slice::from_ref(&message));
-            let at = at.index(bytes.len());
-            bytes[at] ^= 1_u8 << bit;
+            let position = position.index(bytes.len());
+            bytes[position] ^= 1_u8 << bit;
             // A larger declared length makes the decoder wait for more bytes; any other corruption is an error.
             let decoded = decode(&bytes, 4096);
             prop_assert!(decoded.is_err() || decoded == Ok(Vec::new()), "{decoded:?}");

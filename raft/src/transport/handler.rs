@@ -1,7 +1,7 @@
 //! The interface through which the upper layer handles peer requests.
 
 use super::handshake::Hello;
-use super::lane::Lane;
+use super::lane::ConnectionClass;
 use super::node_id::NodeId;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,9 +16,9 @@ pub struct Request {
     pub from: NodeId,
     /// The disk id of the sender.
     pub disk: Uuid,
-    /// The lane on which the request arrived.
-    pub lane: Lane,
-    /// The request type, defined by the layer that uses this lane.
+    /// The class of the connection on which the request arrived.
+    pub lane: ConnectionClass,
+    /// The request type, defined by the layer that uses this connection class.
     pub kind: u8,
     /// The group to which the request is addressed.
     pub group: GroupId,
@@ -30,19 +30,19 @@ pub struct Request {
 /// A protocol violation that no correct peer would commit. It closes the connection on which the request arrived.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Breach(pub String);
+pub struct ProtocolViolation(pub String);
 
 /// The buffers of a reply, which are written without being concatenated.
-pub type Answer = Result<Vec<Bytes>, Breach>;
+pub type HandlerResult = Result<Vec<Bytes>, ProtocolViolation>;
 
 /// A handler for peer requests. Each request runs in its own task, so requests on one connection may complete out of
 /// order. The task runs to completion even if the connection is lost. It is dropped when the transport shuts down or,
-/// on the read lane, when the caller stops waiting.
+/// on a read connection, when the caller stops waiting.
 pub trait Handler: Send + Sync + 'static {
     /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent to the peer.
     fn admit(&self, hello: &Hello) -> Result<(), String>;
     /// Handles one request.
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer>;
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult>;
     /// Returns whether `node` may be a member of the group although the local log does not list it, because this
     /// replica missed a membership change or its log is still empty.
     fn may_replicate(&self, _group: GroupId, _node: NodeId) -> bool {

@@ -1,22 +1,22 @@
-//! The connection handshake. It identifies the dialler, the target node and the lane, and both sides prove that they
+//! The connection handshake. It identifies the dialler, the target node and the connection class, and both sides prove that they
 //! know the cluster secret.
 //!
 //! ```text
 //! dialler   "OTTL" │ version u16
 //! acceptor  2 u8 │ version u16 │ random 32
-//! dialler   lane u8 │ len u16 │ Hello (storage::codec) │ random 32 │ proof 32
+//! dialler   class u8 │ len u16 │ Hello (storage::codec) │ random 32 │ proof 32
 //! acceptor  verdict u8 │ proof 32                       not sent if the dialler's proof is invalid
 //! ```
 //!
 //! The dialler sends the newest version that it supports, and the acceptor replies with the version that both support.
-//! Integers are little endian. Each proof covers both nonces, the lane and the `Hello`, and the acceptor's proof also
+//! Integers are little endian. Each proof covers both nonces, the class and the `Hello`, and the acceptor's proof also
 //! covers the verdict. A proof therefore cannot be replayed on another connection, and an unauthenticated party cannot
 //! forge a rejection. A rejected dialler receives only a coarse reason; the acceptor logs the details.
 //!
 //! Version 1, which has no proofs, is not supported. An acceptor closes the connection of such a dialler, and a dialler
 //! reports that the peer runs an older version.
 
-use super::lane::Lane;
+use super::lane::ConnectionClass;
 use super::node_id::NodeId;
 use super::secret::{ClusterSecret, PROOF_BYTES, Proof};
 use serde::{Deserialize, Serialize};
@@ -65,43 +65,48 @@ pub struct Hello {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RejectionCode {
     /// The reason is recorded only in the acceptor's log.
-    Unwanted,
+    NotAdmitted,
     /// The acceptor is not the node that the dialler wants to reach.
-    OtherNode,
+    WrongNode,
     /// The acceptor belongs to a different cluster.
-    OtherCluster,
+    WrongCluster,
     /// The dialler connected to itself.
-    Itself,
+    SelfConnection,
     /// Another process is running with the dialler's node id.
-    RunsTwice,
+    DuplicateNode,
 }
 
 impl RejectionCode {
-    const ALL: [Self; 5] =
-        [Self::Unwanted, Self::OtherNode, Self::OtherCluster, Self::Itself, Self::RunsTwice];
+    const ALL: [Self; 5] = [
+        Self::NotAdmitted,
+        Self::WrongNode,
+        Self::WrongCluster,
+        Self::SelfConnection,
+        Self::DuplicateNode,
+    ];
 
     fn code(self) -> u8 {
         match self {
-            Self::Unwanted => 0,
-            Self::OtherNode => 2,
-            Self::OtherCluster => 3,
-            Self::Itself => 4,
-            Self::RunsTwice => 5,
+            Self::NotAdmitted => 0,
+            Self::WrongNode => 2,
+            Self::WrongCluster => 3,
+            Self::SelfConnection => 4,
+            Self::DuplicateNode => 5,
         }
     }
 
     /// Returns the error message for the rejected dialler.
-    fn sentence(self, hello: &Hello) -> String {
+    fn message(self, hello: &Hello) -> String {
         let Hello { from, to, .. } = hello;
         match self {
-            Self::Unwanted => format!(
+            Self::NotAdmitted => format!(
                 "the peer does not accept node {from} with this disk; see its log for the reason. \
                  A wiped or new disk needs a node id that was never used"
             ),
-            Self::OtherNode => format!("the node at this address is not node {to}"),
-            Self::OtherCluster => "the peer belongs to another cluster".to_owned(),
-            Self::Itself => "the address belongs to this node".to_owned(),
-            Self::RunsTwice => format!(
+            Self::WrongNode => format!("the node at this address is not node {to}"),
+            Self::WrongCluster => "the peer belongs to another cluster".to_owned(),
+            Self::SelfConnection => "the address belongs to this node".to_owned(),
+            Self::DuplicateNode => format!(
                 "another process runs as node {from} with a copy of this data directory; only one of them may run"
             ),
         }
@@ -111,8 +116,8 @@ impl RejectionCode {
 /// A rejection: the coarse reason for the peer, and the detailed reason for the local log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HandshakeRejection {
-    pub(super) told: RejectionCode,
-    pub(super) why: String,
+    pub(super) code: RejectionCode,
+    pub(super) reason: String,
 }
 
 impl Hello {
@@ -125,42 +130,45 @@ impl Hello {
     /// | expects another disk |           | rejected: the acceptor's disk was wiped              |
     /// | has the same node id |           | rejected: a duplicate id, or a connection to itself  |
     /// | cluster A or nil     | A or nil  | the upper layer decides                              |
-    pub(super) fn fits(
+    pub(super) fn check_target(
         &self,
         node: NodeId,
         disk: Uuid,
         cluster: Uuid,
     ) -> Result<(), HandshakeRejection> {
         let Self { from, to, to_disk, .. } = self;
-        let refuse = |told, why| Err(HandshakeRejection { told, why });
+        let reject = |code, reason| Err(HandshakeRejection { code, reason });
         if *to != node && *to != NodeId::WHOEVER {
-            let why = format!("node {from} expected node {to}, but this is node {node}");
-            return refuse(RejectionCode::OtherNode, why);
+            let reason = format!("node {from} expected node {to}, but this is node {node}");
+            return reject(RejectionCode::WrongNode, reason);
         }
         if !self.cluster.is_nil() && !cluster.is_nil() && self.cluster != cluster {
             let other = self.cluster;
-            let why =
+            let reason =
                 format!("node {from} belongs to cluster {other}, node {node} to cluster {cluster}");
-            return refuse(RejectionCode::OtherCluster, why);
+            return reject(RejectionCode::WrongCluster, reason);
         }
-        if self.means_another_disk(disk) {
-            let why = format!(
+        if self.expects_other_disk(disk) {
+            let reason = format!(
                 "node {from} knows node {node} with disk {to_disk}, but its disk is now {disk}"
             );
-            return refuse(RejectionCode::Unwanted, why);
+            return reject(RejectionCode::NotAdmitted, reason);
         }
         if *from == node && self.disk == disk {
-            return refuse(RejectionCode::Itself, "this node connected to itself".to_owned());
+            return reject(
+                RejectionCode::SelfConnection,
+                "this node connected to itself".to_owned(),
+            );
         }
         if *from == node {
-            let why = format!("the peer claims to be node {from}, which is this node's id");
-            return refuse(RejectionCode::Unwanted, why);
+            let reason = format!("the peer claims to be node {from}, which is this node's id");
+            return reject(RejectionCode::NotAdmitted, reason);
         }
         Ok(())
     }
 
     /// Returns whether the dialler expects a disk id other than `disk`.
-    pub(super) fn means_another_disk(&self, disk: Uuid) -> bool {
+    pub(super) fn expects_other_disk(&self, disk: Uuid) -> bool {
         !self.to_disk.is_nil() && self.to_disk != disk
     }
 }
@@ -168,24 +176,31 @@ impl Hello {
 /// The handshake transcript that both proofs cover.
 #[derive(Debug)]
 struct HandshakeTranscript {
-    asked: Proof,
-    answered: Proof,
-    lane: u8,
+    acceptor_nonce: Proof,
+    dialler_nonce: Proof,
+    class: u8,
     hello: Vec<u8>,
 }
 
 impl HandshakeTranscript {
     fn parts<'a>(&'a self, side: &'a [u8], verdict: &'a [u8]) -> [&'a [u8]; 6] {
-        [side, verdict, &self.asked, &self.answered, std::slice::from_ref(&self.lane), &self.hello]
+        [
+            side,
+            verdict,
+            &self.acceptor_nonce,
+            &self.dialler_nonce,
+            std::slice::from_ref(&self.class),
+            &self.hello,
+        ]
     }
 }
 
 /// A completely received handshake of an authenticated peer.
 #[derive(Debug)]
 pub(super) struct ReceivedHandshake {
-    pub(super) lane: Lane,
+    pub(super) class: ConnectionClass,
     pub(super) hello: Hello,
-    exchange: HandshakeTranscript,
+    transcript: HandshakeTranscript,
 }
 
 /// The acceptor's response to a handshake.
@@ -194,25 +209,25 @@ pub(super) enum HandshakeResponse {
     /// The connection is established.
     Accepted,
     /// The peer rejected the connection for the given coarse reason.
-    Refused(String),
+    Rejected(String),
     /// The peer supports only the version without proofs.
-    Older,
+    OlderVersion,
 }
 
 /// Performs the dialler's side of the handshake.
-pub(super) async fn greet(
+pub(super) async fn initiate(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    lane: Lane,
+    class: ConnectionClass,
     hello: &Hello,
     secret: &ClusterSecret,
 ) -> io::Result<HandshakeResponse> {
-    say(socket, &[MAGIC.as_slice(), &VERSION.to_le_bytes()].concat()).await?;
+    write_and_flush(socket, &[MAGIC.as_slice(), &VERSION.to_le_bytes()].concat()).await?;
     match socket.read_u8().await? {
         CHALLENGE => {}
-        0 | 1 => return Ok(HandshakeResponse::Older),
+        0 | 1 => return Ok(HandshakeResponse::OlderVersion),
         _ => {
-            let why = "the address is not a peer port: unexpected handshake response";
-            return Err(invalid(why.to_owned()));
+            let reason = "the address is not a peer port: unexpected handshake response";
+            return Err(invalid(reason.to_owned()));
         }
     }
     let version = socket.read_u16_le().await?;
@@ -221,47 +236,51 @@ pub(super) async fn greet(
             "the peer chose protocol version {version}, expected {VERSION}"
         )));
     }
-    let mut asked = [0; PROOF_BYTES];
-    socket.read_exact(&mut asked).await?;
+    let mut acceptor_nonce = [0; PROOF_BYTES];
+    socket.read_exact(&mut acceptor_nonce).await?;
 
-    let said = storage::codec::encode(hello);
-    let exchange =
-        HandshakeTranscript { asked, answered: rand::random(), lane: lane.code(), hello: said };
-    let mut bytes = vec![exchange.lane];
-    bytes.extend(len_u16(&exchange.hello));
-    bytes.extend(&exchange.hello);
-    bytes.extend(exchange.answered);
-    bytes.extend(secret.prove(&exchange.parts(DIALLER, &[])));
-    say(socket, &bytes).await?;
+    let encoded = storage::codec::encode(hello);
+    let transcript = HandshakeTranscript {
+        acceptor_nonce,
+        dialler_nonce: rand::random(),
+        class: class.code(),
+        hello: encoded,
+    };
+    let mut bytes = vec![transcript.class];
+    bytes.extend(len_u16(&transcript.hello));
+    bytes.extend(&transcript.hello);
+    bytes.extend(transcript.dialler_nonce);
+    bytes.extend(secret.prove(&transcript.parts(DIALLER, &[])));
+    write_and_flush(socket, &bytes).await?;
 
-    let verdict = socket.read_u8().await.map_err(|error| not_proved(&error))?;
+    let verdict = socket.read_u8().await.map_err(|error| proof_rejected(&error))?;
     let mut proof = [0; PROOF_BYTES];
     socket.read_exact(&mut proof).await?;
-    if !secret.proves(&exchange.parts(ACCEPTOR, &[verdict]), &proof) {
+    if !secret.verify(&transcript.parts(ACCEPTOR, &[verdict]), &proof) {
         return Err(invalid("the peer does not have this cluster's secret".to_owned()));
     }
     if verdict == 1 {
         return Ok(HandshakeResponse::Accepted);
     }
-    let refusal = RejectionCode::ALL.into_iter().find(|refusal| refusal.code() == verdict);
-    let refusal = refusal.unwrap_or(RejectionCode::Unwanted);
-    let sentence = refusal.sentence(hello);
+    let rejection = RejectionCode::ALL.into_iter().find(|rejection| rejection.code() == verdict);
+    let rejection = rejection.unwrap_or(RejectionCode::NotAdmitted);
+    let message = rejection.message(hello);
     // A list of nodes may include this node itself, so this is not treated as a rejection.
-    if refusal == RejectionCode::Itself {
-        Err(io::Error::other(sentence))
+    if rejection == RejectionCode::SelfConnection {
+        Err(io::Error::other(message))
     } else {
-        Ok(HandshakeResponse::Refused(sentence))
+        Ok(HandshakeResponse::Rejected(message))
     }
 }
 
 /// Returns the error for a peer that closed the connection instead of responding, which means that it rejected the
 /// proof.
-fn not_proved(error: &io::Error) -> io::Error {
-    let why = format!(
+fn proof_rejected(error: &io::Error) -> io::Error {
+    let reason = format!(
         "the peer aborted the handshake ({error}), most likely because it has a different cluster \
          secret; give all nodes the same --cluster-secret-file"
     );
-    io::Error::new(io::ErrorKind::PermissionDenied, why)
+    io::Error::new(io::ErrorKind::PermissionDenied, reason)
 }
 
 /// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not parsed until its proof
@@ -281,49 +300,50 @@ pub(super) async fn receive(
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
 
-    let asked: Proof = rand::random();
+    let acceptor_nonce: Proof = rand::random();
     let mut challenge = vec![CHALLENGE];
     challenge.extend(VERSION.to_le_bytes());
-    challenge.extend(asked);
-    say(socket, &challenge).await?;
-    let lane = socket.read_u8().await?;
+    challenge.extend(acceptor_nonce);
+    write_and_flush(socket, &challenge).await?;
+    let class = socket.read_u8().await?;
     let hello = read_sized(socket, HELLO_BYTES_MAX).await?;
-    let (mut answered, mut proof) = ([0; PROOF_BYTES], [0; PROOF_BYTES]);
-    socket.read_exact(&mut answered).await?;
+    let (mut dialler_nonce, mut proof) = ([0; PROOF_BYTES], [0; PROOF_BYTES]);
+    socket.read_exact(&mut dialler_nonce).await?;
     socket.read_exact(&mut proof).await?;
-    let exchange = HandshakeTranscript { asked, answered, lane, hello };
-    if !secret.proves(&exchange.parts(DIALLER, &[]), &proof) {
+    let transcript = HandshakeTranscript { acceptor_nonce, dialler_nonce, class, hello };
+    if !secret.verify(&transcript.parts(DIALLER, &[]), &proof) {
         let why = "the peer does not have the cluster's secret";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
-    let hello: Hello = storage::codec::decode(&exchange.hello)?;
+    let hello: Hello = storage::codec::decode(&transcript.hello)?;
     if hello.address.len() > ADDRESS_BYTES_MAX {
         return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
     }
     let hello = Hello { proved: true, ..hello };
-    Ok(ReceivedHandshake { lane: lane_of(lane)?, hello, exchange })
+    Ok(ReceivedHandshake { class: parse_class(class)?, hello, transcript })
 }
 
 /// Sends the acceptor's verdict.
-pub(super) async fn answer(
+pub(super) async fn respond(
     socket: &mut (impl AsyncWrite + Unpin),
-    greeting: &ReceivedHandshake,
+    handshake: &ReceivedHandshake,
     secret: &ClusterSecret,
-    refusal: Option<RejectionCode>,
+    rejection: Option<RejectionCode>,
 ) -> io::Result<()> {
-    let verdict = refusal.map_or(1, RejectionCode::code);
-    let proof = secret.prove(&greeting.exchange.parts(ACCEPTOR, &[verdict]));
-    say(socket, &[&[verdict][..], &proof].concat()).await
+    let verdict = rejection.map_or(1, RejectionCode::code);
+    let proof = secret.prove(&handshake.transcript.parts(ACCEPTOR, &[verdict]));
+    write_and_flush(socket, &[&[verdict][..], &proof].concat()).await
 }
 
 /// Writes and flushes `bytes`. Without the flush, TLS may leave some of them buffered.
-async fn say(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+async fn write_and_flush(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     socket.write_all(bytes).await?;
     socket.flush().await
 }
 
-fn lane_of(code: u8) -> io::Result<Lane> {
-    Lane::from_code(code).ok_or_else(|| invalid(format!("unknown connection class {code}")))
+fn parse_class(code: u8) -> io::Result<ConnectionClass> {
+    ConnectionClass::from_code(code)
+        .ok_or_else(|| invalid(format!("unknown connection class {code}")))
 }
 
 fn len_u16(bytes: &[u8]) -> [u8; 2] {
@@ -340,8 +360,8 @@ async fn read_sized(socket: &mut (impl AsyncRead + Unpin), max: usize) -> io::Re
     Ok(bytes)
 }
 
-fn invalid(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 #[cfg(test)]

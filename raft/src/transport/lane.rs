@@ -1,9 +1,9 @@
-//! Lanes: separate connections between a pair of nodes, one per traffic class, so that the classes never block each
+//! Connection classes: a pair of nodes has separate connections, one per traffic class, so that the classes never block each
 //! other.
 
-/// The traffic class of a request, which selects its connection. A slow request never delays another lane.
+/// The traffic class of a request, which selects its connection. A slow request never delays another class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum ConnectionClass {
     /// Votes, heartbeats, leadership transfer: small and urgent.
     Control,
     /// `AppendEntries` with payload, and snapshot markers.
@@ -17,11 +17,11 @@ pub enum Lane {
     Read,
 }
 
-impl Lane {
-    /// The list of all lanes.
+impl ConnectionClass {
+    /// All connection classes.
     pub const ALL: [Self; 5] = [Self::Control, Self::Data, Self::CatchUp, Self::Call, Self::Read];
 
-    /// Returns the byte that identifies the lane in the handshake.
+    /// Returns the byte that identifies the class in the handshake.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Control => 1,
@@ -33,7 +33,7 @@ impl Lane {
     }
 
     /// Returns the lane that carries this lane's calls while it is not connected.
-    pub(super) fn stand_in(self) -> Option<Self> {
+    pub(super) fn fallback(self) -> Option<Self> {
         match self {
             Self::Control | Self::Data | Self::Call => None,
             Self::CatchUp => Some(Self::Data),
@@ -41,58 +41,58 @@ impl Lane {
         }
     }
 
-    /// Returns the lane that a handshake byte identifies.
+    /// Returns the class that a handshake byte identifies.
     pub(super) fn from_code(code: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|lane| lane.code() == code)
+        Self::ALL.into_iter().find(|class| class.code() == code)
     }
 }
 
-/// One value for each lane.
+/// One value for each connection class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PerLane<T> {
-    /// The value for [`Lane::Control`].
+pub struct PerClass<T> {
+    /// The value for [`ConnectionClass::Control`].
     pub control: T,
-    /// The value for [`Lane::Data`].
+    /// The value for [`ConnectionClass::Data`].
     pub data: T,
-    /// The value for [`Lane::CatchUp`].
+    /// The value for [`ConnectionClass::CatchUp`].
     pub catch_up: T,
-    /// The value for [`Lane::Call`].
+    /// The value for [`ConnectionClass::Call`].
     pub call: T,
-    /// The value for [`Lane::Read`].
+    /// The value for [`ConnectionClass::Read`].
     pub read: T,
 }
 
-impl<T> PerLane<T> {
-    /// Creates the values by calling `make` for each lane.
-    pub fn from_fn(mut make: impl FnMut(Lane) -> T) -> Self {
+impl<T> PerClass<T> {
+    /// Creates the values by calling `make` for each class.
+    pub fn from_fn(mut make: impl FnMut(ConnectionClass) -> T) -> Self {
         Self {
-            control: make(Lane::Control),
-            data: make(Lane::Data),
-            catch_up: make(Lane::CatchUp),
-            call: make(Lane::Call),
-            read: make(Lane::Read),
+            control: make(ConnectionClass::Control),
+            data: make(ConnectionClass::Data),
+            catch_up: make(ConnectionClass::CatchUp),
+            call: make(ConnectionClass::Call),
+            read: make(ConnectionClass::Read),
         }
     }
 
-    /// Returns the value for `lane`.
-    pub fn of(&self, lane: Lane) -> &T {
-        match lane {
-            Lane::Control => &self.control,
-            Lane::Data => &self.data,
-            Lane::CatchUp => &self.catch_up,
-            Lane::Call => &self.call,
-            Lane::Read => &self.read,
+    /// Returns the value for `class`.
+    pub fn of(&self, class: ConnectionClass) -> &T {
+        match class {
+            ConnectionClass::Control => &self.control,
+            ConnectionClass::Data => &self.data,
+            ConnectionClass::CatchUp => &self.catch_up,
+            ConnectionClass::Call => &self.call,
+            ConnectionClass::Read => &self.read,
         }
     }
 
-    /// Returns a mutable reference to the value for `lane`.
-    pub fn of_mut(&mut self, lane: Lane) -> &mut T {
-        match lane {
-            Lane::Control => &mut self.control,
-            Lane::Data => &mut self.data,
-            Lane::CatchUp => &mut self.catch_up,
-            Lane::Call => &mut self.call,
-            Lane::Read => &mut self.read,
+    /// Returns a mutable reference to the value for `class`.
+    pub fn of_mut(&mut self, class: ConnectionClass) -> &mut T {
+        match class {
+            ConnectionClass::Control => &mut self.control,
+            ConnectionClass::Data => &mut self.data,
+            ConnectionClass::CatchUp => &mut self.catch_up,
+            ConnectionClass::Call => &mut self.call,
+            ConnectionClass::Read => &mut self.read,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The memory limits and timeouts of a transport.
 
-use super::lane::PerLane;
+use super::lane::PerClass;
 use std::time::Duration;
 
 /// The handshake timeout, measured from the first SYN to the acceptor's response, or from the accept to the end of the
@@ -12,15 +12,15 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time without data after which an inbound connection is closed. The dialler sends four empty frames in this
 /// period.
 pub const SILENCE_MAX: Duration = Duration::from_mins(1);
-/// The heartbeat interval of an idle control lane. The empty frames let peers detect a stopped process within tenths of
+/// The heartbeat interval of an idle control connection. The empty frames let peers detect a stopped process within tenths of
 /// a second. A node that leads many groups sends Raft heartbeats more often than this anyway.
-pub const SIGN_OF_LIFE: Duration = Duration::from_millis(200);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a frame may take from its first byte to its last.
 pub const FRAME_TIME_MAX: Duration = Duration::from_mins(1);
 /// The maximum number of inbound connections in the handshake phase. Beyond it, the oldest is closed.
-pub const GREETINGS_MAX: usize = 256;
+pub const HANDSHAKES_MAX: usize = 256;
 /// The maximum number of inbound connections in the handshake phase from one IP address.
-pub const GREETINGS_PER_ADDRESS_MAX: usize = 128;
+pub const HANDSHAKES_PER_ADDRESS_MAX: usize = 128;
 /// The maximum number of established inbound connections. Each peer uses up to ten.
 pub const CONNECTIONS_MAX: usize = 1024;
 /// The maximum number of established inbound connections from one IP address: enough for thirty nodes on one machine.
@@ -36,24 +36,24 @@ pub const CONTROL_QUEUE_BYTES_MAX: usize = 1 << 20;
 pub const DATA_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The send queue limit of a catch-up connection: a few full `AppendEntries` requests.
 pub const CATCH_UP_QUEUE_BYTES_MAX: usize = 16 << 20;
-/// The send queue limit of a call connection. It matches the data lane, because produce requests are forwarded on it.
+/// The send queue limit of a call connection. It matches that of a data connection, because it carries produce requests.
 pub const CALL_QUEUE_BYTES_MAX: usize = 64 << 20;
 /// The send queue limit of a read connection: several thousand requests.
 pub const READ_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of requests served concurrently per connection: two for each of 500 groups.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
-/// The maximum size of the request bodies being served across all control lane connections.
+/// The maximum size of the request bodies being served across all control connections.
 pub const CONTROL_REQUEST_BYTES_MAX: usize = 4 << 20;
-/// The maximum size of the request bodies being served across all data lane connections.
+/// The maximum size of the request bodies being served across all data connections.
 pub const DATA_REQUEST_BYTES_MAX: usize = 64 << 20;
-/// The maximum size of the request bodies being served across all catch-up lane connections.
+/// The maximum size of the request bodies being served across all catch-up connections.
 pub const CATCH_UP_REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The maximum size of the request bodies being served across all call lane connections.
+/// The maximum size of the request bodies being served across all call connections.
 pub const CALL_REQUEST_BYTES_MAX: usize = 64 << 20;
-/// The maximum size of the request bodies being served across all read lane connections.
+/// The maximum size of the request bodies being served across all read connections.
 pub const READ_REQUEST_BYTES_MAX: usize = 16 << 20;
 /// The memory budget for partially received frames larger than [`SMALL_FRAME_BYTES`], across all inbound connections of
-/// a lane: two frames of the maximum size.
+/// a class: two frames of the maximum size.
 pub const FRAME_BYTES_MAX: usize = 128 << 20;
 /// The largest frame that is exempt from the frame memory budget.
 pub const SMALL_FRAME_BYTES: usize = 64 << 10;
@@ -69,7 +69,7 @@ pub struct Limits {
     pub idle_timeout: Duration,
     /// How long an inbound connection may be silent.
     pub silence_max: Duration,
-    /// The heartbeat interval of an idle control lane.
+    /// The heartbeat interval of an idle control connection.
     pub sign_of_life: Duration,
     /// How long a frame may take from its first byte to its last.
     pub frame_time_max: Duration,
@@ -86,12 +86,12 @@ pub struct Limits {
     /// The maximum delay after a failed connection attempt. The delay doubles up to this value.
     pub redial_wait_max: Duration,
     /// The send queue limit per connection, in bytes.
-    pub queue_bytes_max: PerLane<usize>,
+    pub queue_bytes_max: PerClass<usize>,
     /// The maximum number of requests served concurrently per connection.
     pub requests_in_flight_max: usize,
-    /// The maximum size of the request bodies being served across all connections of a lane.
-    pub request_bytes_max: PerLane<usize>,
-    /// The memory budget for partially received frames across all inbound connections of a lane.
+    /// The maximum size of the request bodies being served across all connections of a class.
+    pub request_bytes_max: PerClass<usize>,
+    /// The memory budget for partially received frames across all inbound connections of a class.
     pub frame_bytes_max: usize,
     /// The reply queue limit per connection, in bytes.
     pub reply_bytes_max: usize,
@@ -103,15 +103,15 @@ impl Default for Limits {
             handshake_timeout: HANDSHAKE_TIMEOUT,
             idle_timeout: IDLE_TIMEOUT,
             silence_max: SILENCE_MAX,
-            sign_of_life: SIGN_OF_LIFE,
+            sign_of_life: HEARTBEAT_INTERVAL,
             frame_time_max: FRAME_TIME_MAX,
-            greetings_max: GREETINGS_MAX,
-            greetings_per_address_max: GREETINGS_PER_ADDRESS_MAX,
+            greetings_max: HANDSHAKES_MAX,
+            greetings_per_address_max: HANDSHAKES_PER_ADDRESS_MAX,
             connections_max: CONNECTIONS_MAX,
             connections_per_address_max: CONNECTIONS_PER_ADDRESS_MAX,
             redial_wait_min: REDIAL_WAIT_MIN,
             redial_wait_max: REDIAL_WAIT_MAX,
-            queue_bytes_max: PerLane {
+            queue_bytes_max: PerClass {
                 control: CONTROL_QUEUE_BYTES_MAX,
                 data: DATA_QUEUE_BYTES_MAX,
                 catch_up: CATCH_UP_QUEUE_BYTES_MAX,
@@ -119,7 +119,7 @@ impl Default for Limits {
                 read: READ_QUEUE_BYTES_MAX,
             },
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
-            request_bytes_max: PerLane {
+            request_bytes_max: PerClass {
                 control: CONTROL_REQUEST_BYTES_MAX,
                 data: DATA_REQUEST_BYTES_MAX,
                 catch_up: CATCH_UP_REQUEST_BYTES_MAX,
@@ -131,3 +131,10 @@ impl Default for Limits {
         }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    HANDSHAKES_MAX as GREETINGS_MAX, HANDSHAKES_PER_ADDRESS_MAX as GREETINGS_PER_ADDRESS_MAX,
+    HEARTBEAT_INTERVAL as SIGN_OF_LIFE,
+};

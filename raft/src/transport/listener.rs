@@ -3,7 +3,7 @@
 use super::connection_limits::{EstablishedConnections, HandshakeSlot, PendingHandshakes};
 use super::handler::Handler;
 use super::handshake::{self, HandshakeRejection, Hello, ReceivedHandshake, RejectionCode};
-use super::lane::Lane;
+use super::lane::ConnectionClass;
 use super::local::LocalNodeContext;
 use super::network::{Endpoint, Socket};
 use super::node_id::NodeId;
@@ -19,30 +19,30 @@ use storage::planted;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The delay before retrying a failed accept, for example after running out of file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The period within which the same rejection is logged as a warning only once.
-const TELL_AGAIN_AFTER: Duration = Duration::from_mins(1);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of distinct rejections logged as warnings per period.
-const TOLD_MAX: usize = 16;
+const WARNINGS_MAX: usize = 16;
 
-/// The key of a connection: source node, target node and lane. A joining node connects to the same peer both by id and
+/// The key of a connection: source node, target node and class. A joining node connects to the same peer both by id and
 /// with the wildcard id, and those connections must not replace each other.
-type ConnectionKey = (NodeId, NodeId, Lane);
+type ConnectionKey = (NodeId, NodeId, ConnectionClass);
 
 /// The accepting side of a transport.
 pub(super) struct Listener {
     local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,
     handler: Arc<dyn Handler>,
-    greetings: Arc<PendingHandshakes>,
-    current: EstablishedConnections<ConnectionKey>,
-    told: Mutex<LoggedRejections>,
+    handshakes: Arc<PendingHandshakes>,
+    connections: EstablishedConnections<ConnectionKey>,
+    logged: Mutex<LoggedRejections>,
 }
 
 /// The rejections that were logged recently.
 struct LoggedRejections {
     since: Instant,
-    whys: BTreeSet<String>,
+    reasons: BTreeSet<String>,
 }
 
 impl Listener {
@@ -51,10 +51,11 @@ impl Listener {
         peers: Arc<Peers>,
         handler: Arc<dyn Handler>,
     ) -> Self {
-        let (greetings, current) =
+        let (handshakes, connections) =
             (PendingHandshakes::new(&local.limits), EstablishedConnections::new(&local.limits));
-        let told = Mutex::new(LoggedRejections { since: Instant::now(), whys: BTreeSet::new() });
-        Self { local, peers, handler, greetings, current, told }
+        let logged =
+            Mutex::new(LoggedRejections { since: Instant::now(), reasons: BTreeSet::new() });
+        Self { local, peers, handler, handshakes, connections, logged }
     }
 
     /// Accepts connections until the node starts to shut down.
@@ -62,23 +63,23 @@ impl Listener {
         loop {
             let accepted = tokio::select! {
                 accepted = endpoint.accept() => accepted,
-                () = self.local.leaving.cancelled() => return,
+                () = self.local.draining.cancelled() => return,
             };
             match accepted {
                 Ok((socket, from)) => {
                     let listener = Arc::clone(&self);
                     // Take the slot before spawning, so that slots are ordered by arrival.
-                    let place = self.greetings.enter(from.ip());
+                    let slot = self.handshakes.admit(from.ip());
                     self.local.tasks.spawn("inbound connection", async move {
-                        if let Some((socket, greeting)) = listener.accept(socket, from, place).await
+                        if let Some((socket, handshake)) = listener.accept(socket, from, slot).await
                         {
-                            listener.serve(socket, from.ip(), &greeting).await;
+                            listener.serve(socket, from.ip(), &handshake).await;
                         }
                     });
                 }
                 Err(error) => {
                     tracing::warn!("accepting a connection failed: {error}");
-                    sleep(ACCEPT_RETRY).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -89,14 +90,17 @@ impl Listener {
         &self,
         socket: Socket,
         from: SocketAddr,
-        place: HandshakeSlot,
+        slot: HandshakeSlot,
     ) -> Option<(Secured<Socket>, ReceivedHandshake)> {
-        let greeting = timeout(self.local.limits.handshake_timeout, self.greet(socket, from));
-        match place.taken.run_until_cancelled(greeting).await {
-            Some(Ok(Ok(Ok(greeted)))) => return Some(greeted),
-            Some(Ok(Ok(Err(why)))) => self.tell(&format!("rejected a connection: {why}")),
+        let handshake =
+            timeout(self.local.limits.handshake_timeout, self.perform_handshake(socket, from));
+        match slot.evicted.run_until_cancelled(handshake).await {
+            Some(Ok(Ok(Ok(accepted)))) => return Some(accepted),
+            Some(Ok(Ok(Err(reason)))) => {
+                self.log_rejection(&format!("rejected a connection: {reason}"));
+            }
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
-                self.tell(&format!("rejected a connection from {}: {error}", from.ip()));
+                self.log_rejection(&format!("rejected a connection from {}: {error}", from.ip()));
             }
             Some(Ok(Err(error))) => tracing::debug!(%from, "handshake failed: {error}"),
             Some(Err(_elapsed)) => tracing::debug!(%from, "handshake timed out"),
@@ -105,112 +109,124 @@ impl Listener {
         None
     }
 
-    async fn greet(
+    async fn perform_handshake(
         &self,
         socket: Socket,
         from: SocketAddr,
     ) -> io::Result<Result<(Secured<Socket>, ReceivedHandshake), String>> {
-        socket.tune()?;
-        let (mut socket, certified) = tls::accept(socket, self.local.tls.as_ref()).await?;
-        let secret = &tls::to_prove(&socket, &self.local.secret);
-        let greeting = handshake::receive(&mut socket, secret).await?;
-        let judged = speaks_for_itself(&greeting.hello, certified)
-            .and_then(|()| self.judge(&greeting, from.ip()));
-        let judged = match judged {
-            Ok(()) => self.runs_once(&greeting.hello).await,
-            refused @ Err(_) => refused,
+        socket.configure()?;
+        let (mut socket, cert_node) = tls::accept(socket, self.local.tls.as_ref()).await?;
+        let secret = &tls::handshake_secret(&socket, &self.local.secret);
+        let received = handshake::receive(&mut socket, secret).await?;
+        let verdict = check_certificate_identity(&received.hello, cert_node)
+            .and_then(|()| self.check_admission(&received, from.ip()));
+        let verdict = match verdict {
+            Ok(()) => self.check_not_duplicate(&received.hello).await,
+            rejection @ Err(_) => rejection,
         };
-        let told = judged.as_ref().err().map(|refused| refused.told);
-        handshake::answer(&mut socket, &greeting, secret, told).await?;
-        Ok(judged.map(|()| (socket, greeting)).map_err(|refused| refused.why))
+        let code = verdict.as_ref().err().map(|rejection| rejection.code);
+        handshake::respond(&mut socket, &received, secret, code).await?;
+        Ok(verdict.map(|()| (socket, received)).map_err(|rejection| rejection.reason))
     }
 
-    fn judge(&self, greeting: &ReceivedHandshake, from: IpAddr) -> Result<(), HandshakeRejection> {
-        let hello = &greeting.hello;
-        if let Err(refused) = hello.fits(self.local.node, self.local.disk, self.local.cluster()) {
-            let is_meant = refused.told == RejectionCode::Unwanted;
-            if is_meant && hello.means_another_disk(self.local.disk) {
-                self.local
-                    .known_with_another_disk
-                    .get_or_init(|| (hello.from, refused.why.clone()));
+    fn check_admission(
+        &self,
+        handshake: &ReceivedHandshake,
+        from: IpAddr,
+    ) -> Result<(), HandshakeRejection> {
+        let hello = &handshake.hello;
+        if let Err(rejection) =
+            hello.check_target(self.local.node, self.local.disk, self.local.cluster())
+        {
+            let is_for_this_node = rejection.code == RejectionCode::NotAdmitted;
+            if is_for_this_node && hello.expects_other_disk(self.local.disk) {
+                self.local.disk_mismatch.get_or_init(|| (hello.from, rejection.reason.clone()));
             }
-            return Err(refused);
+            return Err(rejection);
         }
-        let room = || self.current.room((hello.from, hello.to, greeting.lane), from);
-        let admitted = self.handler.admit(hello).and_then(|()| room());
-        admitted.map_err(|why| HandshakeRejection { told: RejectionCode::Unwanted, why })
+        let check_capacity =
+            || self.connections.check_capacity((hello.from, hello.to, handshake.class), from);
+        let admitted = self.handler.admit(hello).and_then(|()| check_capacity());
+        admitted.map_err(|reason| HandshakeRejection { code: RejectionCode::NotAdmitted, reason })
     }
 
     /// Rejects a second live process with the same node id. One of the two runs on a copy of the other's data
     /// directory, so entries acknowledged by one would be missing from the other.
-    async fn runs_once(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
+    async fn check_not_duplicate(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let Some(peer) = self.peers.get(hello.from) else { return Ok(()) };
-        if hello.run.is_nil() || !peer.runs_besides(hello.run, self.local.limits.sign_of_life).await
+        if hello.run.is_nil()
+            || !peer.has_other_process(hello.run, self.local.limits.sign_of_life).await
         {
             return Ok(());
         }
         let (node, address) = (hello.from, &hello.address);
-        let why = format!(
+        let reason = format!(
             "node {node} is already running, and another process at {address} claims to be node {node} with a copy of \
              its data directory. Stop that process, or give it an empty directory and its own node id"
         );
-        Err(HandshakeRejection { told: RejectionCode::RunsTwice, why })
+        Err(HandshakeRejection { code: RejectionCode::DuplicateNode, reason })
     }
 
     /// Logs why a peer was rejected. Repeats are logged at debug level, because the peer keeps retrying.
-    fn tell(&self, why: &str) {
-        let is_news = {
-            let mut told = self.told.lock().expect("nothing panics under this lock");
-            if told.since.elapsed() >= TELL_AGAIN_AFTER {
-                *told = LoggedRejections { since: Instant::now(), whys: BTreeSet::new() };
+    fn log_rejection(&self, reason: &str) {
+        let is_new = {
+            let mut logged = self.logged.lock().expect("nothing panics under this lock");
+            if logged.since.elapsed() >= WARNING_INTERVAL {
+                *logged = LoggedRejections { since: Instant::now(), reasons: BTreeSet::new() };
             }
-            told.whys.len() < TOLD_MAX && told.whys.insert(why.to_owned())
+            logged.reasons.len() < WARNINGS_MAX && logged.reasons.insert(reason.to_owned())
         };
-        if is_news {
-            tracing::warn!("{why}");
+        if is_new {
+            tracing::warn!("{reason}");
         } else {
-            tracing::debug!("{why}");
+            tracing::debug!("{reason}");
         }
     }
 
-    async fn serve(&self, socket: Secured<Socket>, address: IpAddr, greeting: &ReceivedHandshake) {
-        let ReceivedHandshake { lane, hello, .. } = greeting;
-        let (lane, from) = (*lane, hello.from);
+    async fn serve(&self, socket: Secured<Socket>, address: IpAddr, handshake: &ReceivedHandshake) {
+        let ReceivedHandshake { class, hello, .. } = handshake;
+        let (class, from) = (*class, hello.from);
         let peer = self.peers.get(from);
-        let _connected = peer.map(|peer| {
-            peer.greeted(hello);
-            peer.connected_by(hello.run)
+        let _guard = peer.map(|peer| {
+            peer.on_inbound_handshake(hello);
+            peer.track_inbound(hello.run)
         });
-        let key = (from, hello.to, lane);
-        let replaced = self.current.replace(key, address);
-        let invalid = tls::until_invalid(self.local.tls.as_ref(), &socket);
+        let key = (from, hello.to, class);
+        let replaced = self.connections.replace(key, address);
+        let cert_invalidated = tls::until_invalid(self.local.tls.as_ref(), &socket);
         let serving = async {
             tokio::select! {
-                end = serving::run(&self.local, &self.peers, &self.handler, greeting, socket) => end,
-                why = invalid => why,
+                cause = serving::run(&self.local, &self.peers, &self.handler, handshake, socket) => cause,
+                error = cert_invalidated => error,
             }
         };
-        let calls = (lane == Lane::Call).then(|| self.local.callers.token());
+        let drain_token =
+            (class == ConnectionClass::Call).then(|| self.local.call_connections.token());
         match replaced.run_until_cancelled(serving).await {
-            Some(end) if end.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(peer = %from, ?lane, "connection from node {from} closed: {end}");
+            Some(cause) if cause.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(peer = %from, lane = ?class, "connection from node {from} closed: {cause}");
             }
-            Some(end) => tracing::debug!(peer = %from, ?lane, "inbound connection ended: {end}"),
-            None => tracing::debug!(peer = %from, ?lane, "inbound connection replaced"),
+            Some(cause) => {
+                tracing::debug!(peer = %from, lane = ?class, "inbound connection ended: {cause}");
+            }
+            None => tracing::debug!(peer = %from, lane = ?class, "inbound connection replaced"),
         }
-        self.current.ended(key, &replaced);
-        drop(calls);
+        self.connections.release(key, &replaced);
+        drop(drain_token);
     }
 }
 
 /// Checks that the node id in the handshake matches the one in the peer's certificate.
-fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), HandshakeRejection> {
-    match certified {
+fn check_certificate_identity(
+    hello: &Hello,
+    cert_node: Option<NodeId>,
+) -> Result<(), HandshakeRejection> {
+    match cert_node {
         Some(node) if node != hello.from && !planted!(PeerUnchecked) => {
             let from = hello.from;
-            let why =
+            let reason =
                 format!("a peer with the certificate of node {node} claims to be node {from}");
-            Err(HandshakeRejection { told: RejectionCode::Unwanted, why })
+            Err(HandshakeRejection { code: RejectionCode::NotAdmitted, reason })
         }
         Some(_) | None => Ok(()),
     }
@@ -218,7 +234,7 @@ fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Han
 
 impl Hello {
     /// Returns the advertised address if it includes a port.
-    pub(super) fn reached_at(&self) -> Option<&str> {
+    pub(super) fn advertised_address(&self) -> Option<&str> {
         (self.address.contains(':')).then_some(self.address.as_str())
     }
 }

@@ -3,7 +3,7 @@
 use super::TransportOptions;
 use super::counters::Traffic;
 use super::handshake::Hello;
-use super::lane::{Lane, PerLane};
+use super::lane::{ConnectionClass, PerClass};
 use super::limits::Limits;
 use super::network::OutboundNetwork;
 use super::node_id::NodeId;
@@ -34,73 +34,70 @@ pub(super) struct LocalNodeContext {
     pub(super) node: NodeId,
     pub(super) disk: Uuid,
     /// The first peer that expected this node to have a different disk id, with a description of the mismatch.
-    pub(super) known_with_another_disk: OnceLock<(NodeId, String)>,
+    pub(super) disk_mismatch: OnceLock<(NodeId, String)>,
     /// The unique id of this process.
-    run: Uuid,
+    process_id: Uuid,
     cluster: Mutex<Uuid>,
     address: String,
     pub(super) secret: ClusterSecret,
     pub(super) tls: Option<Arc<dyn PeerTls>>,
     pub(super) limits: Limits,
-    pub(super) dialling: OutboundNetwork,
+    pub(super) network: OutboundNetwork,
     pub(super) traffic: Arc<Traffic>,
     pub(super) events: broadcast::Sender<PeerEvent>,
     pub(super) tasks: Tasks,
     /// Cancelled when this node is about to shut down.
-    pub(super) leaving: CancellationToken,
-    /// The call lane connections whose requests are completed before shutdown.
-    pub(super) callers: TaskTracker,
+    pub(super) draining: CancellationToken,
+    /// The call connections whose requests are completed before shutdown.
+    pub(super) call_connections: TaskTracker,
     /// The remaining budget for request bodies being served, in bytes.
-    pub(super) request_bytes: PerLane<Arc<Semaphore>>,
+    pub(super) request_bytes: PerClass<Arc<Semaphore>>,
     /// The remaining budget for partially received frames, in bytes.
-    pub(super) frame_bytes: PerLane<Arc<Semaphore>>,
+    pub(super) frame_bytes: PerClass<Arc<Semaphore>>,
     /// The remaining reply queue budget of each inbound connection, in bytes.
     reply_bytes: Mutex<Vec<Weak<Semaphore>>>,
 }
 
 impl LocalNodeContext {
-    pub(super) fn new(
-        options: TransportOptions,
-        limits: Limits,
-        dialling: OutboundNetwork,
-    ) -> Self {
+    pub(super) fn new(options: TransportOptions, limits: Limits, network: OutboundNetwork) -> Self {
         let TransportOptions { node, disk, cluster, address, secret, tls, .. } = options;
-        let bytes = |lane: Lane| Arc::new(Semaphore::new(*limits.request_bytes_max.of(lane)));
+        let request_budget =
+            |class: ConnectionClass| Arc::new(Semaphore::new(*limits.request_bytes_max.of(class)));
         Self {
             node,
             disk,
-            known_with_another_disk: OnceLock::new(),
-            run: Uuid::new_v4(),
+            disk_mismatch: OnceLock::new(),
+            process_id: Uuid::new_v4(),
             cluster: Mutex::new(cluster),
             address,
             secret,
             tls,
             limits,
-            dialling,
+            network,
             traffic: Arc::default(),
             events: broadcast::Sender::new(EVENTS_MAX),
             tasks: Tasks::default(),
-            leaving: CancellationToken::new(),
-            callers: TaskTracker::new(),
-            request_bytes: PerLane::from_fn(bytes),
-            frame_bytes: PerLane::from_fn(|_| Arc::new(Semaphore::new(limits.frame_bytes_max))),
+            draining: CancellationToken::new(),
+            call_connections: TaskTracker::new(),
+            request_bytes: PerClass::from_fn(request_budget),
+            frame_bytes: PerClass::from_fn(|_| Arc::new(Semaphore::new(limits.frame_bytes_max))),
             reply_bytes: Mutex::default(),
         }
     }
 
     /// Creates the reply queue budget for a new inbound connection.
-    pub(super) fn reply_room(&self) -> Arc<Semaphore> {
-        let room = Arc::new(Semaphore::new(self.limits.reply_bytes_max));
-        let mut all = self.reply_bytes.lock().expect("nothing panics under this lock");
-        all.retain(|room| room.strong_count() > 0);
-        all.push(Arc::downgrade(&room));
-        room
+    pub(super) fn new_reply_budget(&self) -> Arc<Semaphore> {
+        let budget = Arc::new(Semaphore::new(self.limits.reply_bytes_max));
+        let mut budgets = self.reply_bytes.lock().expect("nothing panics under this lock");
+        budgets.retain(|budget| budget.strong_count() > 0);
+        budgets.push(Arc::downgrade(&budget));
+        budget
     }
 
     /// Returns the reply queue budgets of all inbound connections.
-    pub(super) fn reply_rooms(&self) -> Vec<Arc<Semaphore>> {
-        let all = self.reply_bytes.lock().expect("nothing panics under this lock");
-        all.iter().filter_map(Weak::upgrade).collect()
+    pub(super) fn reply_budgets(&self) -> Vec<Arc<Semaphore>> {
+        let budgets = self.reply_bytes.lock().expect("nothing panics under this lock");
+        budgets.iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn cluster(&self) -> Uuid {
@@ -120,7 +117,7 @@ impl LocalNodeContext {
             cluster: self.cluster(),
             disk: self.disk,
             address: self.address.clone(),
-            run: self.run,
+            run: self.process_id,
             proved: false,
         }
     }

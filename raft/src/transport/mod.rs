@@ -1,5 +1,5 @@
 //! Framed TCP between nodes that authenticate each other with the cluster secret. Each node opens one connection per
-//! lane to each peer. That connection carries the dialler's requests and the peer's replies. A frame packs all queued
+//! class to each peer. That connection carries the dialler's requests and the peer's replies. A frame packs all queued
 //! messages, so the heartbeats of hundreds of groups are sent in one write.
 //!
 //! ```text
@@ -16,11 +16,11 @@
 //! | `handshake` | the handshake; `secret` computes its proofs                         |
 //! | `wire`      | reading and writing frames on a socket                              |
 //! | `calls`     | calls waiting to be written or for a reply, and their results       |
-//! | `dialler`   | keeps a lane connected and sends its calls                          |
+//! | `dialler`   | keeps a connection up and sends its calls                           |
 //! | `listener`  | accepts and admits connections, within `connection_limits`          |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
 //! | `probe`     | a manually driven connection                                        |
-//! | `peer`      | a peer's addresses, lanes and `presence`                            |
+//! | `peer`      | a peer's addresses, connections and `presence`                      |
 //! | `local`     | state shared by all tasks: identity, `limits`, `counters`, `tasks`  |
 //! | `memory`    | memory accounting per queue                                         |
 //!
@@ -58,9 +58,9 @@ mod wire;
 pub use call_error::CallError;
 pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
-pub use handler::{Answer, Breach, Handler, Request};
+pub use handler::{Handler, HandlerResult, ProtocolViolation, Request};
 pub use handshake::Hello;
-pub use lane::{Lane, PerLane};
+pub use lane::{ConnectionClass, PerClass};
 pub use limits::*;
 pub use local::PeerEvent;
 pub use network::{Endpoint, Network, Socket, Stream};
@@ -121,10 +121,10 @@ impl Transport {
     ) -> io::Result<Self> {
         let endpoint = listener.into();
         let address = endpoint.local_addr()?;
-        let local = Arc::new(LocalNodeContext::new(options, limits, endpoint.dialling()));
+        let local = Arc::new(LocalNodeContext::new(options, limits, endpoint.outbound()));
         let peers = Arc::new(Peers::default());
-        let accepting = Listener::new(Arc::clone(&local), Arc::clone(&peers), handler);
-        local.tasks.spawn("listener", Arc::new(accepting).run(endpoint));
+        let acceptor = Listener::new(Arc::clone(&local), Arc::clone(&peers), handler);
+        local.tasks.spawn("listener", Arc::new(acceptor).run(endpoint));
         Ok(Self { local, peers, address })
     }
 
@@ -144,19 +144,19 @@ impl Transport {
         }
     }
 
-    /// Sets the primary address of a peer and, if the peer is new, starts connecting on every lane.
+    /// Sets the primary address of a peer and, if the peer is new, starts a connection for every class.
     fn dial(&self, node: NodeId, address: &str, disk: Option<Uuid>) {
         let Some(peer) = self.peers.set(&self.local, node, address, disk) else { return };
-        for lane in Lane::ALL {
-            let dialling = dialler::run(Arc::clone(&self.local), Arc::clone(&peer), lane);
-            self.local.tasks.spawn("dialler", dialling);
+        for class in ConnectionClass::ALL {
+            let task = dialler::run(Arc::clone(&self.local), Arc::clone(&peer), class);
+            self.local.tasks.spawn("dialler", task);
         }
     }
 
     /// Adds a fallback address for a known peer.
-    pub fn also_at(&self, node: NodeId, address: &str) {
+    pub fn add_fallback_address(&self, node: NodeId, address: &str) {
         if let Some(peer) = self.peers.get(node) {
-            peer.also_at(address);
+            peer.add_fallback_address(address);
         }
     }
 
@@ -166,8 +166,8 @@ impl Transport {
     }
 
     /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
-    pub fn all_proved(&self) -> bool {
-        self.peers.all_proved()
+    pub fn all_peers_authenticated(&self) -> bool {
+        self.peers.all_authenticated()
     }
 
     /// Does nothing, because peers always have to authenticate.
@@ -179,8 +179,9 @@ impl Transport {
         let hello = self.local.hello(NodeId::WHOEVER, Uuid::nil());
         let connecting = dialler::connect(&self.local, NodeId::WHOEVER, address);
         let secret = &self.local.secret;
-        let greeted = Probe::greet_over(connecting, Lane::Control, &hello, secret).await?;
-        Ok(greeted.map(drop))
+        let result =
+            Probe::handshake_over(connecting, ConnectionClass::Control, &hello, secret).await?;
+        Ok(result.map(drop))
     }
 
     /// Sets the cluster id sent in future handshakes.
@@ -201,24 +202,24 @@ impl Transport {
         }
     }
 
-    /// Returns whether this lane to the peer is connected.
-    pub fn is_connected(&self, node: NodeId, lane: Lane) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.is_connected(lane))
+    /// Returns whether the connection of this class to the peer is established.
+    pub fn is_connected(&self, node: NodeId, class: ConnectionClass) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.is_connected(class))
     }
 
     /// Returns when data last arrived from the peer. A running peer sends something every [`Limits::sign_of_life`].
-    pub fn last_heard(&self, node: NodeId) -> Option<Instant> {
-        self.peers.get(node)?.heard()
+    pub fn last_contact(&self, node: NodeId) -> Option<Instant> {
+        self.peers.get(node)?.last_contact()
     }
 
     /// Returns the peer's reason if it rejected the last handshake.
-    pub fn refused_by(&self, node: NodeId) -> Option<String> {
-        self.peers.get(node)?.refusal()
+    pub fn rejection_reason(&self, node: NodeId) -> Option<String> {
+        self.peers.get(node)?.rejection_reason()
     }
 
     /// Returns the first authenticated peer that expected this node to have a different disk id, if any.
-    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
-        self.local.known_with_another_disk.get()
+    pub fn disk_mismatch(&self) -> Option<&(NodeId, String)> {
+        self.local.disk_mismatch.get()
     }
 
     /// Subscribes to peer liveness events. `Down` reports an exited process well before an election timeout. A peer
@@ -233,11 +234,11 @@ impl Transport {
     }
 
     /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the call. The peer may
-    /// still process the request, except on the read lane, where it is cancelled.
+    /// still process the request, except on a read connection, where it is cancelled.
     pub async fn call(
         &self,
         to: NodeId,
-        lane: Lane,
+        class: ConnectionClass,
         kind: u8,
         group: GroupId,
         body: Vec<Bytes>,
@@ -246,19 +247,20 @@ impl Transport {
         let Some(peer) = self.peers.get(to) else {
             return Err(CallError::NotSent { to, why: "the peer's address is unknown".into() });
         };
-        let lane = lane.stand_in().filter(|_| !peer.is_connected(lane)).unwrap_or(lane);
-        let ticket =
-            peer.calls.of(lane).enqueue(OutboundRequest { kind, group, body }, deadline)?;
-        ticket.wait(deadline).await
+        let class = class.fallback().filter(|_| !peer.is_connected(class)).unwrap_or(class);
+        let call = peer.calls.of(class).enqueue(OutboundRequest { kind, group, body }, deadline)?;
+        call.wait(deadline).await
     }
 
-    /// Stops accepting connections and calls, and waits up to `patience` for in-flight calls to complete.
-    pub async fn leave(&self, patience: Duration) {
-        self.local.leaving.cancel();
-        self.local.callers.close();
-        if timeout(patience, self.local.callers.wait()).await.is_err() {
-            let left = self.local.callers.len();
-            tracing::warn!("calls from {left} nodes are still in flight after {patience:?}");
+    /// Stops accepting connections and calls, and waits up to `grace_period` for in-flight calls to complete.
+    pub async fn drain(&self, grace_period: Duration) {
+        self.local.draining.cancel();
+        self.local.call_connections.close();
+        if timeout(grace_period, self.local.call_connections.wait()).await.is_err() {
+            let remaining = self.local.call_connections.len();
+            tracing::warn!(
+                "calls from {remaining} nodes are still in flight after {grace_period:?}"
+            );
         }
     }
 
@@ -268,3 +270,44 @@ impl Transport {
         self.peers.close();
     }
 }
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Transport {
+    #[deprecated(note = "renamed to `add_fallback_address`")]
+    pub fn also_at(&self, node: NodeId, address: &str) {
+        self.add_fallback_address(node, address);
+    }
+
+    #[deprecated(note = "renamed to `all_peers_authenticated`")]
+    pub fn all_proved(&self) -> bool {
+        self.all_peers_authenticated()
+    }
+
+    #[deprecated(note = "renamed to `last_contact`")]
+    pub fn last_heard(&self, node: NodeId) -> Option<Instant> {
+        self.last_contact(node)
+    }
+
+    #[deprecated(note = "renamed to `rejection_reason`")]
+    pub fn refused_by(&self, node: NodeId) -> Option<String> {
+        self.rejection_reason(node)
+    }
+
+    #[deprecated(note = "renamed to `disk_mismatch`")]
+    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
+        self.disk_mismatch()
+    }
+
+    #[deprecated(note = "renamed to `drain`")]
+    pub async fn leave(&self, grace_period: Duration) {
+        self.drain(grace_period).await;
+    }
+}
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ConnectionClass as Lane, HandlerResult as Answer, PerClass as PerLane,
+    ProtocolViolation as Breach,
+};

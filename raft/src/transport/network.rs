@@ -56,7 +56,7 @@ impl Endpoint {
     }
 
     /// Returns the connector for this endpoint's network.
-    pub(super) fn dialling(&self) -> OutboundNetwork {
+    pub(super) fn outbound(&self) -> OutboundNetwork {
         match self {
             Self::Tcp(_) => OutboundNetwork::Tcp,
             Self::Simulated(network) => OutboundNetwork::Simulated(Arc::clone(network)),
@@ -88,7 +88,7 @@ impl OutboundNetwork {
             Self::Tcp => Socket::Tcp(TcpStream::connect(address).await?),
             Self::Simulated(network) => Socket::Simulated(network.dial(address).await?),
         };
-        socket.tune()?;
+        socket.configure()?;
         Ok(socket)
     }
 }
@@ -103,7 +103,7 @@ pub enum Socket {
 
 impl Socket {
     /// Enables `TCP_NODELAY`, so that small writes are sent immediately.
-    pub fn send_at_once(&self) -> io::Result<()> {
+    pub fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Self::Tcp(socket) => socket.set_nodelay(true),
             Self::Simulated(_) => Ok(()),
@@ -111,13 +111,22 @@ impl Socket {
     }
 
     /// Enables `TCP_NODELAY` and keepalive, so that a vanished peer machine is detected even on an idle connection.
-    pub(super) fn tune(&self) -> io::Result<()> {
-        self.send_at_once()?;
+    pub(super) fn configure(&self) -> io::Result<()> {
+        self.set_nodelay()?;
         let Self::Tcp(socket) = self else { return Ok(()) };
         let keepalive = socket2::TcpKeepalive::new()
             .with_time(KEEPALIVE_AFTER)
             .with_interval(KEEPALIVE_INTERVAL);
         socket2::SockRef::from(socket).set_tcp_keepalive(&keepalive)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Socket {
+    #[deprecated(note = "renamed to `set_nodelay`")]
+    pub fn send_at_once(&self) -> io::Result<()> {
+        self.set_nodelay()
     }
 }
 
@@ -134,11 +143,11 @@ impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_read(cx, to),
-            Self::Simulated(stream) => Pin::new(stream).poll_read(cx, to),
+            Self::Tcp(socket) => Pin::new(socket).poll_read(cx, buf),
+            Self::Simulated(stream) => Pin::new(stream).poll_read(cx, buf),
         }
     }
 }
@@ -147,22 +156,22 @@ impl AsyncWrite for Socket {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_write(cx, from),
-            Self::Simulated(stream) => Pin::new(stream).poll_write(cx, from),
+            Self::Tcp(socket) => Pin::new(socket).poll_write(cx, buf),
+            Self::Simulated(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[IoSlice<'_>],
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_write_vectored(cx, from),
-            Self::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, from),
+            Self::Tcp(socket) => Pin::new(socket).poll_write_vectored(cx, bufs),
+            Self::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
         }
     }
 

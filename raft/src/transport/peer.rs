@@ -1,8 +1,8 @@
 //! The local state for each peer: its addresses, pending calls and liveness.
 
-use super::calls::Calls;
+use super::calls::PendingCalls;
 use super::handshake::Hello;
-use super::lane::{Lane, PerLane};
+use super::lane::{ConnectionClass, PerClass};
 use super::local::{LocalNodeContext, PeerEvent};
 use super::node_id::NodeId;
 use super::presence::{ConnectionEffect, PeerLiveness};
@@ -18,7 +18,7 @@ use uuid::Uuid;
 /// The maximum number of addresses kept per peer.
 const ADDRESSES_MAX: usize = 4;
 /// The number of missed heartbeats after which a process counts as dead, even if its connections are still open.
-const SIGNS_MISSING: u32 = 5;
+const MISSED_HEARTBEATS_MAX: u32 = 5;
 
 /// All peers by id.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Peers {
         if let Some(peer) = by_id.get(&node) {
             peer.target.send_if_modified(|target| {
                 target.disk = disk.unwrap_or(target.disk);
-                target.lead_with(address)
+                target.set_primary(address)
             });
             return None;
         }
@@ -60,23 +60,24 @@ impl Peers {
     }
 
     /// Returns whether there are peers and all of them have authenticated with the cluster secret since startup.
-    pub(super) fn all_proved(&self) -> bool {
+    pub(super) fn all_authenticated(&self) -> bool {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
-        !by_id.is_empty() && by_id.values().all(|peer| peer.proved.load(Ordering::Relaxed))
+        !by_id.is_empty() && by_id.values().all(|peer| peer.authenticated.load(Ordering::Relaxed))
     }
 
     /// Returns the number of peers and the total size of their unsent calls.
-    pub(super) fn waiting(&self) -> (usize, usize) {
+    pub(super) fn queue_usage(&self) -> (usize, usize) {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
-        let calls = by_id.values().flat_map(|peer| Lane::ALL.map(|lane| peer.calls.of(lane)));
+        let calls =
+            by_id.values().flat_map(|peer| ConnectionClass::ALL.map(|class| peer.calls.of(class)));
         (by_id.len(), calls.map(|calls| calls.waiting_bytes()).sum())
     }
 
     /// Fails all current and future calls.
     pub(super) fn close(&self) {
         for peer in self.by_id.read().expect("nothing panics under this lock").values() {
-            for lane in Lane::ALL {
-                peer.calls.of(lane).close();
+            for class in ConnectionClass::ALL {
+                peer.calls.of(class).close();
             }
         }
     }
@@ -84,17 +85,17 @@ impl Peers {
 
 /// The addresses and identity of a peer. Any change triggers an immediate connection attempt.
 #[derive(Debug, Clone)]
-pub(super) struct Target {
+pub(super) struct DialTarget {
     /// The addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
     /// The peer's expected disk id, or nil if unknown.
     disk: Uuid,
-    greetings: u64,
+    inbound_handshakes: u64,
 }
 
-impl Target {
+impl DialTarget {
     /// Makes `address` the primary address. Returns whether anything changed.
-    fn lead_with(&mut self, address: &str) -> bool {
+    fn set_primary(&mut self, address: &str) -> bool {
         if self.addresses.first().is_some_and(|first| first == address) {
             return false;
         }
@@ -105,7 +106,7 @@ impl Target {
     }
 
     /// Inserts `address` after the primary address. Returns whether it is new.
-    fn also(&mut self, address: &str) -> bool {
+    fn add_fallback(&mut self, address: &str) -> bool {
         if self.addresses.iter().any(|known| known == address) {
             return false;
         }
@@ -118,35 +119,35 @@ impl Target {
 /// The connections to one peer.
 pub(super) struct Peer {
     pub(super) node: NodeId,
-    pub(super) calls: PerLane<Arc<Calls>>,
-    target: watch::Sender<Target>,
-    presence: Mutex<PeerLiveness>,
+    pub(super) calls: PerClass<Arc<PendingCalls>>,
+    target: watch::Sender<DialTarget>,
+    liveness: Mutex<PeerLiveness>,
     /// Whether the peer has authenticated with the cluster secret.
-    proved: AtomicBool,
-    heard: Mutex<Option<Instant>>,
+    authenticated: AtomicBool,
+    last_contact: Mutex<Option<Instant>>,
     /// The peer process that connected to this node most recently.
-    process: watch::Sender<Process>,
+    process: watch::Sender<PeerProcess>,
 }
 
 /// A peer process and the number of its inbound connections.
 #[derive(Debug, Clone, Copy, Default)]
-struct Process {
-    run: Uuid,
+struct PeerProcess {
+    id: Uuid,
     connections: usize,
 }
 
 /// A guard that counts an inbound connection from a peer process until it is dropped.
 pub(super) struct InboundConnectionGuard {
     peer: Arc<Peer>,
-    run: Uuid,
+    process_id: Uuid,
 }
 
 impl Drop for InboundConnectionGuard {
     fn drop(&mut self) {
         self.peer.process.send_if_modified(|process| {
-            let is_its = process.run == self.run;
-            process.connections -= usize::from(is_its);
-            is_its
+            let is_same_process = process.id == self.process_id;
+            process.connections -= usize::from(is_same_process);
+            is_same_process
         });
     }
 }
@@ -154,28 +155,28 @@ impl Drop for InboundConnectionGuard {
 impl Peer {
     fn new(local: &LocalNodeContext, node: NodeId, address: &str, disk: Option<Uuid>) -> Self {
         let disk = disk.unwrap_or_default();
-        let queue = &local.limits.queue_bytes_max;
+        let queue_limits = &local.limits.queue_bytes_max;
         Self {
             node,
-            calls: PerLane::from_fn(|lane| {
+            calls: PerClass::from_fn(|class| {
                 let written_max =
-                    (lane == Lane::Read).then_some(local.limits.requests_in_flight_max);
-                Arc::new(Calls::new(node, *queue.of(lane), written_max))
+                    (class == ConnectionClass::Read).then_some(local.limits.requests_in_flight_max);
+                Arc::new(PendingCalls::new(node, *queue_limits.of(class), written_max))
             }),
-            target: watch::Sender::new(Target {
+            target: watch::Sender::new(DialTarget {
                 addresses: vec![address.to_owned()],
                 disk,
-                greetings: 0,
+                inbound_handshakes: 0,
             }),
-            presence: Mutex::default(),
-            proved: AtomicBool::new(false),
-            heard: Mutex::default(),
+            liveness: Mutex::default(),
+            authenticated: AtomicBool::new(false),
+            last_contact: Mutex::default(),
             process: watch::Sender::default(),
         }
     }
 
     /// Subscribes to the peer's addresses.
-    pub(super) fn target(&self) -> watch::Receiver<Target> {
+    pub(super) fn target(&self) -> watch::Receiver<DialTarget> {
         self.target.subscribe()
     }
 
@@ -186,74 +187,78 @@ impl Peer {
 
     /// Records an inbound handshake. The peer is evidently up, so this triggers a connection attempt and adds its
     /// advertised address.
-    pub(super) fn greeted(&self, hello: &Hello) {
-        self.has_proved();
+    pub(super) fn on_inbound_handshake(&self, hello: &Hello) {
+        self.mark_authenticated();
         self.target.send_modify(|target| {
-            target.greetings += 1;
-            if let Some(address) = hello.reached_at() {
-                target.also(address);
+            target.inbound_handshakes += 1;
+            if let Some(address) = hello.advertised_address() {
+                target.add_fallback(address);
             }
         });
     }
 
-    pub(super) fn has_proved(&self) {
-        self.proved.store(true, Ordering::Relaxed);
+    pub(super) fn mark_authenticated(&self) {
+        self.authenticated.store(true, Ordering::Relaxed);
     }
 
-    /// Records that data arrived on the peer's control lane.
-    pub(super) fn hear(&self) {
-        *self.heard.lock().expect("nothing panics under this lock") = Some(Instant::now());
+    /// Records that data arrived on the peer's control connection.
+    pub(super) fn record_contact(&self) {
+        *self.last_contact.lock().expect("nothing panics under this lock") = Some(Instant::now());
     }
 
-    /// Returns when data last arrived on the peer's control lane.
-    pub(super) fn heard(&self) -> Option<Instant> {
-        *self.heard.lock().expect("nothing panics under this lock")
+    /// Returns when data last arrived on the peer's control connection.
+    pub(super) fn last_contact(&self) -> Option<Instant> {
+        *self.last_contact.lock().expect("nothing panics under this lock")
     }
 
-    /// Registers an inbound connection from the peer process `run`.
-    pub(super) fn connected_by(self: &Arc<Self>, run: Uuid) -> InboundConnectionGuard {
+    /// Registers an inbound connection from the peer process `process_id`.
+    pub(super) fn track_inbound(self: &Arc<Self>, process_id: Uuid) -> InboundConnectionGuard {
         self.process.send_modify(|process| {
-            let before = if process.run == run { process.connections } else { 0 };
-            *process = Process { run, connections: before + 1 };
+            let previous = if process.id == process_id { process.connections } else { 0 };
+            *process = PeerProcess { id: process_id, connections: previous + 1 };
         });
-        InboundConnectionGuard { peer: Arc::clone(self), run }
+        InboundConnectionGuard { peer: Arc::clone(self), process_id }
     }
 
-    /// Returns whether a live process other than `run` is connected as this peer. A process counts as live if it sends
+    /// Returns whether a live process other than `process_id` is connected as this peer. A process counts as live if it sends
     /// data during the wait. One that has exited closes its connections, and one whose machine is off sends nothing.
-    pub(super) async fn runs_besides(&self, run: Uuid, sign_of_life: Duration) -> bool {
-        let (asked, mut process) = (Instant::now(), self.process.subscribe());
-        while asked.elapsed() < sign_of_life * SIGNS_MISSING {
+    pub(super) async fn has_other_process(
+        &self,
+        process_id: Uuid,
+        heartbeat_interval: Duration,
+    ) -> bool {
+        let (started, mut process) = (Instant::now(), self.process.subscribe());
+        while started.elapsed() < heartbeat_interval * MISSED_HEARTBEATS_MAX {
             let is_other = {
-                let known = process.borrow_and_update();
-                known.connections > 0 && known.run != run
+                let current = process.borrow_and_update();
+                current.connections > 0 && current.id != process_id
             };
             if !is_other {
                 return false;
             }
-            if self.heard() > Some(asked) {
+            if self.last_contact() > Some(started) {
                 return true;
             }
-            drop(timeout(sign_of_life / 4, process.changed()).await);
+            drop(timeout(heartbeat_interval / 4, process.changed()).await);
         }
         false
     }
 
     /// Adds a fallback address.
-    pub(super) fn also_at(&self, address: &str) {
-        self.target.send_if_modified(|target| target.also(address));
+    pub(super) fn add_fallback_address(&self, address: &str) {
+        self.target.send_if_modified(|target| target.add_fallback(address));
     }
 
-    pub(super) fn is_connected(&self, lane: Lane) -> bool {
-        self.presence().is_connected(lane)
+    pub(super) fn is_connected(&self, class: ConnectionClass) -> bool {
+        self.liveness().is_connected(class)
     }
 
     pub(super) fn reachable(&self) -> Result<(), String> {
-        self.presence().reachable()
+        self.liveness().reachable()
     }
 
-    pub(super) fn refusal(&self) -> Option<String> {
-        self.presence().refusal().map(str::to_owned)
+    pub(super) fn rejection_reason(&self) -> Option<String> {
+        self.liveness().rejection_reason().map(str::to_owned)
     }
 
     /// Returns the peer's name for log messages.
@@ -264,53 +269,56 @@ impl Peer {
         }
     }
 
-    pub(super) fn connected(&self, local: &LocalNodeContext, lane: Lane) {
+    pub(super) fn on_connected(&self, local: &LocalNodeContext, class: ConnectionClass) {
         let node = self.node;
-        match self.presence().connected(lane) {
-            ConnectionEffect::Peer => {
+        match self.liveness().on_connected(class) {
+            ConnectionEffect::PeerUp => {
                 tracing::info!(peer = %node, "connected to {}", self.name());
                 // There may be no subscribers.
                 drop(local.events.send(PeerEvent::Up(node)));
             }
-            ConnectionEffect::Contact => {
+            ConnectionEffect::Reconnected => {
                 tracing::info!(peer = %node, "connected to {} again", self.name());
             }
-            ConnectionEffect::Lane => tracing::debug!(peer = %node, ?lane, "connected to a peer"),
+            ConnectionEffect::Additional => {
+                tracing::debug!(peer = %node, lane = ?class, "connected to a peer");
+            }
         }
     }
 
-    pub(super) fn disconnected(&self, lane: Lane, why: &io::Error) {
-        let last = self.presence().broken(lane, &why.to_string());
-        let telling = [io::ErrorKind::InvalidData, io::ErrorKind::TimedOut].contains(&why.kind());
-        if last || telling {
-            tracing::warn!(peer = %self.node, ?lane, "connection to {} lost: {why}", self.name());
+    pub(super) fn on_disconnected(&self, class: ConnectionClass, error: &io::Error) {
+        let was_last = self.liveness().on_broken(class, &error.to_string());
+        let is_abnormal =
+            [io::ErrorKind::InvalidData, io::ErrorKind::TimedOut].contains(&error.kind());
+        if was_last || is_abnormal {
+            tracing::warn!(peer = %self.node, lane = ?class, "connection to {} lost: {error}", self.name());
         } else {
-            tracing::debug!(peer = %self.node, ?lane, "lost the connection to a peer: {why}");
+            tracing::debug!(peer = %self.node, lane = ?class, "lost the connection to a peer: {error}");
         }
     }
 
-    pub(super) fn failed(&self, lane: Lane, why: &str) {
-        self.presence().broken(lane, why);
-        tracing::debug!(peer = %self.node, ?lane, "dial failed: {why}");
+    pub(super) fn on_dial_failed(&self, class: ConnectionClass, reason: &str) {
+        self.liveness().on_broken(class, reason);
+        tracing::debug!(peer = %self.node, lane = ?class, "dial failed: {reason}");
     }
 
-    pub(super) fn refused(&self, lane: Lane, why: &str) {
-        if self.presence().refused(lane, why) {
-            tracing::warn!(peer = %self.node, "{} rejected this node: {why}", self.name());
+    pub(super) fn on_rejected(&self, class: ConnectionClass, reason: &str) {
+        if self.liveness().on_rejected(class, reason) {
+            tracing::warn!(peer = %self.node, "{} rejected this node: {reason}", self.name());
         } else {
-            tracing::debug!(peer = %self.node, ?lane, "rejected again");
+            tracing::debug!(peer = %self.node, lane = ?class, "rejected again");
         }
     }
 
-    pub(super) fn gone(&self, local: &LocalNodeContext) {
-        if self.presence().gone() {
+    pub(super) fn on_exited(&self, local: &LocalNodeContext) {
+        if self.liveness().on_exited() {
             tracing::debug!(peer = %self.node, "the peer's process has exited");
             // There may be no subscribers.
             drop(local.events.send(PeerEvent::Down(self.node)));
         }
     }
 
-    fn presence(&self) -> MutexGuard<'_, PeerLiveness> {
-        self.presence.lock().expect("nothing panics under this lock")
+    fn liveness(&self) -> MutexGuard<'_, PeerLiveness> {
+        self.liveness.lock().expect("nothing panics under this lock")
     }
 }

@@ -1,26 +1,26 @@
 //! The liveness of a peer, as far as its connections show it.
 //!
 //! ```text
-//! Unseen ──connected──▶ Here ──connection refused──▶ Gone ──connected──▶ Here
+//! Unseen ──connected──▶ Up ──connection refused──▶ Down ──connected──▶ Up
 //! ```
 //!
-//! A peer that is only slow or partitioned away stays `Here`; the election timeout handles that case. `Gone` is
+//! A peer that is only slow or partitioned away stays `Up`; the election timeout handles that case. `Down` is
 //! definite: the peer's host reports that no process listens on the port.
 
-use super::lane::{Lane, PerLane};
+use super::lane::{ConnectionClass, PerClass};
 
 /// The liveness state of a peer, derived from connection events. It has no side effects; the caller logs and publishes
 /// changes.
 #[derive(Debug, Default)]
 pub(super) struct PeerLiveness {
-    standing: LivenessState,
-    links: PerLane<Link>,
-    warned: Option<String>,
+    state: LivenessState,
+    links: PerClass<LinkState>,
+    last_rejection: Option<String>,
 }
 
-/// The state of one lane.
+/// The state of one connection.
 #[derive(Debug, Default, PartialEq, Eq)]
-enum Link {
+enum LinkState {
     /// The first connection attempt is in progress.
     #[default]
     Dialling,
@@ -34,144 +34,144 @@ enum Link {
 enum LivenessState {
     #[default]
     Unseen,
-    Here,
-    Gone,
+    Up,
+    Down,
 }
 
 /// The significance of a new connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ConnectionEffect {
-    /// The peer was unseen or gone. The caller publishes an event and logs it.
-    Peer,
-    /// All lanes to the peer had been disconnected. The caller logs it.
-    Contact,
-    /// Another lane to the peer was already connected.
-    Lane,
+    /// The peer was unseen or down. The caller publishes an event and logs it.
+    PeerUp,
+    /// All connections to the peer had been lost. The caller logs it.
+    Reconnected,
+    /// Another connection to the peer was already established.
+    Additional,
 }
 
 impl PeerLiveness {
-    /// Records that a lane connected.
-    pub(super) fn connected(&mut self, lane: Lane) -> ConnectionEffect {
-        let cut_off = !self.any_connected();
-        *self.links.of_mut(lane) = Link::Connected;
-        self.warned = None;
-        match std::mem::replace(&mut self.standing, LivenessState::Here) {
-            LivenessState::Unseen | LivenessState::Gone => ConnectionEffect::Peer,
-            LivenessState::Here if cut_off => ConnectionEffect::Contact,
-            LivenessState::Here => ConnectionEffect::Lane,
+    /// Records that a connection was established.
+    pub(super) fn on_connected(&mut self, class: ConnectionClass) -> ConnectionEffect {
+        let was_disconnected = !self.any_connected();
+        *self.links.of_mut(class) = LinkState::Connected;
+        self.last_rejection = None;
+        match std::mem::replace(&mut self.state, LivenessState::Up) {
+            LivenessState::Unseen | LivenessState::Down => ConnectionEffect::PeerUp,
+            LivenessState::Up if was_disconnected => ConnectionEffect::Reconnected,
+            LivenessState::Up => ConnectionEffect::Additional,
         }
     }
 
-    /// Records a broken connection or failed attempt. Returns whether all lanes are now disconnected.
-    pub(super) fn broken(&mut self, lane: Lane, why: &str) -> bool {
-        *self.links.of_mut(lane) = Link::Broken(why.to_owned());
+    /// Records a broken connection or failed attempt. Returns whether all connections are now down.
+    pub(super) fn on_broken(&mut self, class: ConnectionClass, reason: &str) -> bool {
+        *self.links.of_mut(class) = LinkState::Broken(reason.to_owned());
         !self.any_connected()
     }
 
     /// Records a rejected handshake. Returns whether the reason differs from the previous one.
-    pub(super) fn refused(&mut self, lane: Lane, why: &str) -> bool {
-        self.broken(lane, why);
-        let news = self.warned.as_deref() != Some(why);
-        self.warned = Some(why.to_owned());
-        news
+    pub(super) fn on_rejected(&mut self, class: ConnectionClass, reason: &str) -> bool {
+        self.on_broken(class, reason);
+        let is_new = self.last_rejection.as_deref() != Some(reason);
+        self.last_rejection = Some(reason.to_owned());
+        is_new
     }
 
-    /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer was `Here` until
+    /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer was `Up` until
     /// now.
-    pub(super) fn gone(&mut self) -> bool {
-        let news = self.standing == LivenessState::Here;
-        if news {
-            self.standing = LivenessState::Gone;
+    pub(super) fn on_exited(&mut self) -> bool {
+        let was_up = self.state == LivenessState::Up;
+        if was_up {
+            self.state = LivenessState::Down;
         }
-        news
+        was_up
     }
 
-    /// Returns `Ok` if the control lane is connected, and its last error otherwise. That lane carries the heartbeats,
+    /// Returns `Ok` if the control connection is up, and its last error otherwise. That connection carries the heartbeats,
     /// so it detects failures first.
     pub(super) fn reachable(&self) -> Result<(), String> {
         match &self.links.control {
-            Link::Connected => Ok(()),
-            Link::Broken(why) => Err(why.clone()),
-            Link::Dialling => Err("not connected yet".into()),
+            LinkState::Connected => Ok(()),
+            LinkState::Broken(reason) => Err(reason.clone()),
+            LinkState::Dialling => Err("not connected yet".into()),
         }
     }
 
-    /// Returns whether this lane is connected.
-    pub(super) fn is_connected(&self, lane: Lane) -> bool {
-        *self.links.of(lane) == Link::Connected
+    /// Returns whether the connection of this class is established.
+    pub(super) fn is_connected(&self, class: ConnectionClass) -> bool {
+        *self.links.of(class) == LinkState::Connected
     }
 
     /// Returns the peer's rejection reason, unless it has accepted a connection since.
-    pub(super) fn refusal(&self) -> Option<&str> {
-        self.warned.as_deref()
+    pub(super) fn rejection_reason(&self) -> Option<&str> {
+        self.last_rejection.as_deref()
     }
 
     fn any_connected(&self) -> bool {
-        Lane::ALL.into_iter().any(|lane| self.is_connected(lane))
+        ConnectionClass::ALL.into_iter().any(|class| self.is_connected(class))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Lane::{Control, Data};
+    use super::ConnectionClass::{Control, Data};
     use super::*;
 
     #[test]
     fn only_the_first_connection_reports_the_peer_as_up() {
-        let mut presence = PeerLiveness::default();
-        assert_eq!(presence.connected(Control), ConnectionEffect::Peer);
-        assert_eq!(presence.connected(Data), ConnectionEffect::Lane);
+        let mut liveness = PeerLiveness::default();
+        assert_eq!(liveness.on_connected(Control), ConnectionEffect::PeerUp);
+        assert_eq!(liveness.on_connected(Data), ConnectionEffect::Additional);
     }
 
     #[test]
     fn peer_is_lost_only_when_its_last_connection_breaks() {
-        let mut presence = PeerLiveness::default();
-        presence.connected(Control);
-        presence.connected(Data);
-        assert!(!presence.broken(Control, "reset"));
-        assert!(presence.broken(Data, "reset"));
+        let mut liveness = PeerLiveness::default();
+        liveness.on_connected(Control);
+        liveness.on_connected(Data);
+        assert!(!liveness.on_broken(Control, "reset"));
+        assert!(liveness.on_broken(Data, "reset"));
     }
 
     #[test]
     fn peer_reachability_follows_its_control_connection() {
-        let mut presence = PeerLiveness::default();
-        assert_eq!(presence.reachable(), Err("not connected yet".into()));
-        presence.connected(Control);
-        assert_eq!(presence.reachable(), Ok(()));
-        presence.broken(Data, "reset");
-        assert_eq!(presence.reachable(), Ok(()));
-        presence.broken(Control, "silent");
-        assert_eq!(presence.reachable(), Err("silent".into()));
+        let mut liveness = PeerLiveness::default();
+        assert_eq!(liveness.reachable(), Err("not connected yet".into()));
+        liveness.on_connected(Control);
+        assert_eq!(liveness.reachable(), Ok(()));
+        liveness.on_broken(Data, "reset");
+        assert_eq!(liveness.reachable(), Ok(()));
+        liveness.on_broken(Control, "silent");
+        assert_eq!(liveness.reachable(), Err("silent".into()));
     }
 
     #[test]
     fn broken_connection_alone_does_not_mark_the_peer_down() {
-        let mut presence = PeerLiveness::default();
-        presence.connected(Control);
-        presence.broken(Control, "reset");
-        assert_eq!(presence.connected(Control), ConnectionEffect::Contact);
+        let mut liveness = PeerLiveness::default();
+        liveness.on_connected(Control);
+        liveness.on_broken(Control, "reset");
+        assert_eq!(liveness.on_connected(Control), ConnectionEffect::Reconnected);
     }
 
     #[test]
     fn peer_down_and_up_are_each_reported_once() {
-        let mut presence = PeerLiveness::default();
-        assert!(!presence.gone(), "a peer that was never seen cannot be gone");
-        presence.connected(Control);
-        presence.broken(Control, "reset");
-        assert!(presence.gone());
-        assert!(!presence.gone());
-        assert_eq!(presence.connected(Control), ConnectionEffect::Peer);
+        let mut liveness = PeerLiveness::default();
+        assert!(!liveness.on_exited(), "a peer that was never seen cannot be gone");
+        liveness.on_connected(Control);
+        liveness.on_broken(Control, "reset");
+        assert!(liveness.on_exited());
+        assert!(!liveness.on_exited());
+        assert_eq!(liveness.on_connected(Control), ConnectionEffect::PeerUp);
     }
 
     #[test]
     fn repeated_rejection_reason_is_reported_once() {
-        let mut presence = PeerLiveness::default();
-        assert!(presence.refused(Control, "other cluster"));
-        assert!(!presence.refused(Data, "other cluster"));
-        assert!(presence.refused(Control, "other disk"));
-        assert_eq!(presence.refusal(), Some("other disk"));
-        presence.connected(Control);
-        assert_eq!(presence.refusal(), None);
-        assert!(presence.refused(Control, "other disk"), "a connection clears the last reason");
+        let mut liveness = PeerLiveness::default();
+        assert!(liveness.on_rejected(Control, "other cluster"));
+        assert!(!liveness.on_rejected(Data, "other cluster"));
+        assert!(liveness.on_rejected(Control, "other disk"));
+        assert_eq!(liveness.rejection_reason(), Some("other disk"));
+        liveness.on_connected(Control);
+        assert_eq!(liveness.rejection_reason(), None);
+        assert!(liveness.on_rejected(Control, "other disk"), "a connection clears the last reason");
     }
 }

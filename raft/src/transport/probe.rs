@@ -1,14 +1,14 @@
 //! A manually driven peer connection. It is used to identify the node at an address, and by tools and tests that send
 //! messages a transport would never send.
 
-use super::dialler::connect_by;
-use super::frame::{Decoder, Message, MessageRole, Packer};
+use super::dialler::connect_with;
+use super::frame::{FrameBuilder, FrameDecoder, Message, MessageRole};
 use super::handshake::{self, HandshakeResponse, Hello};
-use super::lane::Lane;
+use super::lane::ConnectionClass;
 use super::limits::HANDSHAKE_TIMEOUT;
 use super::network::{Network, OutboundNetwork, Socket};
 use super::secret::ClusterSecret;
-use super::tls::{PeerTls, Secured, to_prove};
+use super::tls::{PeerTls, Secured, handshake_secret};
 use super::wire::invalid;
 use bytes::Bytes;
 use serde::Serialize;
@@ -22,81 +22,82 @@ use tokio::time::timeout;
 #[derive(Debug)]
 pub struct Probe {
     socket: Secured<Socket>,
-    decoder: Decoder,
-    next: u64,
+    decoder: FrameDecoder,
+    next_correlation: u64,
 }
 
 impl Probe {
     /// Connects and performs the handshake. The inner error is the peer's rejection reason.
-    pub async fn greet(
+    pub async fn connect(
         address: &str,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        Self::greet_by(None, address, lane, hello, secret).await
+        Self::connect_with_tls(None, address, class, hello, secret).await
     }
 
     /// Connects and performs the handshake, using TLS if `tls` is set.
-    pub async fn greet_by(
+    pub async fn connect_with_tls(
         tls: Option<&Arc<dyn PeerTls>>,
         address: &str,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        let connecting = connect_by(&OutboundNetwork::Tcp, tls, hello.to, address);
-        Self::greet_over(connecting, lane, hello, secret).await
+        let connecting = connect_with(&OutboundNetwork::Tcp, tls, hello.to, address);
+        Self::handshake_over(connecting, class, hello, secret).await
     }
 
     /// Connects and performs the handshake over a simulated network.
-    pub async fn greet_from(
+    pub async fn connect_simulated(
         network: Arc<dyn Network>,
         tls: Option<&Arc<dyn PeerTls>>,
-        (address, lane): (&str, Lane),
+        (address, class): (&str, ConnectionClass),
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        let dialling = OutboundNetwork::Simulated(network);
-        Self::greet_over(connect_by(&dialling, tls, hello.to, address), lane, hello, secret).await
+        let outbound = OutboundNetwork::Simulated(network);
+        Self::handshake_over(connect_with(&outbound, tls, hello.to, address), class, hello, secret)
+            .await
     }
 
     /// Performs the handshake on the connection that `connecting` establishes.
-    pub(super) async fn greet_over(
+    pub(super) async fn handshake_over(
         connecting: impl Future<Output = io::Result<Secured<Socket>>>,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        let greeting = async {
+        let attempt = async {
             let mut socket = connecting.await?;
-            let secret = to_prove(&socket, secret);
-            Ok(match handshake::greet(&mut socket, lane, hello, &secret).await? {
+            let secret = handshake_secret(&socket, secret);
+            Ok(match handshake::initiate(&mut socket, class, hello, &secret).await? {
                 HandshakeResponse::Accepted => {
-                    Ok(Self { socket, decoder: Decoder::default(), next: 0 })
+                    Ok(Self { socket, decoder: FrameDecoder::default(), next_correlation: 0 })
                 }
-                HandshakeResponse::Refused(why) => Err(why),
-                HandshakeResponse::Older => Err("the peer runs an older version".to_owned()),
+                HandshakeResponse::Rejected(reason) => Err(reason),
+                HandshakeResponse::OlderVersion => Err("the peer runs an older version".to_owned()),
             })
         };
-        let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
-        timeout(HANDSHAKE_TIMEOUT, greeting).await.map_err(silent)?
+        let timed_out = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
+        timeout(HANDSHAKE_TIMEOUT, attempt).await.map_err(timed_out)?
     }
 
     /// Sends a request and waits for its reply, or for the end of the connection.
     pub async fn call(&mut self, kind: u8, group: GroupId, body: Bytes) -> io::Result<Bytes> {
-        let correlation = self.next;
-        self.next += 1;
-        let mut frame = Packer::default();
+        let correlation = self.next_correlation;
+        self.next_correlation += 1;
+        let mut frame = FrameBuilder::default();
         frame.push(&Message {
-            class: MessageRole::Request,
+            role: MessageRole::Request,
             kind,
             group,
             correlation,
             body: vec![body],
         });
-        for piece in frame.finish() {
-            self.socket.write_all(&piece).await?;
+        for buffer in frame.finish() {
+            self.socket.write_all(&buffer).await?;
         }
         self.socket.flush().await?;
         loop {
@@ -108,7 +109,7 @@ impl Probe {
                     }
                 }
             }
-            if self.socket.read_buf(self.decoder.room()).await? == 0 {
+            if self.socket.read_buf(self.decoder.read_buffer()).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
@@ -126,7 +127,48 @@ impl Probe {
     }
 
     /// Waits until the node has closed the connection.
-    pub async fn ended(mut self) {
-        while self.socket.read_buf(self.decoder.room()).await.is_ok_and(|read| read > 0) {}
+    pub async fn closed(mut self) {
+        while self.socket.read_buf(self.decoder.read_buffer()).await.is_ok_and(|read| read > 0) {}
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Probe {
+    #[deprecated(note = "renamed to `connect`")]
+    pub async fn greet(
+        address: &str,
+        class: ConnectionClass,
+        hello: &Hello,
+        secret: &ClusterSecret,
+    ) -> io::Result<Result<Self, String>> {
+        Self::connect(address, class, hello, secret).await
+    }
+
+    #[deprecated(note = "renamed to `connect_with_tls`")]
+    pub async fn greet_by(
+        tls: Option<&Arc<dyn PeerTls>>,
+        address: &str,
+        class: ConnectionClass,
+        hello: &Hello,
+        secret: &ClusterSecret,
+    ) -> io::Result<Result<Self, String>> {
+        Self::connect_with_tls(tls, address, class, hello, secret).await
+    }
+
+    #[deprecated(note = "renamed to `connect_simulated`")]
+    pub async fn greet_from(
+        network: Arc<dyn Network>,
+        tls: Option<&Arc<dyn PeerTls>>,
+        argument2: (&str, ConnectionClass),
+        hello: &Hello,
+        secret: &ClusterSecret,
+    ) -> io::Result<Result<Self, String>> {
+        Self::connect_simulated(network, tls, argument2, hello, secret).await
+    }
+
+    #[deprecated(note = "renamed to `closed`")]
+    pub async fn ended(self) {
+        self.closed().await;
     }
 }

@@ -29,21 +29,21 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self { socket, ahead } = self.get_mut();
         let Some(mut buffer) = ahead.take() else {
-            ready!(Pin::new(socket).poll_read(cx, to))?;
-            *ahead = (to.remaining() == 0).then(BytesMut::new);
+            ready!(Pin::new(socket).poll_read(cx, buf))?;
+            *ahead = (buf.remaining() == 0).then(BytesMut::new);
             return Poll::Ready(Ok(()));
         };
         if buffer.is_empty() {
             buffer.reserve(AHEAD_BYTES_MAX);
             ready!(poll_read_buf(Pin::new(socket), cx, &mut buffer))?;
         }
-        let count = buffer.len().min(to.remaining());
-        buffer.copy_to_slice(to.initialize_unfilled_to(count));
-        to.advance(count);
+        let count = buffer.len().min(buf.remaining());
+        buffer.copy_to_slice(buf.initialize_unfilled_to(count));
+        buf.advance(count);
         *ahead = Some(buffer);
         Poll::Ready(Ok(()))
     }
@@ -53,17 +53,17 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, from)
+        Pin::new(&mut self.socket).poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[IoSlice<'_>],
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, from)
+        Pin::new(&mut self.socket).poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -86,20 +86,20 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     #[tokio::test]
-    async fn bytes_come_in_order_and_an_idle_socket_has_no_buffer() {
+    async fn bytes_arrive_in_order_and_an_idle_socket_has_no_buffer() {
         let sent: Vec<u8> = (0..=250).cycle().take(200_000).collect();
-        let (mut there, here) = duplex(sent.len());
-        let mut here = ReadAhead::new(here);
-        there.write_all(&sent).await.unwrap();
-        let mut piece = [0; 4000];
-        for expected in sent.chunks(piece.len()) {
-            here.read_exact(&mut piece).await.unwrap();
-            assert_eq!(piece, expected);
-            assert!(here.ahead.is_some());
+        let (mut writer, reader) = duplex(sent.len());
+        let mut reader = ReadAhead::new(reader);
+        writer.write_all(&sent).await.unwrap();
+        let mut chunk = [0; 4000];
+        for expected in sent.chunks(chunk.len()) {
+            reader.read_exact(&mut chunk).await.unwrap();
+            assert_eq!(chunk, expected);
+            assert!(reader.ahead.is_some());
         }
-        assert!(here.read(&mut piece).now_or_never().is_none());
-        assert!(here.ahead.is_none());
-        drop(there);
-        assert_eq!(here.read(&mut piece).await.unwrap(), 0);
+        assert!(reader.read(&mut chunk).now_or_never().is_none());
+        assert!(reader.ahead.is_none());
+        drop(writer);
+        assert_eq!(reader.read(&mut chunk).await.unwrap(), 0);
     }
 }

@@ -27,7 +27,7 @@ impl ClusterSecret {
     }
 
     /// Verifies in constant time that `proof` was computed over `parts` with this secret.
-    pub(super) fn proves(&self, parts: &[&[u8]], proof: &Proof) -> bool {
+    pub(super) fn verify(&self, parts: &[&[u8]], proof: &Proof) -> bool {
         self.mac(parts).verify_slice(proof).is_ok()
     }
 
@@ -65,9 +65,9 @@ mod tests {
     fn proof_verifies_only_with_the_same_secret_and_message() {
         let secret = ClusterSecret::new(b"one");
         let proof = secret.prove(&[b"text"]);
-        assert!(secret.proves(&[b"te", b"xt"], &proof));
-        assert!(!secret.proves(&[b"other"], &proof));
-        assert!(!ClusterSecret::new(b"two").proves(&[b"text"], &proof));
+        assert!(secret.verify(&[b"te", b"xt"], &proof));
+        assert!(!secret.verify(&[b"other"], &proof));
+        assert!(!ClusterSecret::new(b"two").verify(&[b"text"], &proof));
     }
 
     #[test]

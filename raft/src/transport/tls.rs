@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 /// The name that every node certificate carries in addition to its own. The node id is checked after the TLS handshake.
 pub const NODE_NAME: &str = "node.ottla.internal";
 /// The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1).
-const HANDSHAKE: u8 = 22;
+const HANDSHAKE_RECORD_TYPE: u8 = 22;
 /// The client's TLS send buffer limit. With the 64 KiB default of rustls, a large batch takes several writes, each of
 /// which wakes the server.
 const WRITE_BYTES_MAX: usize = 256 << 10;
@@ -81,8 +81,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
     }
 
     /// Returns whether the connection is encrypted.
-    pub fn is_private(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         matches!(self, Self::Tls(_))
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
+    #[deprecated(note = "renamed to `is_encrypted`")]
+    pub fn is_private(&self) -> bool {
+        self.is_encrypted()
     }
 }
 
@@ -90,15 +99,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
 pub async fn begins_with_tls(socket: &mut Socket) -> io::Result<bool> {
     let mut first = [0];
     Ok(match socket {
-        Socket::Tcp(socket) => socket.peek(&mut first).await? == 1 && first == [HANDSHAKE],
-        Socket::Simulated(stream) => stream.fill_buf().await?.starts_with(&[HANDSHAKE]),
+        Socket::Tcp(socket) => {
+            socket.peek(&mut first).await? == 1 && first == [HANDSHAKE_RECORD_TYPE]
+        }
+        Socket::Simulated(stream) => stream.fill_buf().await?.starts_with(&[HANDSHAKE_RECORD_TYPE]),
     })
 }
 
 /// Returns the secret for the handshake proofs. With TLS it is empty, because the certificates have authenticated both
 /// sides.
-pub(super) fn to_prove(socket: &Secured<Socket>, secret: &ClusterSecret) -> ClusterSecret {
-    if socket.is_private() { ClusterSecret::new(&[]) } else { secret.clone() }
+pub(super) fn handshake_secret(socket: &Secured<Socket>, secret: &ClusterSecret) -> ClusterSecret {
+    if socket.is_encrypted() { ClusterSecret::new(&[]) } else { secret.clone() }
 }
 
 /// Accepts a peer connection. With TLS, also returns the node that the peer's certificate identifies.
@@ -111,11 +122,11 @@ pub(super) async fn accept(
         if tls.takes_plain() {
             return Ok((Secured::Plain(socket), None));
         }
-        let why = "the peer does not use TLS, which this node requires";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        let reason = "the peer does not use TLS, which this node requires";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
-    let stream = Secured::accept(tls.acceptor(), socket).await.map_err(refused)?;
-    let node = shown(tls, &stream)?;
+    let stream = Secured::accept(tls.acceptor(), socket).await.map_err(to_permission_denied)?;
+    let node = certificate_node(tls, &stream)?;
     Ok((stream, Some(node)))
 }
 
@@ -126,11 +137,13 @@ pub(super) async fn connect(
     node: NodeId,
 ) -> io::Result<Secured<Socket>> {
     let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
-    let stream = Secured::connect(tls.connector(), name, socket).await.map_err(refused)?;
-    let there = shown(tls, &stream)?;
-    if node != NodeId::WHOEVER && there != node {
-        let why = format!("the peer's certificate is for node {there}, expected node {node}");
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    let stream =
+        Secured::connect(tls.connector(), name, socket).await.map_err(to_permission_denied)?;
+    let cert_node = certificate_node(tls, &stream)?;
+    if node != NodeId::WHOEVER && cert_node != node {
+        let reason =
+            format!("the peer's certificate is for node {cert_node}, expected node {node}");
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
     Ok(stream)
 }
@@ -147,15 +160,15 @@ pub(super) fn until_invalid<'a>(
     }
 }
 
-fn shown(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
+fn certificate_node(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
     let certificate = stream.certificate().ok_or_else(|| "the peer sent no certificate".to_owned());
     let node = certificate.and_then(|certificate| tls.node_of(certificate));
-    node.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))
+    node.map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }
 
 /// Maps a TLS validation failure to `PermissionDenied` so that it is logged as a warning. Interrupted handshakes are
 /// left unchanged.
-fn refused(error: io::Error) -> io::Error {
+fn to_permission_denied(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::InvalidData {
         return io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {error}"));
     }
@@ -166,11 +179,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, to),
-            Self::Tls(stream) => match Pin::new(stream).poll_read(cx, to) {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Tls(stream) => match Pin::new(stream).poll_read(cx, buf) {
                 // Treat a close without `close_notify` as a normal end of stream: messages carry their length, so
                 // truncation is still detected.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -186,22 +199,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, from),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, from),
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[IoSlice<'_>],
+        bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, from),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, from),
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
         }
     }
 

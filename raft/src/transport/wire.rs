@@ -1,7 +1,7 @@
 //! Frame-level reading and writing on the two halves of a connection.
 
 use super::counters::Traffic;
-use super::frame::{Decoder, Messages, Packer};
+use super::frame::{FrameBuilder, FrameDecoder, Messages};
 use super::limits::{Limits, SMALL_FRAME_BYTES};
 use super::network::Socket;
 use super::tls::Secured;
@@ -32,39 +32,39 @@ pub(super) fn split(socket: Secured<Socket>) -> ConnectionHalves {
 /// The half that receives.
 pub(super) struct FrameReader {
     socket: Box<dyn AsyncRead + Send + Unpin>,
-    decoder: Decoder,
+    decoder: FrameDecoder,
     traffic: Arc<Traffic>,
-    bounds: Option<InboundLimits>,
+    limits: Option<InboundLimits>,
 }
 
 /// The limits of an inbound connection: the shared memory budget for partial frames, and read timeouts.
 struct InboundLimits {
-    room: Arc<Semaphore>,
-    room_max: usize,
-    held: Option<OwnedSemaphorePermit>,
+    budget: Arc<Semaphore>,
+    budget_max: usize,
+    permit: Option<OwnedSemaphorePermit>,
     silence_max: Duration,
     frame_time_max: Duration,
     /// The time at which the current partial frame began to arrive.
-    since: Option<Instant>,
+    frame_started: Option<Instant>,
 }
 
 impl FrameReader {
     pub(super) fn new(socket: Box<dyn AsyncRead + Send + Unpin>, traffic: Arc<Traffic>) -> Self {
-        Self { socket, decoder: Decoder::default(), traffic, bounds: None }
+        Self { socket, decoder: FrameDecoder::default(), traffic, limits: None }
     }
 
     /// Applies the limits for inbound connections. A large frame waits for the memory budget before it is read, and a
     /// slow frame or a long silence closes the connection.
-    pub(super) fn bounded(self, room: &Arc<Semaphore>, limits: &Limits) -> Self {
-        let bounds = InboundLimits {
-            room: Arc::clone(room),
-            room_max: limits.frame_bytes_max,
-            held: None,
+    pub(super) fn with_limits(self, budget: &Arc<Semaphore>, limits: &Limits) -> Self {
+        let inbound = InboundLimits {
+            budget: Arc::clone(budget),
+            budget_max: limits.frame_bytes_max,
+            permit: None,
             silence_max: limits.silence_max,
             frame_time_max: limits.frame_time_max,
-            since: None,
+            frame_started: None,
         };
-        Self { bounds: Some(bounds), ..self }
+        Self { limits: Some(inbound), ..self }
     }
 
     /// Returns the next complete frame from the bytes already read.
@@ -72,8 +72,8 @@ impl FrameReader {
         let frame = self.decoder.next_frame().map_err(invalid)?;
         if frame.is_some() {
             self.traffic.received_frame();
-            if let Some(bounds) = &mut self.bounds {
-                (bounds.held, bounds.since) = (None, None);
+            if let Some(limits) = &mut self.limits {
+                (limits.permit, limits.frame_started) = (None, None);
             }
         }
         Ok(frame)
@@ -81,18 +81,18 @@ impl FrameReader {
 
     /// Reads from the socket once. The end of the stream is an error. This is cancellation-safe.
     pub(super) async fn fill(&mut self) -> io::Result<()> {
-        let claimed = self.decoder.begun();
-        let patience = self.bounds.as_mut().map(|bounds| bounds.patience(claimed));
+        let frame_len = self.decoder.partial_frame_len();
+        let read_deadline = self.limits.as_mut().map(|limits| limits.deadline(frame_len));
         let reading = async {
-            if let Some(bounds) = &mut self.bounds {
-                bounds.make_room(claimed).await;
+            if let Some(limits) = &mut self.limits {
+                limits.reserve(frame_len).await;
             }
-            self.socket.read_buf(self.decoder.room()).await
+            self.socket.read_buf(self.decoder.read_buffer()).await
         };
-        let bytes = match patience {
-            Some((deadline, why)) => timeout_at(deadline, reading)
+        let bytes = match read_deadline {
+            Some((deadline, reason)) => timeout_at(deadline, reading)
                 .await
-                .map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, why))??,
+                .map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, reason))??,
             None => reading.await?,
         };
         if bytes == 0 {
@@ -108,33 +108,36 @@ impl FrameReader {
 
 impl InboundLimits {
     /// Returns the deadline for the next read and the error message for missing it.
-    fn patience(&mut self, claimed: Option<usize>) -> (Instant, &'static str) {
+    fn deadline(&mut self, frame_len: Option<usize>) -> (Instant, &'static str) {
         let now = Instant::now();
-        match claimed {
+        match frame_len {
             Some(_) => {
-                let since = *self.since.get_or_insert(now);
+                let since = *self.frame_started.get_or_insert(now);
                 (since + self.frame_time_max, "timed out reading the rest of a frame")
             }
             None => (now + self.silence_max, "the peer sent nothing for too long"),
         }
     }
 
-    async fn make_room(&mut self, claimed: Option<usize>) {
-        let Some(bytes) = claimed.filter(|bytes| *bytes > SMALL_FRAME_BYTES) else { return };
-        if self.held.is_none() {
-            self.held = Some(take(&self.room, bytes, self.room_max).await);
+    async fn reserve(&mut self, frame_len: Option<usize>) {
+        let Some(bytes) = frame_len.filter(|bytes| *bytes > SMALL_FRAME_BYTES) else { return };
+        if self.permit.is_none() {
+            self.permit = Some(acquire_permits(&self.budget, bytes, self.budget_max).await);
         }
     }
 }
 
 /// Acquires `count` permits, capped at `max`.
-pub(super) async fn take(
-    permits: &Arc<Semaphore>,
+pub(super) async fn acquire_permits(
+    semaphore: &Arc<Semaphore>,
     count: usize,
     max: usize,
 ) -> OwnedSemaphorePermit {
     let count = u32::try_from(count.min(max)).expect("limits are below 4 GiB");
-    Arc::clone(permits).acquire_many_owned(count).await.expect("these semaphores are never closed")
+    Arc::clone(semaphore)
+        .acquire_many_owned(count)
+        .await
+        .expect("these semaphores are never closed")
 }
 
 /// Returns the error for a frame or message that violates the protocol.
@@ -161,10 +164,11 @@ impl FrameWriter {
     }
 
     /// Writes a whole frame. If the future is dropped partway, the connection must be closed.
-    pub(super) async fn write(&mut self, frame: Packer) -> io::Result<()> {
-        let messages = frame.messages();
-        let pieces = frame.finish();
-        let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+    pub(super) async fn write(&mut self, frame: FrameBuilder) -> io::Result<()> {
+        let messages = frame.message_count();
+        let buffers = frame.finish();
+        let mut slices: Vec<IoSlice<'_>> =
+            buffers.iter().map(|buffer| IoSlice::new(buffer)).collect();
         let mut rest = slices.as_mut_slice();
         while !rest.is_empty() {
             let written = timeout(self.stall_timeout, self.socket.write_vectored(rest))
@@ -184,7 +188,7 @@ impl FrameWriter {
     }
 
     fn stalled(&self) -> io::Error {
-        let why = format!("the peer has read nothing for {:?}", self.stall_timeout);
-        io::Error::new(io::ErrorKind::TimedOut, why)
+        let reason = format!("the peer has read nothing for {:?}", self.stall_timeout);
+        io::Error::new(io::ErrorKind::TimedOut, reason)
     }
 }

@@ -7,23 +7,23 @@ use std::io;
 
 /// A state machine that stores its commands and counts the records it observes.
 #[derive(Debug, Default)]
-pub struct Words {
-    words: Vec<Vec<u8>>,
+pub struct RecordingMachine {
+    commands: Vec<Vec<u8>>,
     records: u64,
 }
 
 /// A command that returns the number of records observed by the leader's state machine.
 pub const COUNT_RECORDS: &str = "how many records?";
 
-impl Machine for Words {
+impl Machine for RecordingMachine {
     fn apply(&mut self, _at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
-        self.words.push(command.to_vec());
-        let answer = if command == COUNT_RECORDS.as_bytes() {
+        self.commands.push(command.to_vec());
+        let response = if command == COUNT_RECORDS.as_bytes() {
             self.records
         } else {
-            u64::try_from(self.words.len()).unwrap()
+            u64::try_from(self.commands.len()).unwrap()
         };
-        Ok(answer.to_string().into_bytes())
+        Ok(response.to_string().into_bytes())
     }
     fn data(&mut self, _at: Position, base_offset: Offset, batch_header: &[u8]) {
         assert_eq!(base_offset.get(), self.records, "each batch is observed once, in order");
@@ -31,10 +31,10 @@ impl Machine for Words {
         self.records += u64::from(summary(batch_header).unwrap().0);
     }
     fn checkpoint(&self) -> Vec<u8> {
-        storage::codec::encode(&(&self.words, self.records))
+        storage::codec::encode(&(&self.commands, self.records))
     }
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        (self.words, self.records) = storage::codec::decode(state)?;
+        (self.commands, self.records) = storage::codec::decode(state)?;
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of Raft groups in a multi-node cluster: elections, proposals, stops, restarts and leadership transfers.
 
-use crate::harness::{Cluster, soon, until};
+use crate::harness::{Cluster, test_deadline, wait_until};
 use futures::future::join_all;
 use raft::{
     Acks, FlushPolicy, Group, GroupId, GroupSpec, Machine, NodeId, NotAppended, Offset, Outcome,
@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_group_is_led_by_its_preferred_leader() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     assert_eq!(cluster.leader(1).await, NodeId(2));
     cluster.check_invariants(1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_records_are_readable_on_every_replica() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     assert_eq!(cluster.produce(1, &["a", "b"]).await.get(), 0);
     assert_eq!(cluster.produce(1, &["c"]).await.get(), 2);
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     for node in cluster.ids() {
         assert_eq!(cluster.values(node, 1).await, ["a", "b", "c"]);
     }
@@ -34,10 +34,11 @@ async fn acknowledged_records_are_readable_on_every_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_returns_the_state_machine_response() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     let leader = cluster.group(cluster.leader(1).await, 1);
     for count in ["1", "2", "3"] {
-        let Outcome::Appended(appended) = leader.propose(command("word"), soon()).await else {
+        let Outcome::Appended(appended) = leader.propose(command("word"), test_deadline()).await
+        else {
             panic!("not appended");
         };
         assert_eq!(appended.answer, count.as_bytes());
@@ -45,9 +46,9 @@ async fn command_returns_the_state_machine_response() {
 }
 
 /// A state machine whose live instances are counted through an `Arc`.
-struct Counted(#[expect(dead_code, reason = "counted")] Arc<()>);
+struct CountedMachine(#[expect(dead_code, reason = "counted")] Arc<()>);
 
-impl Machine for Counted {
+impl Machine for CountedMachine {
     fn apply(&mut self, _at: Position, _command: &[u8]) -> io::Result<Vec<u8>> {
         Ok(Vec::new())
     }
@@ -64,7 +65,7 @@ async fn concurrent_opens_of_a_group_share_one_raft_core() {
     let mut cluster = Cluster::new(1);
     cluster.start_all().await;
     let node = cluster.node(NodeId(1));
-    let kept = Arc::new(());
+    let instances = Arc::new(());
     let opened = join_all((0..8).map(|_| {
         let spec = GroupSpec {
             id: GroupId::new(7),
@@ -76,16 +77,16 @@ async fn concurrent_opens_of_a_group_share_one_raft_core() {
             flush: FlushPolicy::Always,
             roll: Roll::default(),
         };
-        node.open(spec, Box::new(Counted(Arc::clone(&kept))))
+        node.open(spec, Box::new(CountedMachine(Arc::clone(&instances))))
     }))
     .await;
     assert!(opened.iter().all(Result::is_ok));
-    assert_eq!(Arc::strong_count(&kept), 2, "one reference here and one in the single core");
+    assert_eq!(Arc::strong_count(&instances), 2, "one reference here and one in the single core");
     let Ok(first) = &opened[0] else { panic!("open") };
     for group in opened.iter().flatten() {
-        until("it leads", async || matches!(group.role(), Role::Leading { .. }).then_some(()))
+        wait_until("it leads", async || matches!(group.role(), Role::Leading { .. }).then_some(()))
             .await;
-        let outcome = group.propose(records(&["x"]), soon()).await;
+        let outcome = group.propose(records(&["x"]), test_deadline()).await;
         assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
     }
     assert_eq!(first.watermark().high_watermark.get(), 8, "all handles are the same group");
@@ -100,14 +101,14 @@ async fn propose_all(
 ) {
     for number in 0..20 {
         let value = format!("{label} {number}");
-        let outcome = cluster.group(node, 1).propose(records(&[&value]), soon()).await;
+        let outcome = cluster.group(node, 1).propose(records(&[&value]), test_deadline()).await;
         outcomes.push((value, outcome));
     }
 }
 
 /// Checks that all replicas have the same log and that it matches every reported outcome.
 async fn check_all(cluster: &Cluster, before: &[String], outcomes: &[(String, Outcome)]) {
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     for node in cluster.running() {
         let after = cluster.values(node, 1).await;
         invariants::state_machine_safety::check(before, &after);
@@ -118,7 +119,7 @@ async fn check_all(cluster: &Cluster, before: &[String], outcomes: &[(String, Ou
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_transfers_leadership_without_data_loss() {
-    let mut cluster = Cluster::three().await;
+    let mut cluster = Cluster::three_nodes().await;
     let mut outcomes = Vec::new();
     let leader = cluster.leader(1).await;
     propose_all(&cluster, leader, "before", &mut outcomes).await;
@@ -137,12 +138,12 @@ async fn stopping_leader_transfers_leadership_without_data_loss() {
 async fn new_groups_elect_another_leader_if_the_first_dies_immediately() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
-    let led_by_the_first: Vec<u64> = (1..=20).map(|number| 3 * number).collect();
-    for group in &led_by_the_first {
+    let preferring_first: Vec<u64> = (1..=20).map(|number| 3 * number).collect();
+    for group in &preferring_first {
         cluster.open(*group, FlushPolicy::Always).await;
     }
     cluster.kill(NodeId(1)).await;
-    for group in led_by_the_first {
+    for group in preferring_first {
         cluster.produce(group, &["x"]).await;
     }
 }
@@ -159,12 +160,12 @@ async fn a_leader_whose_process_dies_is_replaced_before_an_election_timeout() {
     let leader = cluster.leader(1).await;
     propose_all(&cluster, leader, "before", &mut outcomes).await;
     let before = cluster.values(leader, 1).await;
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     cluster.kill(leader).await;
     let next = cluster.leader(1).await;
-    let gap = killed.elapsed();
-    assert!(gap < cluster.timing.election_min, "{gap:?}");
-    println!("a new leader {gap:?} after the kill");
+    let failover_time = killed_at.elapsed();
+    assert!(failover_time < cluster.timing.election_min, "{failover_time:?}");
+    println!("a new leader {failover_time:?} after the kill");
     propose_all(&cluster, next, "after", &mut outcomes).await;
     assert!(outcomes.iter().all(|(_, outcome)| matches!(outcome, Outcome::Appended(_))));
     cluster.start(leader).await;
@@ -173,7 +174,7 @@ async fn a_leader_whose_process_dies_is_replaced_before_an_election_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_recovers_all_data_after_every_node_crashes() {
-    let mut cluster = Cluster::three().await;
+    let mut cluster = Cluster::three_nodes().await;
     let mut outcomes = Vec::new();
     let leader = cluster.leader(1).await;
     propose_all(&cluster, leader, "before", &mut outcomes).await;
@@ -191,56 +192,58 @@ async fn cluster_recovers_all_data_after_every_node_crashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfers_to_the_specified_follower() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["a"]).await;
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     let leader = cluster.leader(1).await;
     let to = cluster.ids().into_iter().find(|node| *node != leader).unwrap();
-    cluster.make_lead(to, 1).await;
+    cluster.make_leader(to, 1).await;
     assert_eq!(cluster.produce(1, &["b"]).await.get(), 1);
     cluster.check_invariants(1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_refuses_and_names_the_leader() {
-    let cluster = Cluster::three().await;
+async fn a_follower_rejects_proposals_and_names_the_leader() {
+    let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["a"]).await;
     let leader = cluster.leader(1).await;
     let follower = cluster.ids().into_iter().find(|node| *node != leader).unwrap();
-    until("the follower knows its leader", async || cluster.group(follower, 1).leader()).await;
-    let outcome = cluster.group(follower, 1).propose(records(&["b"]), soon()).await;
+    wait_until("the follower knows its leader", async || cluster.group(follower, 1).leader()).await;
+    let outcome = cluster.group(follower, 1).propose(records(&["b"]), test_deadline()).await;
     let expected = NotAppended::NotLeader { leader: Some(leader) };
     assert_eq!(outcome, Outcome::NotAppended(expected));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_conditional_appends_at_the_same_end_one_wins() {
-    let cluster = Cluster::three().await;
+async fn only_one_conditional_append_at_the_same_offset_succeeds() {
+    let cluster = Cluster::three_nodes().await;
     let group = cluster.group(cluster.leader(1).await, 1);
     for round in 0..5_u64 {
         let racers = (0..8).map(|racer| {
             let value = format!("round {round} racer {racer}");
             let expected_end = Some(Offset::new(round));
             let proposal = Proposal { expected_end, ..records(&[&value]) };
-            group.propose(proposal, soon())
+            group.propose(proposal, test_deadline())
         });
         let outcomes = join_all(racers).await;
-        let won = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Appended(_)));
-        assert_eq!(won.count(), 1, "{outcomes:?}");
+        let winners = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Appended(_)));
+        assert_eq!(winners.count(), 1, "{outcomes:?}");
         let end = Offset::new(round + 1);
-        let lost = Outcome::NotAppended(NotAppended::Conflict { end });
-        assert_eq!(outcomes.iter().filter(|outcome| **outcome == lost).count(), 7);
+        let conflict = Outcome::NotAppended(NotAppended::Conflict { end });
+        assert_eq!(outcomes.iter().filter(|outcome| **outcome == conflict).count(), 7);
     }
     cluster.check_invariants(1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conditional_append_among_plain_ones_lands_at_its_expected_offset() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     let group = cluster.group(cluster.leader(1).await, 1);
     let plain = (0..50).map(|number| {
         let group = group.clone();
-        async move { (None, group.propose(records(&[&format!("plain {number}")]), soon()).await) }
+        async move {
+            (None, group.propose(records(&[&format!("plain {number}")]), test_deadline()).await)
+        }
     });
     let conditional = (0..50).map(|number| {
         let group = group.clone();
@@ -249,14 +252,16 @@ async fn conditional_append_among_plain_ones_lands_at_its_expected_offset() {
             let expected_end = Some(end);
             let proposal =
                 Proposal { expected_end, ..records(&[&format!("conditional {number}")]) };
-            (expected_end, group.propose(proposal, soon()).await)
+            (expected_end, group.propose(proposal, test_deadline()).await)
         }
     });
     let (plain, conditional) = tokio::join!(join_all(plain), join_all(conditional));
     for (expected, outcome) in plain.into_iter().chain(conditional) {
         match (expected, outcome) {
             (None, Outcome::Appended(_)) => {}
-            (Some(expected), Outcome::Appended(at)) => assert_eq!(at.base_offset, expected),
+            (Some(expected), Outcome::Appended(appended)) => {
+                assert_eq!(appended.base_offset, expected);
+            }
             (Some(expected), Outcome::NotAppended(NotAppended::Conflict { end })) => {
                 assert_ne!(end, expected);
             }
@@ -268,16 +273,16 @@ async fn conditional_append_among_plain_ones_lands_at_its_expected_offset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_acks_level_returns_the_offset() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     let group = cluster.group(cluster.leader(1).await, 1);
-    for (at, acks) in [Acks::None, Acks::Leader, Acks::Quorum].into_iter().enumerate() {
+    for (offset, acks) in [Acks::None, Acks::Leader, Acks::Quorum].into_iter().enumerate() {
         let proposal = Proposal { acks, ..records(&["value"]) };
-        let Outcome::Appended(appended) = group.propose(proposal, soon()).await else {
+        let Outcome::Appended(appended) = group.propose(proposal, test_deadline()).await else {
             panic!("{acks:?}: not appended");
         };
-        assert_eq!(appended.base_offset.get(), u64::try_from(at).unwrap());
+        assert_eq!(appended.base_offset.get(), u64::try_from(offset).unwrap());
     }
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     assert_eq!(group.watermark().high_watermark.get(), 3);
 }
 
@@ -294,10 +299,10 @@ async fn full_proposal_queue_returns_busy() {
     }
     let group = cluster.group(leader, 1);
     let large = "x".repeat(900);
-    let stuck = tokio::time::Instant::now() + Duration::from_millis(300);
+    let short_deadline = tokio::time::Instant::now() + Duration::from_millis(300);
     let (first, second) = tokio::join!(
-        group.propose(records(&[&large]), stuck),
-        group.propose(records(&[&large]), soon()),
+        group.propose(records(&[&large]), short_deadline),
+        group.propose(records(&[&large]), test_deadline()),
     );
     assert!(matches!(first, Outcome::Unknown(_)), "{first:?}");
     assert_eq!(second, Outcome::NotAppended(NotAppended::Busy));
@@ -309,7 +314,7 @@ async fn deposed_leader_reports_accurate_proposal_outcomes() {
     // Use a lease long enough not to expire before the first proposal on a busy machine.
     cluster.timing.election_min = Duration::from_secs(2);
     cluster.timing.election_max = Duration::from_secs(4);
-    cluster.wire().await;
+    cluster.add_proxies().await;
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     let mut outcomes = Vec::new();
@@ -319,21 +324,22 @@ async fn deposed_leader_reports_accurate_proposal_outcomes() {
 
     cluster.isolate(old, true);
     let isolated = cluster.group(old, 1);
-    let mut lost = Vec::new();
-    until("its lease runs out", async || {
-        let value = format!("isolated {}", lost.len());
+    let mut isolated_outcomes = Vec::new();
+    wait_until("its lease runs out", async || {
+        let value = format!("isolated {}", isolated_outcomes.len());
         let deadline = tokio::time::Instant::now() + Duration::from_millis(200);
         let outcome = isolated.propose(records(&[&value]), deadline).await;
-        let is_refused = matches!(outcome, Outcome::NotAppended(_));
-        lost.push((value, outcome));
-        is_refused.then_some(())
+        let is_rejected = matches!(outcome, Outcome::NotAppended(_));
+        isolated_outcomes.push((value, outcome));
+        is_rejected.then_some(())
     })
     .await;
-    let unknown = lost.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Unknown(_)));
+    let unknown =
+        isolated_outcomes.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Unknown(_)));
     assert!(unknown.count() > 0, "some proposals reached the old leader's log");
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != old).collect();
     let new = cluster.leader_among(1, &others).await;
-    outcomes.extend(lost);
+    outcomes.extend(isolated_outcomes);
     propose_all(&cluster, new, "after", &mut outcomes).await;
     cluster.isolate(old, false);
     check_all(&cluster, &before, &outcomes).await;
@@ -341,7 +347,7 @@ async fn deposed_leader_reports_accurate_proposal_outcomes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_confirms_no_reads() {
-    let cluster = Cluster::three_on_wires().await;
+    let cluster = Cluster::three_nodes_proxied().await;
     cluster.produce(1, &["a"]).await;
     let old = cluster.leader(1).await;
     cluster.isolate(old, true);
@@ -359,14 +365,17 @@ async fn leaders_of_many_groups_spread_when_a_node_dies() {
     for group in 1..=30 {
         cluster.leader(group).await;
     }
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     cluster.kill(NodeId(3)).await;
-    let mut led = std::collections::BTreeMap::<NodeId, usize>::new();
+    let mut leader_counts = std::collections::BTreeMap::<NodeId, usize>::new();
     for group in 1..=30 {
-        *led.entry(cluster.leader(group).await).or_default() += 1;
+        *leader_counts.entry(cluster.leader(group).await).or_default() += 1;
     }
-    println!("30 groups led again {:?} after the kill: {led:?}", killed.elapsed());
-    assert!(led.values().all(|count| *count > 10), "both nodes gain leaderships: {led:?}");
+    println!("30 groups led again {:?} after the kill: {leader_counts:?}", killed_at.elapsed());
+    assert!(
+        leader_counts.values().all(|count| *count > 10),
+        "both nodes gain leaderships: {leader_counts:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -405,9 +414,10 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
     }
     let after = tokio::time::Instant::now() + heartbeat;
     for group in GROUPS {
-        until("the follower keeps receiving heartbeats", async || {
-            let heard = cluster.replicas(group).iter().filter_map(Group::last_heard).max();
-            (heard > Some(after)).then_some(())
+        wait_until("the follower keeps receiving heartbeats", async || {
+            let last_contact =
+                cluster.replicas(group).iter().filter_map(Group::last_leader_contact).max();
+            (last_contact > Some(after)).then_some(())
         })
         .await;
     }
@@ -422,7 +432,7 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
 async fn unresponsive_leader_fails_over_before_the_openraft_timeout() {
     let mut cluster = Cluster::new(3);
     cluster.timing.election_max = Duration::from_hours(1);
-    cluster.wire().await;
+    cluster.add_proxies().await;
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.produce(1, &["before"]).await;
@@ -430,76 +440,87 @@ async fn unresponsive_leader_fails_over_before_the_openraft_timeout() {
     cluster.isolate(leader, true);
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
     let next = cluster.leader_among(1, &others).await;
-    let outcome = cluster.group(next, 1).propose(records(&["after"]), soon()).await;
+    let outcome = cluster.group(next, 1).propose(records(&["after"]), test_deadline()).await;
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
     cluster.isolate(leader, false);
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_cut_off_has_no_lease() {
-    let cluster = Cluster::three_on_wires().await;
+async fn an_isolated_leader_has_no_lease() {
+    let cluster = Cluster::three_nodes_proxied().await;
     cluster.produce(1, &["before"]).await;
     let leader = cluster.leader(1).await;
     let group = cluster.group(leader, 1);
-    until("the leader has a lease", async || group.renew_lease(soon()).await.ok()).await;
+    wait_until("the leader has a lease", async || group.renew_lease(test_deadline()).await.ok())
+        .await;
     assert_eq!(group.live_leader(), Some(leader));
 
     cluster.isolate(leader, true);
-    until("it has lost its quorum", async || (!group.has_quorum()).then_some(())).await;
-    assert_eq!(group.renew_lease(soon()).await, Err(ReadRefused::NotLeader { leader: None }));
+    wait_until("it has lost its quorum", async || (!group.has_quorum()).then_some(())).await;
+    assert_eq!(
+        group.renew_lease(test_deadline()).await,
+        Err(ReadRefused::NotLeader { leader: None })
+    );
     assert_eq!(group.live_leader(), None);
 
     cluster.isolate(leader, false);
     let next = cluster.leader(1).await;
     let next = cluster.group(next, 1);
-    until("the current leader has a lease", async || next.renew_lease(soon()).await.ok()).await;
+    wait_until("the current leader has a lease", async || {
+        next.renew_lease(test_deadline()).await.ok()
+    })
+    .await;
 }
 
 /// Waits until group 1 is quiescent and returns its leader.
-async fn quiescent(cluster: &Cluster) -> NodeId {
+async fn wait_quiescent(cluster: &Cluster) -> NodeId {
     let is_quiescent = |node: &NodeId| cluster.group(*node, 1).is_quiescent();
-    until("the group is quiescent", async || cluster.running().into_iter().find(is_quiescent)).await
+    wait_until("the group is quiescent", async || cluster.running().into_iter().find(is_quiescent))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_group_stays_in_sync_without_heartbeats_and_a_write_wakes_it() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["before"]).await;
     let mut last = None;
-    let group = until("all are in sync long after the last heartbeat", async || {
-        let leader = quiescent(&cluster).await;
-        let sent = (leader, cluster.node(leader).group_counters().heartbeats);
-        last.take_if(|(before, _)| *before != sent);
-        let (_, since) = *last.get_or_insert((sent, Instant::now()));
+    let group = wait_until("all are in sync long after the last heartbeat", async || {
+        let leader = wait_quiescent(&cluster).await;
+        let heartbeats = (leader, cluster.node(leader).group_counters().heartbeats);
+        last.take_if(|(before, _)| *before != heartbeats);
+        let (_, since) = *last.get_or_insert((heartbeats, Instant::now()));
         let group = cluster.group(leader, 1);
-        let is_well = group.has_quorum() && group.replicas()?.iter().all(|it| it.in_sync);
-        (is_well && since.elapsed() > cluster.timing.election_max * 2).then_some(group)
+        let is_healthy = group.has_quorum() && group.replicas()?.iter().all(|it| it.in_sync);
+        (is_healthy && since.elapsed() > cluster.timing.election_max * 2).then_some(group)
     })
     .await;
-    let outcome = group.propose(records(&["after"]), soon()).await;
+    let outcome = group.propose(records(&["after"]), test_deadline()).await;
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_quiescent_leader_fails_over_and_serves_no_reads() {
-    let cluster = Cluster::three_on_wires().await;
-    let leader = quiescent(&cluster).await;
+    let cluster = Cluster::three_nodes_proxied().await;
+    let leader = wait_quiescent(&cluster).await;
     cluster.isolate(leader, true);
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
     cluster.leader_among(1, &others).await;
     let deposed = cluster.group(leader, 1);
-    until("it has lost its quorum", async || (!deposed.has_quorum()).then_some(())).await;
-    assert_eq!(deposed.renew_lease(soon()).await, Err(ReadRefused::NotLeader { leader: None }));
+    wait_until("it has lost its quorum", async || (!deposed.has_quorum()).then_some(())).await;
+    assert_eq!(
+        deposed.renew_lease(test_deadline()).await,
+        Err(ReadRefused::NotLeader { leader: None })
+    );
     cluster.isolate(leader, false);
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quiescent_group_fails_over_when_only_the_leader_replica_closes() {
-    let cluster = Cluster::three().await;
-    let leader = quiescent(&cluster).await;
+    let cluster = Cluster::three_nodes().await;
+    let leader = wait_quiescent(&cluster).await;
     cluster.node(leader).close(GroupId::new(1)).await;
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
     assert_ne!(cluster.leader_among(1, &others).await, leader);

@@ -1,6 +1,6 @@
 //! Tests that reported outcomes stay correct under disk failures, damaged logs and combined faults.
 
-use crate::harness::{Cluster, soon, until};
+use crate::harness::{Cluster, test_deadline, wait_until};
 use raft::{
     FlushPolicy, Group, GroupHealth, GroupId, NodeId, NotAppended, Outcome, ProposalProgress,
 };
@@ -30,27 +30,27 @@ async fn disk_failure_stops_the_local_replica_and_the_others_continue() {
 
     disk.fail_syncs(u32::MAX);
     let group = cluster.group(failing, 1);
-    let during = group.propose(records(&["during"]), soon()).await;
-    let why = until("the group reports that it is broken", async || match group.health() {
-        GroupHealth::Broken(why) => Some(why),
+    let during = group.propose(records(&["during"]), test_deadline()).await;
+    let reason = wait_until("the group reports that it is broken", async || match group.health() {
+        GroupHealth::Broken(reason) => Some(reason),
         GroupHealth::Running => None,
     })
     .await;
-    assert_eq!(cluster.node(failing).broken(), [(GroupId::new(1), why.clone())]);
-    let after = group.propose(records(&["after"]), soon()).await;
-    assert_eq!(after, Outcome::NotAppended(NotAppended::Broken(why)));
+    assert_eq!(cluster.node(failing).broken(), [(GroupId::new(1), reason.clone())]);
+    let after = group.propose(records(&["after"]), test_deadline()).await;
+    assert_eq!(after, Outcome::NotAppended(NotAppended::Broken(reason)));
 
     let others = [NodeId(1), NodeId(3)];
     let next = cluster.leader_among(1, &others).await;
-    let outcome = cluster.group(next, 1).propose(records(&["elsewhere"]), soon()).await;
+    let outcome = cluster.group(next, 1).propose(records(&["elsewhere"]), test_deadline()).await;
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
-    let said = [("during", during), ("after", after), ("elsewhere", outcome)];
-    let said: Vec<_> = said.map(|(value, outcome)| (value.to_owned(), outcome)).into();
-    invariants::acknowledged::check(&said, &cluster.values(next, 1).await);
+    let outcomes = [("during", during), ("after", after), ("elsewhere", outcome)];
+    let outcomes: Vec<_> = outcomes.map(|(value, outcome)| (value.to_owned(), outcome)).into();
+    invariants::acknowledged::check(&outcomes, &cluster.values(next, 1).await);
 }
 
 /// Truncates the last entry from the log of a stopped node.
-fn shorten(cluster: &Cluster, node: NodeId) {
+fn truncate_last_entry(cluster: &Cluster, node: NodeId) {
     let store = cluster.store(node);
     let log = store.log(GroupId::new(1)).unwrap();
     let last = log.state().last.unwrap();
@@ -61,41 +61,41 @@ fn shorten(cluster: &Cluster, node: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_reports_missing_committed_entries_until_recovered() {
-    let mut cluster = Cluster::three().await;
+    let mut cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["one", "two"]).await;
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     cluster.stop_all().await;
-    let unlucky = NodeId(1);
-    shorten(&cluster, unlucky);
+    let victim = NodeId(1);
+    truncate_last_entry(&cluster, victim);
 
-    cluster.start(unlucky).await;
-    let group = cluster.group(unlucky, 1);
-    let why = group.loss().unwrap();
-    assert!(why.contains("waiting to recover them from another replica"), "{why}");
+    cluster.start(victim).await;
+    let group = cluster.group(victim, 1);
+    let message = group.loss().unwrap();
+    assert!(message.contains("waiting to recover them from another replica"), "{message}");
     cluster.start(NodeId(2)).await;
     cluster.start(NodeId(3)).await;
-    until("it has all entries again", async || group.loss().is_none().then_some(())).await;
-    assert_eq!(cluster.values(unlucky, 1).await, ["one", "two"]);
+    wait_until("it has all entries again", async || group.loss().is_none().then_some(())).await;
+    assert_eq!(cluster.values(victim, 1).await, ["one", "two"]);
 }
 
 /// Simulates a follower whose disk was restored from an older copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_lost_acked_entries_is_reported_and_catches_up() {
-    let mut cluster = Cluster::three().await;
+    let mut cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["one", "two"]).await;
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     let leader = cluster.leader(1).await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
-    let had = cluster.group(follower, 1).log().state().last.unwrap();
+    let previous_last = cluster.group(follower, 1).log().state().last.unwrap();
     cluster.stop(follower).await;
-    shorten(&cluster, follower);
+    truncate_last_entry(&cluster, follower);
     cluster.start(follower).await;
     cluster.produce(1, &["three"]).await;
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     assert_eq!(cluster.values(follower, 1).await, ["one", "two", "three"]);
     invariants::log_matching::check(&cluster.replicas(1));
-    let leads = cluster.group(leader, 1);
-    assert_eq!(leads.setback(), Some((follower, had.index)));
+    let leader_group = cluster.group(leader, 1);
+    assert_eq!(leader_group.last_follower_loss(), Some((follower, previous_last.index)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,16 +105,16 @@ async fn overwritten_committed_entries_are_reported_as_permanently_lost() {
     cluster.open(1, FlushPolicy::Always).await;
     cluster.produce(1, &["lost"]).await;
     cluster.stop_all().await;
-    shorten(&cluster, NodeId(1));
+    truncate_last_entry(&cluster, NodeId(1));
 
     cluster.start(NodeId(1)).await;
     cluster.produce(1, &["later"]).await;
     let group = cluster.group(NodeId(1), 1);
-    let why = until("the loss is reported", async || {
-        group.loss().filter(|why| why.contains("replaced by other entries"))
+    let message = wait_until("the loss is reported", async || {
+        group.loss().filter(|message| message.contains("replaced by other entries"))
     })
     .await;
-    assert!(why.contains("are lost"), "{why}");
+    assert!(message.contains("are lost"), "{message}");
 }
 
 /// With the `os` flush policy, a follower can lose its unflushed tail in a power failure. It must recover those entries
@@ -124,59 +124,59 @@ async fn follower_recovers_its_lost_unflushed_tail() {
     let mut cluster = Cluster::new(3);
     let disk = FaultyDisk::new(11);
     // Never preferred as leader of group 1.
-    let unlucky = NodeId(1);
-    cluster.disks.insert(unlucky, Arc::new(disk.clone()));
+    let victim = NodeId(1);
+    cluster.disks.insert(victim, Arc::new(disk.clone()));
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Os).await;
     for number in 0..30 {
         cluster.produce(1, &[&format!("value {number}")]).await;
     }
-    cluster.settle(1).await;
-    let had = cluster.group(unlucky, 1).log().state().last;
+    cluster.wait_replicated(1).await;
+    let previous_last = cluster.group(victim, 1).log().state().last;
     let disk = disk.power_cut();
-    cluster.kill(unlucky).await;
-    cluster.disks.insert(unlucky, Arc::new(disk));
-    cluster.start(unlucky).await;
-    cluster.settle(1).await;
-    assert!(cluster.group(unlucky, 1).log().state().last >= had);
-    assert_eq!(cluster.values(unlucky, 1).await.len(), 30);
+    cluster.kill(victim).await;
+    cluster.disks.insert(victim, Arc::new(disk));
+    cluster.start(victim).await;
+    cluster.wait_replicated(1).await;
+    assert!(cluster.group(victim, 1).log().state().last >= previous_last);
+    assert_eq!(cluster.values(victim, 1).await.len(), 30);
     invariants::log_matching::check(&cluster.replicas(1));
 }
 
 /// Returns the path of a group's first segment within a data directory.
-fn segment_of(dir: &Path, group: &str) -> PathBuf {
-    let mut found = Vec::new();
-    let mut left = vec![dir.to_owned()];
-    while let Some(dir) = left.pop() {
+fn first_segment_path(dir: &Path, group: &str) -> PathBuf {
+    let mut segments = Vec::new();
+    let mut pending = vec![dir.to_owned()];
+    while let Some(dir) = pending.pop() {
         for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
             let path = entry.path();
             if path.is_dir() {
-                left.push(path);
+                pending.push(path);
             } else if path.extension().is_some_and(|extension| extension == "log")
                 && path.to_string_lossy().contains(group)
             {
-                found.push(path);
+                segments.push(path);
             }
         }
     }
-    found.sort();
-    found.first().unwrap_or_else(|| panic!("no segment of group {group}")).clone()
+    segments.sort();
+    segments.first().unwrap_or_else(|| panic!("no segment of group {group}")).clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_log_is_refused_and_other_groups_open() {
-    let mut cluster = Cluster::three().await;
+async fn a_damaged_log_fails_to_open_but_other_groups_open() {
+    let mut cluster = Cluster::three_nodes().await;
     cluster.open(2, FlushPolicy::Always).await;
-    let filling = "x".repeat(1000);
+    let padding = "x".repeat(1000);
     for _ in 0..20 {
-        cluster.produce(1, &[&filling]).await;
-        cluster.produce(2, &[&filling]).await;
+        cluster.produce(1, &[&padding]).await;
+        cluster.produce(2, &[&padding]).await;
     }
-    cluster.settle(1).await;
-    cluster.leave_closed(1);
+    cluster.wait_replicated(1).await;
+    cluster.skip_at_startup(1);
     cluster.stop(NodeId(1)).await;
 
-    let path = segment_of(cluster.dir(NodeId(1)), "1/");
+    let path = first_segment_path(cluster.dir(NodeId(1)), "1/");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[5000] ^= 0xff;
     std::fs::write(&path, bytes).unwrap();
@@ -187,32 +187,32 @@ async fn a_damaged_log_is_refused_and_other_groups_open() {
     let error = cluster.try_open(NodeId(1), 1).await.err().expect("a damaged log");
     let broken = cluster.node(NodeId(1)).broken();
     assert_eq!(broken, [(GroupId::new(1), error.to_string())]);
-    cluster.settle(2).await;
+    cluster.wait_replicated(2).await;
     assert_eq!(cluster.values(NodeId(1), 2).await.len(), 20);
 }
 
 /// Sends proposals to random nodes with random timeouts, and returns their outcomes.
-async fn propose_on(
+async fn run_producer(
     groups: Arc<Mutex<Vec<Group>>>,
-    name: usize,
-    ending: CancellationToken,
+    producer_id: usize,
+    stop: CancellationToken,
 ) -> Vec<(String, Outcome)> {
-    let mut random = StdRng::seed_from_u64(u64::try_from(name).unwrap());
-    let mut said = Vec::new();
-    while !ending.is_cancelled() {
+    let mut rng = StdRng::seed_from_u64(u64::try_from(producer_id).unwrap());
+    let mut outcomes = Vec::new();
+    while !stop.is_cancelled() {
         let group = {
             let groups = groups.lock().unwrap();
-            let at = random.random_range(0..groups.len());
-            groups[at].clone()
+            let index = rng.random_range(0..groups.len());
+            groups[index].clone()
         };
-        let value = format!("{name} {}", said.len());
-        let patience = Duration::from_millis(random.random_range(1..400));
-        let outcome = group.propose(records(&[&value]), Instant::now() + patience).await;
-        said.push((value, outcome));
+        let value = format!("{producer_id} {}", outcomes.len());
+        let timeout = Duration::from_millis(rng.random_range(1..400));
+        let outcome = group.propose(records(&[&value]), Instant::now() + timeout).await;
+        outcomes.push((value, outcome));
         drop(group);
-        sleep(Duration::from_millis(random.random_range(0..5))).await;
+        sleep(Duration::from_millis(rng.random_range(0..5))).await;
     }
-    said
+    outcomes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -221,22 +221,22 @@ async fn proposal_outcomes_are_accurate_under_random_faults() {
     const FAULTS: usize = 10;
     // To use a different seed, set `OTTLA_TEST_SEED=7`.
     let seed = std::env::var("OTTLA_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(3);
-    cluster.wire().await;
+    cluster.add_proxies().await;
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.leader(1).await;
-    let ending = CancellationToken::new();
+    let stop = CancellationToken::new();
     let groups = Arc::new(Mutex::new(cluster.replicas(1)));
     let mut producers = JoinSet::new();
-    for name in 0..PRODUCERS {
-        producers.spawn(propose_on(Arc::clone(&groups), name, ending.clone()));
+    for producer_id in 0..PRODUCERS {
+        producers.spawn(run_producer(Arc::clone(&groups), producer_id, stop.clone()));
     }
     for _ in 0..FAULTS {
-        let node = NodeId(random.random_range(1..=3));
-        let pause = Duration::from_millis(random.random_range(100..1500));
-        match random.random_range(0..3) {
+        let node = NodeId(rng.random_range(1..=3));
+        let pause = Duration::from_millis(rng.random_range(100..1500));
+        match rng.random_range(0..3) {
             0 => {
                 cluster.isolate(node, true);
                 sleep(pause).await;
@@ -252,7 +252,7 @@ async fn proposal_outcomes_are_accurate_under_random_faults() {
                 *groups.lock().unwrap() = cluster.replicas(1);
             }
             _ => {
-                let to = NodeId(random.random_range(1..=3));
+                let to = NodeId(rng.random_range(1..=3));
                 // The transfer is rejected if this node is not the leader, which is fine.
                 drop(cluster.group(node, 1).transfer_leader(to).await);
                 sleep(pause / 4).await;
@@ -261,21 +261,23 @@ async fn proposal_outcomes_are_accurate_under_random_faults() {
     }
     // Wait for a leader, then compare all reported outcomes with the log.
     cluster.produce(1, &["the last but one"]).await;
-    ending.cancel();
-    let mut said = Vec::new();
-    while let Some(more) = producers.join_next().await {
-        said.extend(more.unwrap());
+    stop.cancel();
+    let mut outcomes = Vec::new();
+    while let Some(joined) = producers.join_next().await {
+        outcomes.extend(joined.unwrap());
     }
     drop(groups);
     cluster.produce(1, &["the end"]).await;
-    cluster.settle(1).await;
-    let count = |of: fn(&Outcome) -> bool| said.iter().filter(|(_, outcome)| of(outcome)).count();
+    cluster.wait_replicated(1).await;
+    let count = |predicate: fn(&Outcome) -> bool| {
+        outcomes.iter().filter(|(_, outcome)| predicate(outcome)).count()
+    };
     let appended = count(|outcome| matches!(outcome, Outcome::Appended(_)));
     let unknown = count(|outcome| matches!(outcome, Outcome::Unknown(_)));
-    println!("seed {seed}: {} proposals, {appended} appended, {unknown} unknown", said.len());
+    println!("seed {seed}: {} proposals, {appended} appended, {unknown} unknown", outcomes.len());
     assert!(appended > 0);
     for node in cluster.ids() {
-        invariants::acknowledged::check(&said, &cluster.values(node, 1).await);
+        invariants::acknowledged::check(&outcomes, &cluster.values(node, 1).await);
     }
     cluster.check_invariants(1);
 }
@@ -284,17 +286,18 @@ async fn proposal_outcomes_are_accurate_under_random_faults() {
 async fn proposal_timeline_reports_the_disk_wait() {
     let mut cluster = Cluster::new(1);
     let disk = FaultyDisk::new(7);
-    let alone = NodeId(1);
-    cluster.disks.insert(alone, Arc::new(disk.clone()));
+    let node = NodeId(1);
+    cluster.disks.insert(node, Arc::new(disk.clone()));
     cluster.start_all().await;
     cluster.open(1, FlushPolicy::Always).await;
     cluster.produce(1, &["before"]).await;
 
     let delay = Duration::from_millis(50);
     disk.delay_syncs(delay);
-    let group = cluster.group(alone, 1);
+    let group = cluster.group(node, 1);
     let progress = ProposalProgress::default();
-    let outcome = group.propose_followed(records(&["slow"]), None, soon(), &progress).await;
+    let outcome =
+        group.propose_with_progress(records(&["slow"]), None, test_deadline(), &progress).await;
     let timeline = progress.timeline();
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
     let (submitted, flushed) = (timeline.submitted.unwrap(), timeline.flushed.unwrap());

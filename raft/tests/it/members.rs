@@ -1,13 +1,13 @@
 //! Tests of membership changes: any leader resumes a change, and no record is lost.
 
-use crate::harness::{Cluster, soon, until};
-use raft::transport::{Hello, Lane, Probe};
+use crate::harness::{Cluster, test_deadline, wait_until};
+use raft::transport::{ConnectionClass, Hello, Probe};
 use raft::{ClusterSecret, FlushPolicy, Group, Member, Membership, NodeId, ReadRefused, Step};
 use raft_testkit::invariants;
 use uuid::Uuid;
 
 fn voters(nodes: &[u64]) -> Membership {
-    Membership::of_voters(nodes.iter().copied().map(NodeId).map(Member::founder))
+    Membership::of_voters(nodes.iter().copied().map(NodeId).map(Member::initial))
 }
 
 /// Returns the voters of a group according to its leader.
@@ -23,10 +23,10 @@ async fn reconfiguration_completes_when_the_leader_dies_after_each_step() {
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
     let mut written = vec!["before".to_owned()];
     cluster.produce(1, &["before"]).await;
-    let wanted = voters(&[4, 5, 6]);
+    let target = voters(&[4, 5, 6]);
     loop {
         let leader = cluster.leader(1).await;
-        let step = cluster.group(leader, 1).approach(&wanted, soon()).await;
+        let step = cluster.group(leader, 1).step_towards(&target, test_deadline()).await;
         match step {
             Ok(Step::Done) => break,
             // The followers are still catching up, or the leader has changed.
@@ -47,7 +47,7 @@ async fn reconfiguration_completes_when_the_leader_dies_after_each_step() {
     }
     cluster.produce(1, &["without the old ones"]).await;
     written.push("without the old ones".to_owned());
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     for node in [4, 5, 6].map(NodeId) {
         assert_eq!(cluster.values(node, 1).await, written, "on node {node}");
     }
@@ -60,42 +60,42 @@ async fn removed_replica_rejoins_as_a_new_incarnation() {
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
     cluster.produce(1, &["first"]).await;
-    cluster.reach(1, &voters(&[1, 2, 4])).await;
+    cluster.reconfigure(1, &voters(&[1, 2, 4])).await;
     cluster.node(NodeId(3)).remove(cluster.group(NodeId(1), 1).id()).await.unwrap();
     cluster.produce(1, &["second"]).await;
 
-    cluster.open_newcomer(NodeId(3), 1, 1).await;
+    cluster.open_new_replica(NodeId(3), 1, 1).await;
 
     let group = |node: u64| -> Group { cluster.group(NodeId(node), 1) };
-    let newcomer = Member { node: NodeId(3), incarnation: 1 };
-    let members = [Member::founder(NodeId(1)), Member::founder(NodeId(2)), newcomer];
+    let new_member = Member { node: NodeId(3), incarnation: 1 };
+    let members = [Member::initial(NodeId(1)), Member::initial(NodeId(2)), new_member];
 
-    cluster.reach(1, &Membership::of_voters(members)).await;
-    until("it has everything", async || {
+    cluster.reconfigure(1, &Membership::of_voters(members)).await;
+    wait_until("it has everything", async || {
         (cluster.values(NodeId(3), 1).await == ["first", "second"]).then_some(())
     })
     .await;
     assert_eq!(voters_of(&cluster, 1).await, [1, 2, 3]);
-    cluster.make_lead(NodeId(3), 1).await;
+    cluster.make_leader(NodeId(3), 1).await;
     cluster.produce(1, &["third"]).await;
-    let refused = group(1).linearize(soon()).await;
-    assert_eq!(refused, Err(ReadRefused::NotLeader { leader: Some(NodeId(3)) }));
+    let result = group(1).linearize(test_deadline()).await;
+    assert_eq!(result, Err(ReadRefused::NotLeader { leader: Some(NodeId(3)) }));
     assert_eq!(group(3).watermark().high_watermark.get(), 3);
 }
 
-/// The `kind` byte of a vote request. `REFUSED` is the first byte of a rejection.
+/// The `kind` byte of a vote request. `REJECTED` is the first byte of a rejection.
 const VOTE: u8 = 1;
-const REFUSED: u8 = 1;
+const REJECTED: u8 = 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_replica_does_not_vote_as_its_previous_incarnation() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
-    cluster.reach(1, &voters(&[1])).await;
+    cluster.reconfigure(1, &voters(&[1])).await;
     let group = cluster.group(NodeId(1), 1).id();
     cluster.node(NodeId(3)).remove(group).await.unwrap();
-    cluster.open_newcomer(NodeId(3), 1, 1).await;
+    cluster.open_new_replica(NodeId(3), 1, 1).await;
     // Node 2 has missed the membership change, so a vote from node 3 would make it leader.
     cluster.kill(NodeId(2)).await;
     let hello = Hello {
@@ -110,13 +110,13 @@ async fn new_replica_does_not_vote_as_its_previous_incarnation() {
     };
     let (address, secret) =
         (cluster.address(NodeId(3)), ClusterSecret::new(crate::harness::SECRET));
-    let greeted = Probe::greet(address, Lane::Control, &hello, &secret).await;
-    let mut probe = greeted.unwrap().unwrap();
-    let stands = Probe::body(&(((9_u64, Some(2_u64)), false), None::<(u64, u64)>, false));
-    for (incarnation, is_refused) in [(0_u32, true), (1, false)] {
-        let asked = [&incarnation.to_le_bytes()[..], &stands].concat();
-        let answer = probe.call(VOTE, group, asked.into()).await.unwrap();
-        assert_eq!(answer[0] == REFUSED, is_refused, "replica {incarnation}: {answer:?}");
+    let connected = Probe::connect(address, ConnectionClass::Control, &hello, &secret).await;
+    let mut probe = connected.unwrap().unwrap();
+    let vote_request = Probe::body(&(((9_u64, Some(2_u64)), false), None::<(u64, u64)>, false));
+    for (incarnation, is_rejected) in [(0_u32, true), (1, false)] {
+        let request = [&incarnation.to_le_bytes()[..], &vote_request].concat();
+        let response = probe.call(VOTE, group, request.into()).await.unwrap();
+        assert_eq!(response[0] == REJECTED, is_rejected, "replica {incarnation}: {response:?}");
     }
 }
 
@@ -127,7 +127,7 @@ async fn a_group_grows_from_one_replica_to_five_and_shrinks_again() {
     cluster.open_with(1, FlushPolicy::Always, &[2]).await;
     for nodes in [&[1, 2, 3][..], &[1, 2, 3, 4, 5], &[3, 4, 5], &[5]] {
         cluster.produce(1, &["x"]).await;
-        cluster.reach(1, &voters(nodes)).await;
+        cluster.reconfigure(1, &voters(nodes)).await;
         assert_eq!(voters_of(&cluster, 1).await, nodes);
     }
     assert_eq!(cluster.values(NodeId(5), 1).await.len(), 4);
@@ -140,11 +140,11 @@ async fn single_survivor_takes_over_after_permanent_loss_of_quorum() {
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Always, &[1, 2, 3]).await;
     cluster.produce(1, &["before"]).await;
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     for node in [1, 2, 3].map(NodeId) {
         cluster.kill(node).await;
     }
-    cluster.survive(NodeId(1), 1);
+    cluster.force_takeover(NodeId(1), 1);
     // On the second start, the takeover is not repeated.
     for value in ["alone", "alone again"] {
         cluster.start(NodeId(1)).await;
@@ -164,12 +164,12 @@ async fn a_new_replica_has_flushed_what_it_acknowledges_under_every_policy() {
     let mut cluster = Cluster::new(2);
     cluster.start_all().await;
     cluster.open_with(1, FlushPolicy::Os, &[1]).await;
-    let learners = [Member::founder(NodeId(2))].into();
-    cluster.reach(1, &Membership { learners, ..voters(&[1]) }).await;
-    cluster.settle(1).await;
+    let learners = [Member::initial(NodeId(2))].into();
+    cluster.reconfigure(1, &Membership { learners, ..voters(&[1]) }).await;
+    cluster.wait_replicated(1).await;
     cluster.produce(1, &["a"]).await;
     let (leader, learner) = (cluster.group(NodeId(1), 1), cluster.group(NodeId(2), 1));
-    until("the new replica has acknowledged everything", async || {
+    wait_until("the new replica has acknowledged everything", async || {
         (leader.replicas()?[0].matching == leader.watermark().applied).then_some(())
     })
     .await;

@@ -1,6 +1,6 @@
 //! Tests of merging concurrently proposed small batches into one entry.
 
-use crate::harness::{Cluster, soon, until, values};
+use crate::harness::{Cluster, test_deadline, values, wait_until};
 use futures::FutureExt;
 use futures::future::join_all;
 use raft::{Group, NotAppended, Offset, Outcome, Proposal};
@@ -17,12 +17,12 @@ fn pairs() -> Vec<[String; 2]> {
 }
 
 async fn propose(group: &Group, [a, b]: &[String; 2], merged_bytes_max: usize) -> Outcome {
-    group.propose(Proposal { merged_bytes_max, ..records(&[a, b]) }, soon()).await
+    group.propose(Proposal { merged_bytes_max, ..records(&[a, b]) }, test_deadline()).await
 }
 
 /// Runs all proposers concurrently and checks their outcomes. Returns the sizes of the batches in the log.
 async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["first"]).await;
     let (leader, pairs) = (cluster.group(cluster.leader(1).await, 1), pairs());
     let outcomes = join_all(pairs.iter().map(|it| propose(&leader, it, merged_bytes_max))).await;
@@ -30,10 +30,10 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     assert_eq!(log.len(), 1 + 2 * PROPOSERS);
     for (pair, outcome) in pairs.iter().zip(outcomes) {
         let Outcome::Appended(appended) = outcome else { panic!("{outcome:?}") };
-        let at = usize::try_from(appended.base_offset.get()).unwrap();
-        assert_eq!(&log[at..at + 2], pair);
+        let start = usize::try_from(appended.base_offset.get()).unwrap();
+        assert_eq!(&log[start..start + 2], pair);
     }
-    cluster.settle(1).await;
+    cluster.wait_replicated(1).await;
     cluster.check_invariants(1);
     let batches = leader.read(Offset::new(1), 1 << 20).await.unwrap();
     batches.iter().map(|batch| batch.bytes().len()).collect()
@@ -42,9 +42,9 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
 /// Retries until some batches are merged, and returns the stored sizes. Nothing is merged if the leader's lease happens
 /// to have expired.
 async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
-    let look =
+    let check =
         async || Some(stored_sizes(merged_bytes_max).await).filter(|it| it.len() < PROPOSERS);
-    until("batches share an entry", look).await
+    wait_until("batches share an entry", check).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +61,7 @@ async fn no_merged_batch_is_larger_than_its_proposers_allow() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_proposers_do_not_block_a_merge() {
-    let cluster = Cluster::three().await;
+    let cluster = Cluster::three_nodes().await;
     cluster.produce(1, &["first"]).await;
     let (leader, pairs) = (cluster.group(cluster.leader(1).await, 1), pairs());
     let (last, others) = pairs.split_last().unwrap();
@@ -73,8 +73,8 @@ async fn cancelled_proposers_do_not_block_a_merge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_refuses_each_batch_of_a_merge() {
-    let cluster = Cluster::three().await;
+async fn a_follower_rejects_each_batch_of_a_merge() {
+    let cluster = Cluster::three_nodes().await;
     let leader = cluster.leader(1).await;
     let follower = cluster.ids().into_iter().find(|node| *node != leader).unwrap();
     let (follower, pairs) = (cluster.group(follower, 1), pairs());
@@ -85,7 +85,7 @@ async fn a_follower_refuses_each_batch_of_a_merge() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_leader_reports_accurate_outcomes_for_merged_batches() {
-    let cluster = Cluster::three_on_wires().await;
+    let cluster = Cluster::three_nodes_proxied().await;
     cluster.produce(1, &["first"]).await;
     let old = cluster.leader(1).await;
     let (group, pairs) = (cluster.group(old, 1), pairs());
@@ -95,14 +95,14 @@ async fn isolated_leader_reports_accurate_outcomes_for_merged_batches() {
         let others: Vec<_> = cluster.ids().into_iter().filter(|node| *node != old).collect();
         let new = cluster.group(cluster.leader_among(1, &others).await, 1);
         let appended = async || {
-            matches!(new.propose(records(&["new"]), soon()).await, Outcome::Appended(_))
+            matches!(new.propose(records(&["new"]), test_deadline()).await, Outcome::Appended(_))
                 .then_some(())
         };
-        until("the new leader appends", appended).await;
+        wait_until("the new leader appends", appended).await;
         cluster.isolate(old, false);
     };
     let (outcomes, ()) = tokio::join!(proposing, deposing);
-    cluster.settle(1).await;
-    let told: Vec<_> = pairs.into_iter().map(|[first, _]| first).zip(outcomes).collect();
-    invariants::acknowledged::check(&told, &cluster.values(old, 1).await);
+    cluster.wait_replicated(1).await;
+    let reported: Vec<_> = pairs.into_iter().map(|[first, _]| first).zip(outcomes).collect();
+    invariants::acknowledged::check(&reported, &cluster.values(old, 1).await);
 }

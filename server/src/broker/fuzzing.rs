@@ -13,7 +13,7 @@ use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::replicas::{
     AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, ReportDiskUsage, TrimLog,
 };
-use super::routing::{Call, GetLeaders, reread_reply, reread_request};
+use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
 use bytes::Bytes;
 use std::io;
 
@@ -31,49 +31,49 @@ pub struct Row {
     pub reply: Reread,
 }
 
-const fn row<C: Call>() -> Row {
-    Row { kind: C::KIND, request: reread_request::<C>, reply: reread_reply::<C> }
+const fn codec<C: Call>() -> Row {
+    Row { kind: C::KIND, request: reencode_request::<C>, reply: reencode_reply::<C> }
 }
 
 /// All calls that a broker serves.
 pub const CALLS: &[Row] = &[
-    row::<AppendBatch>(),
-    row::<MemberHeartbeat>(),
-    row::<BeginPoll>(),
-    row::<Change>(),
-    row::<Commit>(),
-    row::<CommitReceived>(),
-    row::<CopyBatches>(),
-    row::<DeleteGroup>(),
-    row::<DeleteOffsets>(),
-    row::<DescribeGroup>(),
-    row::<EndPoll>(),
-    row::<FetchBatches>(),
-    row::<GetActivity>(),
-    row::<GetCommitted>(),
-    row::<GetReplicaEnds>(),
-    row::<GetEvents>(),
-    row::<GetInSync>(),
-    row::<GetLagHistory>(),
-    row::<GetLeaders>(),
-    row::<GetPositions>(),
-    row::<GetStatus>(),
-    row::<GetTail>(),
-    row::<CheckPollDelivery>(),
-    row::<Join>(),
-    row::<Leave>(),
-    row::<ListGroups>(),
-    row::<ReportDiskUsage>(),
-    row::<Register>(),
-    row::<Seek>(),
-    row::<AwaitReconciliation>(),
-    row::<Subscribe>(),
-    row::<TrimLog>(),
-    row::<Probe>(),
-    row::<CheckClaim>(),
-    row::<CommitForward>(),
-    row::<MirrorSessionHeartbeat>(),
-    row::<ExportOffsets>(),
-    row::<GetHistory>(),
-    row::<GetMirrors>(),
+    codec::<AppendBatch>(),
+    codec::<MemberHeartbeat>(),
+    codec::<BeginPoll>(),
+    codec::<Change>(),
+    codec::<Commit>(),
+    codec::<CommitReceived>(),
+    codec::<CopyBatches>(),
+    codec::<DeleteGroup>(),
+    codec::<DeleteOffsets>(),
+    codec::<DescribeGroup>(),
+    codec::<EndPoll>(),
+    codec::<FetchBatches>(),
+    codec::<GetActivity>(),
+    codec::<GetCommitted>(),
+    codec::<GetReplicaEnds>(),
+    codec::<GetEvents>(),
+    codec::<GetInSync>(),
+    codec::<GetLagHistory>(),
+    codec::<GetLeaders>(),
+    codec::<GetPositions>(),
+    codec::<GetStatus>(),
+    codec::<GetTail>(),
+    codec::<CheckPollDelivery>(),
+    codec::<Join>(),
+    codec::<Leave>(),
+    codec::<ListGroups>(),
+    codec::<ReportDiskUsage>(),
+    codec::<Register>(),
+    codec::<Seek>(),
+    codec::<AwaitReconciliation>(),
+    codec::<Subscribe>(),
+    codec::<TrimLog>(),
+    codec::<Probe>(),
+    codec::<CheckClaim>(),
+    codec::<CommitForward>(),
+    codec::<MirrorSessionHeartbeat>(),
+    codec::<ExportOffsets>(),
+    codec::<GetHistory>(),
+    codec::<GetMirrors>(),
 ];

@@ -3,7 +3,7 @@
 //! The operations manual describes each part and the setting that changes its limit.
 
 use super::{Broker, BrokerComponents, Replicas};
-use crate::producers::Remembered;
+use crate::producers::ProducerMemoryUsage;
 use storage::MemoryPart;
 
 /// The memory use of an idle replica: its Raft core and queues, its tasks, and its log's metadata. Measured with `ottla
@@ -15,32 +15,32 @@ impl Broker {
     /// it visits each replica once and reads no log entries.
     pub fn memory(&self) -> Vec<MemoryPart> {
         let BrokerComponents { router, replicas, groups, compaction, replicas_max, .. } =
-            &*self.parts;
-        let (taken, most) = (router.node().groups().len(), *replicas_max);
+            &*self.components;
+        let (used, limit) = (router.node().groups().len(), *replicas_max);
         let mut memory = replicas.store().memory();
         memory.extend(router.node().memory());
         memory.extend([
-            MemoryPart::new("replicas", taken * REPLICA_BYTES, most * REPLICA_BYTES),
+            MemoryPart::new("replicas", used * REPLICA_BYTES, limit * REPLICA_BYTES),
             replicas.memory(),
             router.image().memory(),
-            compaction.part(),
+            compaction.usage(),
         ]);
-        memory.extend(remembered(replicas));
+        memory.extend(producer_state_memory(replicas));
         memory.extend(groups.memory());
         memory
     }
 }
 
 /// Returns the memory that the local partitions use for idempotent producer state and idempotency keys.
-fn remembered(replicas: &Replicas) -> [MemoryPart; 2] {
+fn producer_state_memory(replicas: &Replicas) -> [MemoryPart; 2] {
     let replicated = replicas.all_replicated();
     let (mut producers, mut keys) = (0, 0);
-    for kept in replicated.values() {
-        let remembered = kept.producers.remembered();
-        producers += remembered.producers_bytes;
-        keys += remembered.keys_bytes;
+    for partition in replicated.values() {
+        let usage = partition.producers.memory_usage();
+        producers += usage.producers_bytes;
+        keys += usage.keys_bytes;
     }
-    let Remembered { producers_bytes, keys_bytes } = Remembered::MAX;
+    let ProducerMemoryUsage { producers_bytes, keys_bytes } = ProducerMemoryUsage::MAX;
     let partitions = replicated.len();
     [
         MemoryPart::new("producers", producers, partitions * producers_bytes),

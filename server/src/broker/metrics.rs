@@ -41,7 +41,7 @@ pub struct Metrics {
 impl Broker {
     /// Returns a snapshot of this node's metrics.
     pub fn metrics(&self) -> Metrics {
-        let BrokerComponents { router, replicas, cluster, .. } = &*self.parts;
+        let BrokerComponents { router, replicas, cluster, .. } = &*self.components;
         let (node, store, image) = (router.node(), replicas.store(), router.image());
         let mut metrics = Metrics {
             leading: 0,
@@ -50,7 +50,7 @@ impl Broker {
             broken: node.broken().len(),
             damaged: node.damaged().len(),
             disk: store.space(),
-            without_quorum: cluster.without_quorum(),
+            without_quorum: cluster.groups_without_quorum(),
             lost: 0,
             topics: image.topic_count(),
             partitions: image.topics().map(|(_, topic)| topic.partitions.len()).sum(),

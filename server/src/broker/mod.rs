@@ -35,19 +35,20 @@ mod start;
 
 pub use crate::partition::{FetchFrom, Freshness, LogEnds};
 pub use access::{
-    Access, AccessOptions, AuditOutcome, Identity, LoginPolicy, Meter, Proof, Requester, hashed,
+    Access, AccessOptions, AuditOutcome, Credential, Identity, LoginPolicy, Meter, Requester,
+    hash_password,
 };
-pub(crate) use access::{Principal, is_private};
-pub use cluster::note_recovery;
+pub(crate) use access::{Principal, is_secure_url};
+pub use cluster::record_recovery;
 pub use cluster::{
-    Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,
-    ReplicaAssignment,
+    Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
+    PartitionMove, ReplicaAssignment,
 };
-pub(crate) use cluster::{connections_max, descriptors};
+pub(crate) use cluster::{connections_max, descriptor_limit};
 pub use copies::Copies;
 pub use groups::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
-    Delivered, GroupNow, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
+    CurrentGroup, Delivered, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
     PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
 pub(crate) use groups::{FIRST_EPOCH, member_host};
@@ -58,11 +59,11 @@ pub(crate) use read::{
     TopicSearch,
 };
 pub use replicas::{
-    Append, AppendResult, AppendTerms, AppendedHere, Durability, Fetch, Fetched, Idempotence,
-    NewRecord, PartitionHere, Produce, ProduceHere, Produced, ReadHere, ReadLimits, RecordResult,
-    Replicas,
+    Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,
+    LocalAppendResult, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce, Produced,
+    ReadLimits, RecordResult, Replicas,
 };
-pub use routing::{Leaders, NotServed, WantedLeader};
+pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use start::{BrokerLimits, BrokerOptions};
 
 use crate::tasks::Tasks;
@@ -74,7 +75,7 @@ use std::sync::Arc;
 /// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]
 pub struct Broker {
-    parts: Arc<BrokerComponents>,
+    components: Arc<BrokerComponents>,
 }
 
 /// The components of a broker.
@@ -95,38 +96,38 @@ struct BrokerComponents {
 impl Broker {
     /// Returns the interface for producing to and fetching from the cluster's partitions.
     pub fn replicas(&self) -> &Replicas {
-        &self.parts.replicas
+        &self.components.replicas
     }
 
     /// Returns the interface for topics, brokers and health.
     pub fn cluster(&self) -> &Cluster {
-        &self.parts.cluster
+        &self.components.cluster
     }
 
     /// Returns the interface for consumer groups.
     pub fn groups(&self) -> &ConsumerGroups {
-        &self.parts.groups
+        &self.components.groups
     }
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.
     pub fn copies(&self) -> &Copies {
-        self.parts.replicas.copies()
+        self.components.replicas.copies()
     }
 
     /// Returns the interface for events, activity and consumer lag.
     pub fn monitor(&self) -> &Monitor {
-        &self.parts.monitor
+        &self.components.monitor
     }
 
     /// Returns the interface for authentication, authorization and quotas.
     pub fn access(&self) -> &Access {
-        &self.parts.access
+        &self.components.access
     }
 }
 
 impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Broker").field("id", &self.parts.router.id()).finish_non_exhaustive()
+        f.debug_struct("Broker").field("id", &self.components.router.id()).finish_non_exhaustive()
     }
 }
 
@@ -135,3 +136,12 @@ impl fmt::Debug for BrokerComponents {
         f.debug_struct("Parts").field("id", &self.router.id()).finish_non_exhaustive()
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AppendOptions as AppendTerms, ClusterBootstrap as Founding, Credential as Proof,
+    CurrentGroup as GroupNow, LeaderRequirement as WantedLeader, LocalAppendResult as AppendedHere,
+    LocalPartition as PartitionHere, LocalProduce as ProduceHere, LocalRead as ReadHere,
+    hash_password as hashed, record_recovery as note_recovery,
+};

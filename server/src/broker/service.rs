@@ -17,7 +17,7 @@ use super::replicas::{
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
-    encode_reply, unreadable, with_stages,
+    encode_reply, undecodable, with_stages,
 };
 use crate::error::{Error, ErrorKind};
 use crate::metadata::METADATA_GROUP;
@@ -25,7 +25,7 @@ use crate::stages::Stages;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use raft::transport::{Answer, Handler, Hello, Request};
+use raft::transport::{Handler, HandlerResult, Hello, Request};
 use raft::{GroupId, NodeId};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::time::Instant;
@@ -36,102 +36,103 @@ use uuid::Uuid;
 pub(super) struct PeerService {
     peers: Arc<Peers>,
     /// A weak reference, because the transport must not keep the broker alive.
-    parts: OnceLock<Weak<BrokerComponents>>,
+    components: OnceLock<Weak<BrokerComponents>>,
 }
 
 impl PeerService {
     pub(super) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, parts: OnceLock::new() }
+        Self { peers, components: OnceLock::new() }
     }
 
     /// Starts serving calls.
-    pub(super) fn open(&self, parts: &Arc<BrokerComponents>) {
-        self.parts.get_or_init(|| Arc::downgrade(parts));
+    pub(super) fn open(&self, components: &Arc<BrokerComponents>) {
+        self.components.get_or_init(|| Arc::downgrade(components));
     }
 
-    fn parts(&self) -> Option<Arc<BrokerComponents>> {
-        self.parts.get().and_then(Weak::upgrade)
+    fn components(&self) -> Option<Arc<BrokerComponents>> {
+        self.components.get().and_then(Weak::upgrade)
     }
 
     /// Serves one call and returns the encoded reply.
     #[expect(clippy::too_many_lines, reason = "one match lists all calls")]
-    async fn answer(&self, request: Request) -> Result<Vec<Bytes>, NotServed> {
-        let parts = self.parts().ok_or_else(NotServed::no_leader)?;
-        let (replicas, cluster, groups) = (&*parts.replicas, &*parts.cluster, &*parts.groups);
+    async fn dispatch(&self, request: Request) -> Result<Vec<Bytes>, NotServed> {
+        let components = self.components().ok_or_else(NotServed::no_leader)?;
+        let (replicas, cluster, groups) =
+            (&*components.replicas, &*components.cluster, &*components.groups);
         let Request { from, disk, kind, group, body, .. } = request;
-        if kind != Register::KIND && !self.peers.knows(from) {
+        if kind != Register::KIND && !self.peers.contains(from) {
             // Every broker informs a removed node of its removal, because that node's own metadata may be stale. The
             // error lets its client move to another broker.
             let removed =
                 |it: Error| NotServed::Removed(Error::new(ErrorKind::ShuttingDown, it.message));
-            parts.router.image().check_not_removed(from).map_err(removed)?;
+            components.router.image().check_not_removed(from).map_err(removed)?;
             // If the node has registered, this broker will learn of it soon.
             return Err(NotServed::no_leader());
         }
-        let name = parts.router.name_of(group);
+        let name = components.router.name_of(group);
         let target = Target { group, name, candidates: Vec::new() };
-        let asked = RawPeerCall { from, target, body, monitor: &parts.monitor };
+        let raw = RawPeerCall { from, target, body, monitor: &components.monitor };
         match kind {
             AppendBatch::KIND => {
-                let (call, deadline) = asked.decode::<AppendBatch>()?;
-                let _place = replicas.admission().produce(call.batch.bytes().len())?;
-                let call = replicas.checked(&asked.target, call).await?;
-                Ok(encode_reply(replicas.serve(&asked.target, call, deadline).await?))
+                let (call, deadline) = raw.decode::<AppendBatch>()?;
+                let _permit = replicas.admission().produce(call.batch.bytes().len())?;
+                let call = replicas.validate_append(&raw.target, call).await?;
+                Ok(encode_reply(replicas.serve(&raw.target, call, deadline).await?))
             }
             CopyBatches::KIND => {
-                let (call, deadline) = asked.decode::<CopyBatches>()?;
-                let _place = replicas.admission().produce(call.bytes())?;
-                Ok(encode_reply(Box::pin(replicas.serve(&asked.target, call, deadline)).await?))
+                let (call, deadline) = raw.decode::<CopyBatches>()?;
+                let _permit = replicas.admission().produce(call.bytes())?;
+                Ok(encode_reply(Box::pin(replicas.serve(&raw.target, call, deadline)).await?))
             }
             FetchBatches::KIND => {
-                let _place = replicas.admission().fetch()?;
-                asked.by::<FetchBatches>(replicas).await
+                let _permit = replicas.admission().fetch()?;
+                raw.serve::<FetchBatches>(replicas).await
             }
-            GetTail::KIND => asked.by::<GetTail>(replicas).await,
-            TrimLog::KIND => asked.by::<TrimLog>(replicas).await,
+            GetTail::KIND => raw.serve::<GetTail>(replicas).await,
+            TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,
             ReportDiskUsage::KIND => {
-                replicas.note_disk(from, asked.decode()?.0);
+                replicas.record_disk_report(from, raw.decode()?.0);
                 Ok(encode_reply(()))
             }
             Register::KIND => {
-                let (call, deadline) = asked.decode::<Register>()?;
-                check_own(&call, from, disk)?;
-                Ok(encode_reply(cluster.serve(&asked.target, call, deadline).await?))
+                let (call, deadline) = raw.decode::<Register>()?;
+                check_self_registration(&call, from, disk)?;
+                Ok(encode_reply(cluster.serve(&raw.target, call, deadline).await?))
             }
-            GetLeaders::KIND => asked.by::<GetLeaders>(&*parts.router).await,
-            Change::KIND => asked.by::<Change>(cluster).await,
-            GetStatus::KIND => asked.by::<GetStatus>(cluster).await,
-            GetInSync::KIND => asked.by::<GetInSync>(cluster).await,
-            GetReplicaEnds::KIND => asked.by::<GetReplicaEnds>(cluster).await,
-            Probe::KIND => asked.by::<Probe>(cluster).await,
-            GetActivity::KIND => asked.by::<GetActivity>(&*parts.monitor).await,
-            GetLagHistory::KIND => asked.by::<GetLagHistory>(&*parts.monitor).await,
-            GetEvents::KIND => asked.by::<GetEvents>(&*parts.monitor).await,
-            AwaitReconciliation::KIND => asked.by::<AwaitReconciliation>(cluster).await,
-            Join::KIND => asked.by::<Join>(groups).await,
-            MemberHeartbeat::KIND => asked.by::<MemberHeartbeat>(groups).await,
-            Subscribe::KIND => asked.by::<Subscribe>(groups).await,
-            Leave::KIND => asked.by::<Leave>(groups).await,
-            Commit::KIND => asked.by::<Commit>(groups).await,
-            CommitReceived::KIND => asked.by::<CommitReceived>(groups).await,
-            DeleteOffsets::KIND => asked.by::<DeleteOffsets>(groups).await,
-            DeleteGroup::KIND => asked.by::<DeleteGroup>(groups).await,
-            ListGroups::KIND => asked.by::<ListGroups>(groups).await,
-            DescribeGroup::KIND => asked.by::<DescribeGroup>(groups).await,
-            GetCommitted::KIND => asked.by::<GetCommitted>(groups).await,
-            BeginPoll::KIND => asked.by::<BeginPoll>(groups).await,
-            EndPoll::KIND => asked.by::<EndPoll>(groups).await,
-            Seek::KIND => asked.by::<Seek>(groups).await,
-            GetPositions::KIND => asked.by::<GetPositions>(groups).await,
-            ExportOffsets::KIND => asked.by::<ExportOffsets>(groups).await,
-            CommitForward::KIND => asked.by::<CommitForward>(groups).await,
-            GetHistory::KIND => asked.by::<GetHistory>(replicas).await,
+            GetLeaders::KIND => raw.serve::<GetLeaders>(&*components.router).await,
+            Change::KIND => raw.serve::<Change>(cluster).await,
+            GetStatus::KIND => raw.serve::<GetStatus>(cluster).await,
+            GetInSync::KIND => raw.serve::<GetInSync>(cluster).await,
+            GetReplicaEnds::KIND => raw.serve::<GetReplicaEnds>(cluster).await,
+            Probe::KIND => raw.serve::<Probe>(cluster).await,
+            GetActivity::KIND => raw.serve::<GetActivity>(&*components.monitor).await,
+            GetLagHistory::KIND => raw.serve::<GetLagHistory>(&*components.monitor).await,
+            GetEvents::KIND => raw.serve::<GetEvents>(&*components.monitor).await,
+            AwaitReconciliation::KIND => raw.serve::<AwaitReconciliation>(cluster).await,
+            Join::KIND => raw.serve::<Join>(groups).await,
+            MemberHeartbeat::KIND => raw.serve::<MemberHeartbeat>(groups).await,
+            Subscribe::KIND => raw.serve::<Subscribe>(groups).await,
+            Leave::KIND => raw.serve::<Leave>(groups).await,
+            Commit::KIND => raw.serve::<Commit>(groups).await,
+            CommitReceived::KIND => raw.serve::<CommitReceived>(groups).await,
+            DeleteOffsets::KIND => raw.serve::<DeleteOffsets>(groups).await,
+            DeleteGroup::KIND => raw.serve::<DeleteGroup>(groups).await,
+            ListGroups::KIND => raw.serve::<ListGroups>(groups).await,
+            DescribeGroup::KIND => raw.serve::<DescribeGroup>(groups).await,
+            GetCommitted::KIND => raw.serve::<GetCommitted>(groups).await,
+            BeginPoll::KIND => raw.serve::<BeginPoll>(groups).await,
+            EndPoll::KIND => raw.serve::<EndPoll>(groups).await,
+            Seek::KIND => raw.serve::<Seek>(groups).await,
+            GetPositions::KIND => raw.serve::<GetPositions>(groups).await,
+            ExportOffsets::KIND => raw.serve::<ExportOffsets>(groups).await,
+            CommitForward::KIND => raw.serve::<CommitForward>(groups).await,
+            GetHistory::KIND => raw.serve::<GetHistory>(replicas).await,
             MirrorSessionHeartbeat::KIND => {
-                asked.by::<MirrorSessionHeartbeat>(replicas.copies()).await
+                raw.serve::<MirrorSessionHeartbeat>(replicas.copies()).await
             }
-            GetMirrors::KIND => asked.by::<GetMirrors>(replicas.copies()).await,
-            CheckClaim::KIND => asked.by::<CheckClaim>(replicas.copies()).await,
-            CheckPollDelivery::KIND => asked.by::<CheckPollDelivery>(groups).await,
+            GetMirrors::KIND => raw.serve::<GetMirrors>(replicas.copies()).await,
+            CheckClaim::KIND => raw.serve::<CheckClaim>(replicas.copies()).await,
+            CheckPollDelivery::KIND => raw.serve::<CheckPollDelivery>(groups).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");
@@ -152,24 +153,24 @@ struct RawPeerCall<'a> {
 impl RawPeerCall<'_> {
     fn decode<C: Call>(&self) -> Result<(C, Instant), NotServed> {
         let decoded = decode_request(self.body.clone());
-        let (call, terms) = decoded.map_err(|error| unreadable(self.from, &error))?;
-        if let Some(trace) = terms.trace {
+        let (call, context) = decoded.map_err(|error| undecodable(self.from, &error))?;
+        if let Some(trace) = context.trace {
             self.monitor.join_trace(trace);
         }
-        Ok((call, Instant::now() + terms.budget))
+        Ok((call, Instant::now() + context.budget))
     }
 
-    /// Decodes the call, serves it with `part`, and encodes the reply.
-    async fn by<C: Call>(&self, part: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
+    /// Decodes the call, serves it with `component`, and encodes the reply.
+    async fn serve<C: Call>(&self, component: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
         let (call, deadline) = self.decode::<C>()?;
         // Boxed, because every request's future would otherwise be as large as that of the largest call.
-        let reply = Box::pin(part.serve(&self.target, call, deadline)).await?;
+        let reply = Box::pin(component.serve(&self.target, call, deadline)).await?;
         Ok(encode_reply(reply))
     }
 }
 
 /// Checks that a broker registers only itself, because other nodes dial the address that it provides.
-fn check_own(call: &Register, from: NodeId, disk: Uuid) -> Result<(), Error> {
+fn check_self_registration(call: &Register, from: NodeId, disk: Uuid) -> Result<(), Error> {
     if (call.broker.id, call.broker.disk) == (from, disk) {
         return Ok(());
     }
@@ -191,19 +192,20 @@ impl Handler for PeerService {
             // Every broker replicates the metadata, and one may have joined while this node was down.
             return true;
         }
-        let image = self.parts().map(|parts| parts.router.image());
+        let image = self.components().map(|components| components.router.image());
         image.is_some_and(|image| image.may_have_replica(group, node))
     }
 
     fn name_of(&self, group: GroupId) -> String {
-        self.parts().map_or_else(|| format!("group {group}"), |parts| parts.router.name_of(group))
+        self.components()
+            .map_or_else(|| format!("group {group}"), |components| components.router.name_of(group))
     }
 
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer> {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {
         async move {
             let stages = Stages::since(std::time::Instant::now());
-            let answer = stages.follow(self.answer(request)).await;
-            let reply = answer.unwrap_or_else(|why| encode_not_served(&why));
+            let result = stages.scope(self.dispatch(request)).await;
+            let reply = result.unwrap_or_else(|error| encode_not_served(&error));
             Ok(with_stages(&stages, reply))
         }
         .boxed()

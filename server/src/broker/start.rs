@@ -1,7 +1,9 @@
 //! Ordered startup and shutdown of a broker.
 
 use super::access::{Access, AccessOptions};
-use super::cluster::{Cluster, ControllerPlanning, Founding, NodeStartupOptions, VOTERS_MAX};
+use super::cluster::{
+    Cluster, ClusterBootstrap, ControllerPlanning, NodeStartupOptions, VOTERS_MAX,
+};
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::maintenance::{
@@ -12,7 +14,7 @@ use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
 use super::{Broker, BrokerComponents};
-use crate::config::{Bootstrap, Founder, LiveConfig};
+use crate::config::{Bootstrap, InitialMember, LiveConfig};
 use crate::metadata::settings::Tuning;
 use crate::metadata::{
     Listeners, METADATA_GROUP, MetadataMachine, Registration, Software, identity,
@@ -27,9 +29,9 @@ use storage::Store;
 use tokio::time::{Instant, sleep_until};
 
 /// The interval at which a draining node transfers leaderships that it has regained.
-const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the broker's tasks to stop.
-const TASKS_PATIENCE: Duration = Duration::from_secs(5);
+const TASKS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The resource limits of one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +66,7 @@ pub struct BrokerOptions {
     /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// The initial state to use if this node bootstraps the cluster.
-    pub founding: Founding,
+    pub founding: ClusterBootstrap,
     /// The authentication and audit options.
     pub access: AccessOptions,
     /// The advertised addresses for Kafka clients.
@@ -91,16 +93,16 @@ impl Broker {
     #[expect(deprecated, reason = "`NodeOptions` must be given its deprecated field")]
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
-        let (founders, join) = beginnings(id, bootstrap);
-        let founder_ids = founders.iter().map(|founder| NodeId(founder.id)).collect();
-        let identity = identity::Identity::open(store.state(), id, founder_ids)?;
-        let known = identity::peers(store.state())?;
-        if identity.founders.is_empty() && join.is_empty() && known.is_empty() {
-            return Err(nobody_to_join());
+        let (initial_members, join) = resolve_bootstrap(id, bootstrap);
+        let member_ids = initial_members.iter().map(|member| NodeId(member.id)).collect();
+        let identity = identity::Identity::open(store.state(), id, member_ids)?;
+        let known_peers = identity::peers(store.state())?;
+        if identity.founders.is_empty() && join.is_empty() && known_peers.is_empty() {
+            return Err(missing_join_address());
         }
         let (disk, cluster) = (identity.disk, identity.cluster);
         let voters = identity.founders.clone();
-        let peers = Arc::new(Peers::new(identity, known.clone()));
+        let peers = Arc::new(Peers::new(identity, known_peers.clone()));
         let service = Arc::new(PeerService::new(Arc::clone(&peers)));
         let node_options = NodeOptions {
             id,
@@ -117,26 +119,33 @@ impl Broker {
         };
         let handler: Arc<PeerService> = Arc::clone(&service);
         let node = Node::start(node_options, listener, handler)?;
-        introduce(&node, &known, &founders);
-        let software = Software::here(options.feature_level);
+        set_peer_addresses(&node, &known_peers, &initial_members);
+        let software = Software::current(options.feature_level);
         let (machine, images) = MetadataMachine::new(software.clone());
         let metadata = node.open(metadata_spec(&store, voters.clone()), Box::new(machine)).await?;
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
         let copies = Copies::new(Arc::clone(&router), metadata.clone());
         let replicas = Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies)?);
-        let me = Registration { id, http, peer, rack, disk };
-        let (listeners, founding) = (options.listeners, options.founding);
+        let registration = Registration { id, http, peer, rack, disk };
+        let (listeners, initial_state) = (options.listeners, options.founding);
         let live = options.live.clone();
         let planning = ControllerPlanning::new(limits.replicas_max, options.coordinators, live);
         let cluster = Arc::new(Cluster::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
             metadata,
-            NodeStartupOptions { me, software, listeners, founders: voters, join, founding },
+            NodeStartupOptions {
+                registration,
+                software,
+                listeners,
+                initial_members: voters,
+                join,
+                initial_state,
+            },
             planning,
         ));
-        let parts = Arc::new(BrokerComponents::new(
+        let components = Arc::new(BrokerComponents::new(
             router,
             replicas,
             cluster,
@@ -145,31 +154,31 @@ impl Broker {
             &options.live,
             limits.replicas_max,
         ));
-        service.open(&parts);
-        parts.begin(&options.live);
-        Ok(Self { parts })
+        service.open(&components);
+        components.spawn_tasks(&options.live);
+        Ok(Self { components })
     }
 
     /// Marks the broker as not ready, and keeps transferring its leaderships away for at least `at_least`. Clients move
     /// to other brokers, but requests that still arrive are served.
     pub async fn drain(&self, at_least: Duration) {
-        self.parts.cluster.leave();
-        let until = Instant::now() + at_least;
+        self.components.cluster.begin_shutdown();
+        let deadline = Instant::now() + at_least;
         loop {
-            self.parts.router.node().hand_over().await;
-            if Instant::now() >= until {
+            self.components.router.node().transfer_leaderships().await;
+            if Instant::now() >= deadline {
                 return;
             }
             // Other brokers may return leaderships for which this broker is the preferred leader.
-            sleep_until(until.min(Instant::now() + HAND_OVER_EVERY)).await;
+            sleep_until(deadline.min(Instant::now() + TRANSFER_INTERVAL)).await;
         }
     }
 
     /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store stays open.
     pub async fn shutdown(&self) {
-        self.parts.cluster.leave();
-        self.parts.tasks.close(TASKS_PATIENCE).await;
-        self.parts.router.node().shutdown().await;
+        self.components.cluster.begin_shutdown();
+        self.components.tasks.close(TASKS_STOP_TIMEOUT).await;
+        self.components.router.node().shutdown().await;
     }
 }
 
@@ -222,9 +231,9 @@ impl BrokerComponents {
     }
 
     /// Starts the background tasks, which run until the broker shuts down.
-    fn begin(&self, live: &LiveConfig) {
+    fn spawn_tasks(&self, live: &LiveConfig) {
         let Self { router, replicas, cluster, groups, tasks, .. } = self;
-        self.monitor.begin(tasks);
+        self.monitor.start(tasks);
         let (router, replicas) = (|| Arc::clone(router), || Arc::clone(replicas));
         let (cluster, groups) = (|| Arc::clone(cluster), Arc::clone(groups));
         let reconciler =
@@ -233,9 +242,9 @@ impl BrokerComponents {
         tasks.spawn("register", cluster().keep_registered());
         tasks.spawn("settings", cluster().follow_settings());
         tasks.spawn("check join", cluster().check_join());
-        tasks.spawn("metadata members", cluster().look_after_metadata());
-        tasks.spawn("repair", cluster().keep_repaired());
-        tasks.spawn("rebuild", cluster().keep_rebuilding());
+        tasks.spawn("metadata members", cluster().maintain_metadata_group());
+        tasks.spawn("repair", cluster().run_repairs());
+        tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("disk", replicas().watch_disk());
         let balancer = Balancer { router: router(), replicas: replicas(), cluster: cluster() };
@@ -259,7 +268,7 @@ impl BrokerComponents {
     }
 }
 
-fn nobody_to_join() -> io::Error {
+fn missing_join_address() -> io::Error {
     let message = "the data directory belongs to a node that has not joined yet: specify the cluster to join with \
     --join";
     io::Error::new(io::ErrorKind::InvalidInput, message)
@@ -283,36 +292,36 @@ fn metadata_spec(store: &Store, voters: Vec<NodeId>) -> GroupSpec {
 
 /// Passes the addresses of known peers and initial members to the transport. A persisted address takes precedence over
 /// a configured one. The configured one is kept as a fallback, in case all nodes have moved.
-fn introduce(node: &Node, known: &[Registration], founders: &[Founder]) {
+fn set_peer_addresses(node: &Node, known: &[Registration], initial_members: &[InitialMember]) {
     for peer in known {
         node.set_peer_with_disk(peer.id, &peer.peer, peer.disk);
     }
-    for founder in founders {
-        let id = NodeId(founder.id);
+    for member in initial_members {
+        let id = NodeId(member.id);
         if known.iter().any(|peer| peer.id == id) {
-            node.also_at(id, &founder.peer);
+            node.add_fallback_address(id, &member.peer);
         } else {
-            node.set_peer(id, &founder.peer);
+            node.set_peer(id, &member.peer);
         }
     }
 }
 
 /// Returns the initial members (none if this node joins) and the addresses to join. At most the first [`VOTERS_MAX`]
 /// nodes bootstrap the metadata group, and the others join them.
-fn beginnings(id: NodeId, bootstrap: Bootstrap) -> (Vec<Founder>, Vec<String>) {
-    let mut founders = match bootstrap {
+fn resolve_bootstrap(id: NodeId, bootstrap: Bootstrap) -> (Vec<InitialMember>, Vec<String>) {
+    let mut members = match bootstrap {
         Bootstrap::Join(addresses) => return (Vec::new(), addresses),
-        Bootstrap::Found(founders) if founders.is_empty() => {
-            return (vec![Founder { id: id.0, peer: String::new() }], Vec::new());
+        Bootstrap::Found(members) if members.is_empty() => {
+            return (vec![InitialMember { id: id.0, peer: String::new() }], Vec::new());
         }
-        Bootstrap::Found(founders) => founders,
+        Bootstrap::Found(members) => members,
     };
-    founders.sort_unstable_by_key(|founder| founder.id);
-    founders.truncate(VOTERS_MAX);
-    if founders.iter().any(|founder| founder.id == id.0) {
-        (founders, Vec::new())
+    members.sort_unstable_by_key(|node| node.id);
+    members.truncate(VOTERS_MAX);
+    if members.iter().any(|node| node.id == id.0) {
+        (members, Vec::new())
     } else {
-        (Vec::new(), founders.into_iter().map(|founder| founder.peer).collect())
+        (Vec::new(), members.into_iter().map(|node| node.peer).collect())
     }
 }
 
@@ -320,24 +329,24 @@ fn beginnings(id: NodeId, bootstrap: Bootstrap) -> (Vec<Founder>, Vec<String>) {
 mod tests {
     use super::*;
 
-    fn founders(ids: &[u64]) -> Vec<Founder> {
-        ids.iter().map(|id| Founder { id: *id, peer: format!("h{id}:1") }).collect()
+    fn members(ids: &[u64]) -> Vec<InitialMember> {
+        ids.iter().map(|id| InitialMember { id: *id, peer: format!("h{id}:1") }).collect()
     }
 
     #[test]
     fn a_single_node_bootstraps_its_own_cluster() {
-        let (founding, join) = beginnings(NodeId(4), Bootstrap::Found(Vec::new()));
-        assert_eq!(founding.iter().map(|founder| founder.id).collect::<Vec<_>>(), [4]);
+        let (initial_members, join) = resolve_bootstrap(NodeId(4), Bootstrap::Found(Vec::new()));
+        assert_eq!(initial_members.iter().map(|member| member.id).collect::<Vec<_>>(), [4]);
         assert!(join.is_empty());
     }
 
     #[test]
     fn the_first_five_nodes_bootstrap_and_the_rest_join() {
-        let all = founders(&[7, 6, 5, 4, 3, 2, 1]);
-        let (founding, join) = beginnings(NodeId(2), Bootstrap::Found(all.clone()));
-        assert_eq!((founding, join), (founders(&[1, 2, 3, 4, 5]), Vec::new()));
-        let (founding, join) = beginnings(NodeId(6), Bootstrap::Found(all));
-        assert_eq!(founding, []);
+        let all = members(&[7, 6, 5, 4, 3, 2, 1]);
+        let (initial_members, join) = resolve_bootstrap(NodeId(2), Bootstrap::Found(all.clone()));
+        assert_eq!((initial_members, join), (members(&[1, 2, 3, 4, 5]), Vec::new()));
+        let (initial_members, join) = resolve_bootstrap(NodeId(6), Bootstrap::Found(all));
+        assert_eq!(initial_members, []);
         assert_eq!(join, ["h1:1", "h2:1", "h3:1", "h4:1", "h5:1"]);
     }
 }

@@ -7,20 +7,20 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The largest size that is processed inline, without a permit.
-pub(crate) const AT_ONCE_BYTES: usize = 1024 * 1024;
+pub(crate) const INLINE_BYTES_MAX: usize = 1024 * 1024;
 /// The maximum number of requests that wait for a permit. Each one blocks a thread.
 const WAITING_MAX: usize = 32;
 
 /// A blocking semaphore that limits concurrent large decompressions.
 #[derive(Debug)]
 pub(crate) struct DecompressionLimiter {
-    queue: Mutex<Queue>,
+    queue: Mutex<PermitState>,
     freed: Condvar,
     wait_max: Duration,
 }
 
 #[derive(Debug)]
-struct Queue {
+struct PermitState {
     free: usize,
     waiting: usize,
 }
@@ -29,26 +29,26 @@ struct Queue {
 struct DecompressionPermit<'a>(&'a DecompressionLimiter);
 
 impl DecompressionLimiter {
-    /// Creates a semaphore with `most` permits. A request waits at most `wait_max` for a permit.
-    pub(crate) fn new(most: usize, wait_max: Duration) -> Self {
-        let queue = Mutex::new(Queue { free: most, waiting: 0 });
+    /// Creates a semaphore with `permits` permits. A request waits at most `wait_max` for a permit.
+    pub(crate) fn new(permits: usize, wait_max: Duration) -> Self {
+        let queue = Mutex::new(PermitState { free: permits, waiting: 0 });
         Self { queue, freed: Condvar::new(), wait_max }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, PermitState> {
         self.queue.lock()
     }
 
-    fn turn(&self) -> Result<DecompressionPermit<'_>, Error> {
-        let _in_turn = stages::begin(Stage::Turn, None);
+    fn acquire(&self) -> Result<DecompressionPermit<'_>, Error> {
+        let _stage = stages::begin(Stage::Turn, None);
         let mut queue = self.queue();
         if queue.free == 0 && queue.waiting < WAITING_MAX {
             queue.waiting += 1;
             self.freed.wait_while_for(&mut queue, |queue| queue.free == 0, self.wait_max);
             queue.waiting -= 1;
         }
-        if let Some(left) = queue.free.checked_sub(1) {
-            queue.free = left;
+        if let Some(remaining) = queue.free.checked_sub(1) {
+            queue.free = remaining;
             return Ok(DecompressionPermit(self));
         }
         let message = "too many large request bodies or batches are already being decompressed";
@@ -56,12 +56,12 @@ impl DecompressionLimiter {
     }
 
     /// Acquires a permit and runs the long, blocking `work` without stalling other requests.
-    pub(crate) fn aside<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
-        let in_turn = || {
-            let _turn = self.turn()?;
+    pub(crate) fn run_with_permit<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
+        let guarded = || {
+            let _permit = self.acquire()?;
             Ok(work())
         };
-        beside(usize::MAX, in_turn)
+        block_if_large(usize::MAX, guarded)
     }
 }
 
@@ -73,9 +73,9 @@ impl Drop for DecompressionPermit<'_> {
 }
 
 /// Runs `work`, which processes `bytes` bytes. Large inputs use `block_in_place`, so that other requests continue.
-pub(crate) fn beside<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) if bytes > AT_ONCE_BYTES => {
+        Ok(RuntimeFlavor::MultiThread) if bytes > INLINE_BYTES_MAX => {
             tokio::task::block_in_place(work)
         }
         _ => work(),
@@ -88,10 +88,10 @@ mod tests {
 
     #[test]
     fn concurrent_decompressions_are_limited_and_the_rest_wait() {
-        let inflations = DecompressionLimiter::new(1, Duration::from_millis(10));
-        let turn = inflations.turn().unwrap();
-        assert_eq!(inflations.turn().map(drop).unwrap_err().kind, ErrorKind::Busy);
-        drop(turn);
-        inflations.turn().map(drop).unwrap();
+        let limiter = DecompressionLimiter::new(1, Duration::from_millis(10));
+        let permit = limiter.acquire().unwrap();
+        assert_eq!(limiter.acquire().map(drop).unwrap_err().kind, ErrorKind::Busy);
+        drop(permit);
+        limiter.acquire().map(drop).unwrap();
     }
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 pub(crate) async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let (mut work, mut busy) = (pin!(work), Duration::ZERO);
     let output = poll_fn(|context| {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let polled = work.as_mut().poll(context);
-        busy += began.elapsed();
+        busy += started_at.elapsed();
         polled
     });
     let output = output.await;
@@ -23,8 +23,8 @@ mod tests {
     use tokio::sync::Notify;
 
     fn spin(time: Duration) {
-        let until = Instant::now() + time;
-        while Instant::now() < until {
+        let deadline = Instant::now() + time;
+        while Instant::now() < deadline {
             std::hint::spin_loop();
         }
     }
@@ -32,18 +32,18 @@ mod tests {
     #[tokio::test]
     async fn time_spent_waiting_does_not_count_as_busy_time() {
         const OWN: Duration = Duration::from_millis(5);
-        const OF_OTHERS: Duration = Duration::from_millis(20);
-        let (began, others_done) = (Instant::now(), Notify::new());
+        const OTHERS: Duration = Duration::from_millis(20);
+        let (started_at, others_done) = (Instant::now(), Notify::new());
         let work = timed(async {
             others_done.notified().await;
             spin(OWN);
         });
         let others = async {
-            spin(OF_OTHERS);
+            spin(OTHERS);
             others_done.notify_one();
         };
         let (((), busy), ()) = tokio::join!(work, others);
         assert!(busy >= OWN, "{busy:?}");
-        assert!(began.elapsed() >= busy + OF_OTHERS, "{busy:?} of {:?}", began.elapsed());
+        assert!(started_at.elapsed() >= busy + OTHERS, "{busy:?} of {:?}", started_at.elapsed());
     }
 }

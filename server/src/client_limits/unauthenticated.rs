@@ -11,40 +11,42 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The time that a connection has to authenticate while its listener is at the connection limit.
-const LOGIN_MAX: Duration = Duration::from_secs(3);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between eviction checks while a listener is at the connection limit.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The unauthenticated connections, each with its connection time and the token that closes it.
 #[derive(Debug, Default)]
 pub(super) struct UnauthenticatedConnections {
     connected: Mutex<HashMap<u64, (Instant, CancellationToken)>>,
-    entered: AtomicU64,
+    next_id: AtomicU64,
 }
 
 impl UnauthenticatedConnections {
-    /// Registers a new connection, which closes when `evicted` is cancelled, and returns its number.
-    pub(super) fn enter(&self, evicted: CancellationToken) -> u64 {
-        let number = self.entered.fetch_add(1, Ordering::Relaxed);
-        self.connected.lock().insert(number, (Instant::now(), evicted));
-        number
+    /// Registers a new connection, which closes when `evicted` is cancelled, and returns its ID.
+    pub(super) fn register(&self, evicted: CancellationToken) -> u64 {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.connected.lock().insert(id, (Instant::now(), evicted));
+        id
     }
 
     /// Removes a connection that has authenticated or closed.
-    pub(super) fn forget(&self, number: u64) {
-        self.connected.lock().remove(&number);
+    pub(super) fn remove(&self, id: u64) {
+        self.connected.lock().remove(&id);
     }
 
     /// Waits for one of a listener's connection permits. While none is free, evicts connections that have not
-    /// authenticated within `LOGIN_MAX`.
-    pub(super) async fn make_room(&self, places: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    /// authenticated within `LOGIN_TIMEOUT`.
+    pub(super) async fn acquire_or_evict(&self, permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         loop {
-            if let Ok(place) = timeout(LOOK_EVERY, Arc::clone(places).acquire_owned()).await {
-                return place.expect("the connection semaphore is never closed");
+            if let Ok(permit) =
+                timeout(EVICTION_INTERVAL, Arc::clone(permits).acquire_owned()).await
+            {
+                return permit.expect("the connection semaphore is never closed");
             }
             let mut connected = self.connected.lock();
             for (_, (_, evicted)) in
-                connected.extract_if(|_, (since, _)| since.elapsed() >= LOGIN_MAX)
+                connected.extract_if(|_, (since, _)| since.elapsed() >= LOGIN_TIMEOUT)
             {
                 evicted.cancel();
             }

@@ -9,9 +9,9 @@ use std::hash::{BuildHasher, RandomState};
 /// The maximum number of keys in the map, which fills a table of 2^20 slots. More keys require more rounds.
 pub const KEYS_MAX: usize = 7 << 17;
 /// The size of one table slot: the hash, the offset and one control byte.
-const PLACE_BYTES: usize = 25;
+const SLOT_BYTES: usize = 25;
 /// The maximum memory that the key map uses, in bytes.
-pub const KEYS_BYTES_MAX: usize = PLACE_BYTES << 20;
+pub const KEYS_BYTES_MAX: usize = SLOT_BYTES << 20;
 
 /// The latest offset of each recorded key.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl LatestKeys {
     }
 
     /// Records that `key` occurs at `offset`.
-    pub fn note(&mut self, key: &[u8], offset: u64) {
+    pub fn insert(&mut self, key: &[u8], offset: u64) {
         let latest = self.latest.entry(self.hashers.each_ref().map(|hasher| hasher.hash_one(key)));
         let latest = latest.or_insert(offset);
         *latest = (*latest).max(offset);
@@ -37,7 +37,7 @@ impl LatestKeys {
 
     /// Returns the memory that the table uses, in bytes. The table doubles when it is seven eighths full.
     pub fn memory_bytes(&self) -> usize {
-        self.latest.capacity() / 7 * 8 * PLACE_BYTES
+        self.latest.capacity() / 7 * 8 * SLOT_BYTES
     }
 
     /// Returns whether the map has reached its key limit.
@@ -46,9 +46,23 @@ impl LatestKeys {
     }
 
     /// Returns whether `key` was recorded at an offset greater than `offset`.
-    pub fn supersede(&self, key: &[u8], offset: u64) -> bool {
+    pub fn is_superseded(&self, key: &[u8], offset: u64) -> bool {
         let hash = self.hashers.each_ref().map(|hasher| hasher.hash_one(key));
         self.latest.get(&hash).is_some_and(|latest| *latest > offset)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl LatestKeys {
+    #[deprecated(note = "renamed to `insert`")]
+    pub fn note(&mut self, key: &[u8], offset: u64) {
+        self.insert(key, offset);
+    }
+
+    #[deprecated(note = "renamed to `is_superseded`")]
+    pub fn supersede(&self, key: &[u8], offset: u64) -> bool {
+        self.is_superseded(key, offset)
     }
 }
 
@@ -59,23 +73,23 @@ mod tests {
     #[test]
     fn a_record_is_superseded_by_a_later_one_of_its_key() {
         let mut keys = LatestKeys::new(2);
-        keys.note(b"a", 3);
-        keys.note(b"a", 7);
-        keys.note(b"a", 5);
+        keys.insert(b"a", 3);
+        keys.insert(b"a", 7);
+        keys.insert(b"a", 5);
         assert!(!keys.is_full());
-        keys.note(b"", 4);
+        keys.insert(b"", 4);
         assert!(keys.is_full());
-        assert!(keys.supersede(b"a", 6));
-        assert!(!keys.supersede(b"a", 7), "a record does not supersede itself");
-        assert!(keys.supersede(b"", 3));
-        assert!(!keys.supersede(b"b", 0));
+        assert!(keys.is_superseded(b"a", 6));
+        assert!(!keys.is_superseded(b"a", 7), "a record does not supersede itself");
+        assert!(keys.is_superseded(b"", 3));
+        assert!(!keys.is_superseded(b"b", 0));
     }
 
     #[test]
     fn a_full_key_map_uses_exactly_its_memory_limit() {
         let mut keys = LatestKeys::new(KEYS_MAX);
         for key in 0..u64::try_from(KEYS_MAX).unwrap() {
-            keys.note(&key.to_be_bytes(), key);
+            keys.insert(&key.to_be_bytes(), key);
         }
         assert!(keys.is_full());
         assert_eq!(keys.memory_bytes(), KEYS_BYTES_MAX);

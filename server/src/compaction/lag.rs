@@ -123,15 +123,15 @@ mod tests {
 
     #[test]
     fn steady_writes_are_compacted_between_the_two_lags() {
-        const EVERY: u32 = 10;
+        const INTERVAL_MS: u32 = 10;
         for (min_ms, max_ms) in [(0, 1000), (500, 1000), (9000, 10_000)] {
             let lag = CompactionLag { min_ms, max_ms: Some(max_ms) };
             let mut times = AppendTimes::new(Offset::ZERO, 0);
             let mut compacted = 0;
             // The record at offset N is appended in millisecond N.
-            for now in (1..5000).map(|step| step * EVERY) {
+            for now in (1..5000).map(|step| step * INTERVAL_MS) {
                 times.sample(Offset::new(now.into()), i64::from(now) - 1, lag, now.into());
-                if let Some(upto) = times.overdue(lag, EVERY.into(), now.into()) {
+                if let Some(upto) = times.overdue(lag, INTERVAL_MS.into(), now.into()) {
                     compacted = upto.get();
                     assert!(u64::from(now) - (compacted - 1) >= min_ms, "too early at {now}");
                     times.forget_below(upto);

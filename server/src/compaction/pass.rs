@@ -12,7 +12,7 @@
 
 use super::Goal;
 use super::keys::{KEYS_MAX, LatestKeys};
-use crate::config::INFLATED_BATCH_BYTES_MAX;
+use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use protocol::batch::{self, RecordBatch};
 use raft::{Index, Offset};
 use std::collections::VecDeque;
@@ -31,12 +31,12 @@ pub struct Pass {
     clean: Offset,
     keys_max: usize,
     phase: Phase,
-    swept: Swept,
+    swept: CompactionResult,
 }
 
 /// The result of a compaction pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Swept {
+pub struct CompactionResult {
     /// The number of bytes removed.
     pub bytes_removed: u64,
     /// The first offset below the goal that still has a record, or the goal's `upto` if there is none.
@@ -62,7 +62,7 @@ impl Pass {
     pub fn with_keys_max(log: Log, reached: Goal, goal: Goal, keys_max: usize) -> Self {
         let clean = reached.upto;
         let phase = Phase::Gather { next: clean, keys: LatestKeys::new(keys_max) };
-        Self { log, goal, clean, keys_max, phase, swept: Swept::default() }
+        Self { log, goal, clean, keys_max, phase, swept: CompactionResult::default() }
     }
 
     /// Performs the next step. Returns the approximate number of bytes read, or `None` once the pass is complete.
@@ -78,7 +78,7 @@ impl Pass {
     }
 
     /// Returns the result so far, which is final once [`Pass::step`] has returned `None`.
-    pub fn swept(&self) -> Swept {
+    pub fn swept(&self) -> CompactionResult {
         self.swept
     }
 
@@ -91,30 +91,30 @@ impl Pass {
     }
 
     fn gather(&mut self, next: Offset, mut keys: LatestKeys) -> io::Result<u64> {
-        let begin = self.log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset);
-        let mut next = next.max(begin);
+        let log_start = self.log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset);
+        let mut next = next.max(log_start);
         if next >= self.goal.upto {
             self.begin_sweep(self.goal.upto, keys)?;
             return Ok(0);
         }
         let mut bytes = 0;
-        let read = self.log.read(next, self.goal.upto, READ_BYTES)?;
-        if read.is_empty() {
+        let payloads = self.log.read(next, self.goal.upto, READ_BYTES)?;
+        if payloads.is_empty() {
             // Only a purge removes batches below the high watermark. The next step then starts after the purged range.
-            let why = format!("no batch from offset {next} to {}", self.goal.upto);
+            let message = format!("no batch from offset {next} to {}", self.goal.upto);
             let purged = self.log.state().purged.is_some_and(|marker| marker.next_offset > next);
             if !purged {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
         }
-        for payload in read {
+        for payload in payloads {
             if keys.is_full() {
                 self.begin_sweep(next, keys)?;
                 return Ok(bytes);
             }
             bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
-            let batch = stored(payload)?;
-            note(&batch, &mut keys);
+            let batch = decode_batch(payload)?;
+            record_keys(&batch, &mut keys);
             next = Offset::new(u64::try_from(batch.next_offset()).unwrap_or(0)).max(next);
         }
         self.phase = Phase::Gather { next, keys };
@@ -129,13 +129,13 @@ impl Pass {
         }
         // A replica may have applied entries that it has not flushed yet, and unflushed segments are never rewritten.
         self.log.sync()?;
-        let mut begin = Offset::ZERO;
+        let mut segment_start = Offset::ZERO;
         let mut segments = VecDeque::new();
         for end in self.log.sealed_ends() {
-            if begin < below {
+            if segment_start < below {
                 segments.push_back(end.marker.position.index);
             }
-            begin = end.marker.next_offset;
+            segment_start = end.marker.next_offset;
         }
         self.swept.first_kept = below;
         self.phase = Phase::Sweep { below, keys, segments };
@@ -194,20 +194,20 @@ impl CompactionFilter<'_> {
             self.first_kept = self.first_kept.min(base);
             return Ok(None);
         }
-        let batch = stored(entry.payload.clone())?;
+        let batch = decode_batch(entry.payload.clone())?;
         let mut first = None;
-        let left = batch.retain(INFLATED_BATCH_BYTES_MAX, |record| {
+        let filtered = batch.retain(DECOMPRESSED_BATCH_BYTES_MAX, |record| {
             let offset = Offset::new(u64::try_from(record.offset).unwrap_or(0));
-            let stays = self.keeps(record.key, record.value.is_none(), offset);
-            if stays {
+            let is_kept = self.keeps(record.key, record.value.is_none(), offset);
+            if is_kept {
                 first.get_or_insert(offset);
             }
-            stays
+            is_kept
         });
-        match left {
-            Ok(left) => {
+        match filtered {
+            Ok(filtered) => {
                 self.first_kept = self.first_kept.min(first.unwrap_or(self.first_kept));
-                Ok(left.map(RecordBatch::into_bytes))
+                Ok(filtered.map(RecordBatch::into_bytes))
             }
             Err(error) => {
                 // The keys of this batch cannot be read, so it is left unchanged.
@@ -220,23 +220,23 @@ impl CompactionFilter<'_> {
 
     fn keeps(&self, key: Option<&[u8]>, is_tombstone: bool, offset: Offset) -> bool {
         let Some(key) = key else { return true };
-        let is_over = is_tombstone && offset < self.tombstones_below;
+        let is_expired = is_tombstone && offset < self.tombstones_below;
         let offset = offset.get().saturating_sub(u64::from(planted!(CompactTooFar)));
-        !is_over && !self.keys.supersede(key, offset)
+        !is_expired && !self.keys.is_superseded(key, offset)
     }
 }
 
 /// Records the keys of a batch. A record that cannot be decoded supersedes nothing.
-fn note(batch: &RecordBatch, keys: &mut LatestKeys) {
-    let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return };
+fn record_keys(batch: &RecordBatch, keys: &mut LatestKeys) {
+    let Ok(records) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return };
     for record in records.iter().map_while(Result::ok) {
         if let (Some(key), Ok(offset)) = (record.key, u64::try_from(record.offset)) {
-            keys.note(key, offset);
+            keys.insert(key, offset);
         }
     }
 }
 
-fn stored(payload: bytes::Bytes) -> io::Result<RecordBatch> {
+fn decode_batch(payload: bytes::Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(payload).map_err(io::Error::other)
 }
 
@@ -289,28 +289,32 @@ mod tests {
             entries.push(Entry { position, kind: EntryKind::Data, payload });
         }
         // Small writes, so that there are several segments.
-        for some in entries.chunks(3) {
-            log.append(some.to_vec(), Box::new(Result::unwrap)).unwrap();
+        for chunk in entries.chunks(3) {
+            log.append(chunk.to_vec(), Box::new(Result::unwrap)).unwrap();
         }
         (store, log)
     }
 
     /// Returns the offset, the key number and the presence of a value for each remaining record.
     fn read(log: &Log) -> Vec<(u64, u8, bool)> {
-        let mut found = Vec::new();
+        let mut records = Vec::new();
         let mut next = Offset::ZERO;
         loop {
-            let read = log.read(next, log.state().next_offset, 1 << 20).unwrap();
-            if read.is_empty() {
-                return found;
+            let payloads = log.read(next, log.state().next_offset, 1 << 20).unwrap();
+            if payloads.is_empty() {
+                return records;
             }
-            for payload in read {
+            for payload in payloads {
                 let batch = RecordBatch::stored(payload).unwrap();
                 next = Offset::new(batch.next_offset().try_into().unwrap());
                 for record in &batch.decode(1 << 20).unwrap() {
                     let record = record.unwrap();
                     let number = record.key.map_or(0, |key| key[0]);
-                    found.push((record.offset.try_into().unwrap(), number, record.value.is_some()));
+                    records.push((
+                        record.offset.try_into().unwrap(),
+                        number,
+                        record.value.is_some(),
+                    ));
                 }
             }
         }
@@ -320,17 +324,20 @@ mod tests {
     fn model(batches: &Batches, goal: Goal) -> Vec<(u64, u8, bool)> {
         let all: Vec<(u64, u8, bool)> = (0..)
             .zip(batches.iter().flatten())
-            .map(|(at, (key, value))| (at, *key, *value))
+            .map(|(offset, (key, value))| (offset, *key, *value))
             .collect();
         let (upto, tombstones_below) = (goal.upto.get(), goal.tombstones_below.get());
-        let latest: BTreeMap<u8, u64> =
-            all.iter().filter(|(at, ..)| *at < upto).map(|(at, key, _)| (*key, *at)).collect();
-        let stays = |(at, key, has_value): &(u64, u8, bool)| {
-            let superseded = *key > 0 && *at < upto && latest[key] != *at;
-            let is_over = *key > 0 && !has_value && *at < tombstones_below;
-            !superseded && !is_over
+        let latest: BTreeMap<u8, u64> = all
+            .iter()
+            .filter(|(offset, ..)| *offset < upto)
+            .map(|(offset, key, _)| (*key, *offset))
+            .collect();
+        let is_kept = |(offset, key, has_value): &(u64, u8, bool)| {
+            let superseded = *key > 0 && *offset < upto && latest[key] != *offset;
+            let is_expired = *key > 0 && !has_value && *offset < tombstones_below;
+            !superseded && !is_expired
         };
-        all.into_iter().filter(stays).collect()
+        all.into_iter().filter(is_kept).collect()
     }
 
     /// Returns the goal that compacts the first `upto` batches and removes the tombstones of the first `tombstones`.
@@ -342,12 +349,12 @@ mod tests {
         Goal { upto: end(upto), tombstones_below: end(tombstones.min(upto)) }
     }
 
-    fn run(mut pass: Pass) -> Swept {
+    fn run(mut pass: Pass) -> CompactionResult {
         while pass.step().unwrap().is_some() {}
         pass.swept()
     }
 
-    fn comes_to_its_model(
+    fn assert_matches_model(
         engine: EngineKind,
         batches: &Batches,
         goals: &[(usize, usize)],
@@ -365,7 +372,7 @@ mod tests {
             let swept = run(Pass::with_keys_max(log.clone(), reached, next, keys_max));
             let expected = model(batches, next);
             assert_eq!(read(&log), expected, "towards {next:?} from {reached:?}");
-            let first = expected.first().map_or(next.upto.get(), |(at, ..)| *at);
+            let first = expected.first().map_or(next.upto.get(), |(offset, ..)| *offset);
             if next.upto > Offset::ZERO {
                 assert_eq!(swept.first_kept.get(), first.min(next.upto.get()), "{next:?}");
             }
@@ -374,8 +381,8 @@ mod tests {
         // A replica that has lost its progress reaches the same result.
         run(Pass::with_keys_max(log.clone(), Goal::default(), reached, keys_max));
         assert_eq!(read(&log), model(batches, reached));
-        let all = u64::try_from(batches.iter().flatten().count()).unwrap();
-        assert_eq!(log.state().next_offset.get(), all);
+        let record_count = u64::try_from(batches.iter().flatten().count()).unwrap();
+        assert_eq!(log.state().next_offset.get(), record_count);
     }
 
     proptest! {
@@ -387,7 +394,7 @@ mod tests {
             goals in prop::collection::vec((0_usize..70, 0_usize..70), 1..4),
             keys_max in 1_usize..16,
         ) {
-            comes_to_its_model(EngineKind::Segment, &batches, &goals, keys_max);
+            assert_matches_model(EngineKind::Segment, &batches, &goals, keys_max);
         }
 
         #[test]
@@ -422,7 +429,7 @@ mod tests {
     #[test]
     fn compaction_on_sled_matches_the_model() {
         let batches: Batches =
-            (0..60_u8).map(|at| vec![(at % 7, at % 5 > 0), (at % 4, true)]).collect();
-        comes_to_its_model(EngineKind::Sled, &batches, &[(20, 5), (50, 30)], 3);
+            (0..60_u8).map(|index| vec![(index % 7, index % 5 > 0), (index % 4, true)]).collect();
+        assert_matches_model(EngineKind::Sled, &batches, &[(20, 5), (50, 30)], 3);
     }
 }

@@ -1,6 +1,6 @@
 //! Describes a node setting: its purpose, its default and the values that it rejects.
 
-use super::live::read;
+use super::live::parse_setting;
 use super::{LIVE, flags};
 use serde::Serialize;
 
@@ -25,8 +25,8 @@ pub struct ExplainedSetting {
 /// Returns the names of all node settings that are not hidden.
 pub fn setting_names() -> Vec<String> {
     let command = flags();
-    let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
-    shown.filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
+    let visible = command.get_arguments().filter(|flag| !flag.is_hide_set());
+    visible.filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
 }
 
 /// Returns the description of the named setting, or `None` if it does not exist.
@@ -34,12 +34,12 @@ pub fn explain(name: &str) -> Option<ExplainedSetting> {
     let command = flags();
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name))?;
     let default = flag.get_default_values().first();
-    let refusal = |value: &&str| match read(name, value) {
+    let bound_error = |value: &&str| match parse_setting(name, value) {
         Ok(config) => config.check().err().map(|error| error.0),
-        Err(why) => Some(why.trim_start_matches("error: ").to_owned()),
+        Err(message) => Some(message.trim_start_matches("error: ").to_owned()),
     };
     let takes_value = flag.get_action().takes_values();
-    let bounds = EXTREMES.iter().filter(|_| takes_value).filter_map(refusal).collect();
+    let bounds = EXTREMES.iter().filter(|_| takes_value).filter_map(bound_error).collect();
     Some(ExplainedSetting {
         name: name.to_owned(),
         documentation: flag.get_help().map(ToString::to_string).unwrap_or_default(),

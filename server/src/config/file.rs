@@ -13,35 +13,45 @@ pub struct SettingsFile(BTreeMap<String, Vec<String>>);
 impl SettingsFile {
     /// Parses a configuration file. Errors for unknown keys and invalid values include the line number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
-        let refuse = |byte: usize, why: &str| {
-            ConfigError(format!("{}:{}: {why}", path.display(), line_of(text, byte)))
+        let error_at = |byte: usize, reason: &str| {
+            ConfigError(format!("{}:{}: {reason}", path.display(), line_of(text, byte)))
         };
-        let table: BTreeMap<String, Spanned<Value>> = toml::from_str(text)
-            .map_err(|error| refuse(error.span().map_or(0, |span| span.start), error.message()))?;
+        let table: BTreeMap<String, Spanned<Value>> = toml::from_str(text).map_err(|error| {
+            error_at(error.span().map_or(0, |span| span.start), error.message())
+        })?;
         let mut settings = BTreeMap::new();
         for (key, value) in table {
             let byte = value.span().start;
-            let words = words(value.into_inner());
-            check(&key, &words).map_err(|why| refuse(byte, &why))?;
-            settings.insert(key, words);
+            let args = to_args(value.into_inner());
+            check(&key, &args).map_err(|reason| error_at(byte, &reason))?;
+            settings.insert(key, args);
         }
         Ok(Self(settings))
     }
 
     /// Returns `command` with these settings as the defaults of its flags.
-    pub fn below(self, command: Command) -> Command {
+    pub fn apply_defaults(self, command: Command) -> Command {
         command.mut_args(|flag| match flag.get_long().and_then(|key| self.0.get(key)) {
-            Some(words) => flag.default_values(words.clone()),
+            Some(args) => flag.default_values(args.clone()),
             None => flag,
         })
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl SettingsFile {
+    #[deprecated(note = "renamed to `apply_defaults`")]
+    pub fn below(self, command: Command) -> Command {
+        self.apply_defaults(command)
+    }
+}
+
 /// Converts a TOML value to flag arguments. An array corresponds to a repeated flag.
-fn words(value: Value) -> Vec<String> {
+fn to_args(value: Value) -> Vec<String> {
     match value {
         Value::String(text) => vec![text],
-        Value::Array(values) => values.into_iter().flat_map(words).collect(),
+        Value::Array(values) => values.into_iter().flat_map(to_args).collect(),
         Value::Integer(_)
         | Value::Float(_)
         | Value::Boolean(_)
@@ -51,18 +61,20 @@ fn words(value: Value) -> Vec<String> {
 }
 
 /// Checks that the flag `key` exists and accepts these arguments.
-fn check(key: &str, words: &[String]) -> Result<(), String> {
+fn check(key: &str, args: &[String]) -> Result<(), String> {
     let command = flags();
     let keys = || command.get_arguments().filter_map(|flag| flag.get_long());
     if !keys().any(|known| known == key) {
-        let near = nearest(key, keys()).map(|near| format!("; did you mean {near:?}?"));
-        return Err(format!("unknown key {key:?}{}", near.unwrap_or_default()));
+        let suggestion =
+            nearest(key, keys()).map(|suggestion| format!("; did you mean {suggestion:?}?"));
+        return Err(format!("unknown key {key:?}{}", suggestion.unwrap_or_default()));
     }
-    let given = words.iter().map(|word| format!("--{key}={word}"));
-    let read = command.clone().try_get_matches_from(std::iter::once(NAME.to_owned()).chain(given));
-    read.map(drop).map_err(|error| {
-        let shown = error.to_string();
-        let first = shown.lines().next().unwrap_or_default();
+    let arguments = args.iter().map(|value| format!("--{key}={value}"));
+    let parsed =
+        command.clone().try_get_matches_from(std::iter::once(NAME.to_owned()).chain(arguments));
+    parsed.map(drop).map_err(|error| {
+        let message = error.to_string();
+        let first = message.lines().next().unwrap_or_default();
         first.trim_start_matches("error: ").to_owned()
     })
 }
@@ -81,7 +93,7 @@ mod tests {
         SettingsFile::read(Path::new("ottla.toml"), text)
     }
 
-    fn refusal(text: &str) -> String {
+    fn read_error(text: &str) -> String {
         read(text).unwrap_err().0
     }
 
@@ -95,7 +107,7 @@ mod tests {
             initial = ["1=a:1", "2=b:2"]
             join = []
         "#;
-        let command = read(file).unwrap().below(flags());
+        let command = read(file).unwrap().apply_defaults(flags());
         let matches = command.get_matches_from([NAME, "--http", "c:3"]);
         let config = Config::from_arg_matches(&matches).unwrap();
         assert_eq!((config.http.as_str(), config.peer.as_str()), ("c:3", "b:2"));
@@ -106,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_unknown_key_error_gives_the_line_and_the_closest_key() {
-        let error = refusal("node-id = 1\n\nsegment-byte = 5\n");
+        let error = read_error("node-id = 1\n\nsegment-byte = 5\n");
         assert!(error.starts_with("ottla.toml:3: unknown key"), "{error}");
         assert!(error.contains("\"segment-bytes\""), "{error}");
     }
@@ -115,11 +127,11 @@ mod tests {
     fn a_wrong_value_type_error_gives_the_line() {
         for text in ["node-id = 1\nsegment-bytes = \"big\"", "node-id = 1\nengine = 5", "[a]\nb ="]
         {
-            let error = refusal(text);
+            let error = read_error(text);
             assert!(error.starts_with("ottla.toml:2: "), "{error}");
         }
-        let error = refusal("segment-bytes = \"big\"");
+        let error = read_error("segment-bytes = \"big\"");
         assert!(error.contains("'big' for '--segment-bytes"), "{error}");
-        assert!(refusal("data = [\"a\", \"b\"]").contains("--data"));
+        assert!(read_error("data = [\"a\", \"b\"]").contains("--data"));
     }
 }

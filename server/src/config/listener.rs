@@ -26,8 +26,17 @@ impl KafkaListener {
     }
 
     /// Returns whether the listener is enabled.
-    pub fn listens(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.address != NONE
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl KafkaListener {
+    #[deprecated(note = "renamed to `is_enabled`")]
+    pub fn listens(&self) -> bool {
+        self.is_enabled()
     }
 }
 
@@ -68,16 +77,16 @@ pub(super) fn check(
     listeners: &[KafkaListener],
     advertised: &[KafkaListener],
 ) -> Result<(), ConfigError> {
-    for (at, listener) in listeners.iter().enumerate() {
-        if listeners.iter().take(at).any(|other| other.name == listener.name) {
+    for (index, listener) in listeners.iter().enumerate() {
+        if listeners.iter().take(index).any(|other| other.name == listener.name) {
             let name = &listener.name;
             return Err(ConfigError(format!("kafka defines two listeners named {name:?}")));
         }
     }
-    let is_known = |said: &&KafkaListener| {
-        listeners.iter().any(|listener| listener.name == said.name && listener.listens())
+    let is_known = |entry: &&KafkaListener| {
+        listeners.iter().any(|listener| listener.name == entry.name && listener.is_enabled())
     };
-    match advertised.iter().find(|said| !is_known(said)) {
+    match advertised.iter().find(|entry| !is_known(entry)) {
         None => Ok(()),
         Some(KafkaListener { name, .. }) => Err(ConfigError(format!(
             "advertise-kafka names listener {name:?}, which kafka does not define"
@@ -99,9 +108,9 @@ mod tests {
         let inside = listener("inside=[::1]:9092");
         assert_eq!((inside.name.as_str(), inside.address.as_str()), ("inside", "[::1]:9092"));
         assert_eq!(inside.to_string(), "inside=[::1]:9092");
-        assert!(!listener("none").listens());
-        for wrong in ["", "h", "h:x", "a b=h:1", "=h:1", ":1"] {
-            assert!(wrong.parse::<KafkaListener>().is_err(), "{wrong}");
+        assert!(!listener("none").is_enabled());
+        for invalid in ["", "h", "h:x", "a b=h:1", "=h:1", ":1"] {
+            assert!(invalid.parse::<KafkaListener>().is_err(), "{invalid}");
         }
     }
 
@@ -109,8 +118,8 @@ mod tests {
     fn names_are_unique_and_advertised_ones_exist() {
         let two = [listener("a=h:1"), listener("b=h:2")];
         assert!(check(&two, &[listener("b=x:1")]).is_ok());
-        let why = check(&two, &[listener("c=x:1")]).unwrap_err().to_string();
-        assert!(why.contains("\"c\""), "{why}");
+        let message = check(&two, &[listener("c=x:1")]).unwrap_err().to_string();
+        assert!(message.contains("\"c\""), "{message}");
         assert!(check(&[listener("h:1"), listener("h:2")], &[]).is_err());
         assert!(check(&[listener("none")], &[listener("x:1")]).is_err());
     }

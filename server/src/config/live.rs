@@ -66,26 +66,26 @@ pub struct LiveConfig(Arc<Layers>);
 #[derive(Debug)]
 struct Layers {
     /// The node's local configuration and the cluster-wide settings.
-    both: Mutex<(Config, ClusterSettings)>,
+    sources: Mutex<(Config, ClusterSettings)>,
     /// The local configuration with the cluster-wide settings applied.
-    now: watch::Sender<Arc<Config>>,
+    effective: watch::Sender<Arc<Config>>,
 }
 
 impl LiveConfig {
     /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
-    pub fn new(own: Config) -> Self {
-        let now = watch::Sender::new(Arc::new(own.clone()));
-        Self(Arc::new(Layers { both: Mutex::new((own, ClusterSettings::new())), now }))
+    pub fn new(local: Config) -> Self {
+        let effective = watch::Sender::new(Arc::new(local.clone()));
+        Self(Arc::new(Layers { sources: Mutex::new((local, ClusterSettings::new())), effective }))
     }
 
     /// Returns the effective configuration, in which cluster-wide values override local ones.
     pub fn now(&self) -> Arc<Config> {
-        Arc::clone(&self.0.now.borrow())
+        Arc::clone(&self.0.effective.borrow())
     }
 
     /// Returns a receiver for the effective configuration and its updates.
     pub fn changes(&self) -> watch::Receiver<Arc<Config>> {
-        self.0.now.subscribe()
+        self.0.effective.subscribe()
     }
 
     /// Replaces the cluster-wide settings.
@@ -94,35 +94,35 @@ impl LiveConfig {
     }
 
     /// Updates the node's local values of the dynamic settings from `next`.
-    pub fn set_own(&self, next: &Config) {
-        self.change(|own, _| LIVE.iter().for_each(|name| take(own, name, next)));
+    pub fn set_local(&self, next: &Config) {
+        self.change(|local, _| LIVE.iter().for_each(|name| take(local, name, next)));
     }
 
     fn change(&self, change: impl FnOnce(&mut Config, &mut ClusterSettings)) {
-        let mut both = self.0.both.lock();
-        let (own, cluster) = &mut *both;
-        change(own, cluster);
-        let mut now = own.clone();
+        let mut sources = self.0.sources.lock();
+        let (local, cluster) = &mut *sources;
+        change(local, cluster);
+        let mut effective = local.clone();
         for (name, value) in &*cluster {
             // The value was validated when it was set, but possibly by a different version.
-            if let Ok(read) = read(name, value) {
-                take(&mut now, name, &read);
+            if let Ok(parsed) = parse_setting(name, value) {
+                take(&mut effective, name, &parsed);
             }
         }
-        self.0.now.send_if_modified(|before| {
-            let is_new = **before != now;
-            *before = Arc::new(now);
+        self.0.effective.send_if_modified(|current| {
+            let is_new = **current != effective;
+            *current = Arc::new(effective);
             is_new
         });
     }
 
-    /// Sleeps for the duration that `of` selects from the configuration, adjusting if the setting changes meanwhile.
-    pub async fn pause(&self, of: impl Fn(&Config) -> Duration) {
-        let (mut changes, began) = (self.changes(), Instant::now());
+    /// Sleeps for the duration that `select` takes from the configuration, adjusting if the setting changes meanwhile.
+    pub async fn pause(&self, select: impl Fn(&Config) -> Duration) {
+        let (mut changes, started_at) = (self.changes(), Instant::now());
         loop {
-            let wait = of(&changes.borrow_and_update());
+            let wait = select(&changes.borrow_and_update());
             tokio::select! {
-                () = sleep(wait.saturating_sub(began.elapsed())) => return,
+                () = sleep(wait.saturating_sub(started_at.elapsed())) => return,
                 // The channel stays open while `self` exists.
                 _ = changes.changed() => {}
             }
@@ -132,15 +132,15 @@ impl LiveConfig {
     /// Returns each dynamic setting with its effective value and help text. The node's local value is shown as the
     /// default.
     pub fn views(&self) -> Vec<SettingView> {
-        let (command, now, both) = (flags(), self.now(), self.0.both.lock());
-        let (own, cluster) = &*both;
+        let (command, effective, sources) = (flags(), self.now(), self.0.sources.lock());
+        let (local, cluster) = &*sources;
         let view = |name: &&str| {
             let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
             let help = flag.and_then(clap::Arg::get_help).map(ToString::to_string);
             SettingView {
                 name: (*name).to_owned(),
-                value: shown(&now, name),
-                default: shown(own, name),
+                value: shown(&effective, name),
+                default: shown(local, name),
                 is_default: !cluster.contains_key(*name),
                 documentation: help.unwrap_or_default(),
             }
@@ -149,28 +149,39 @@ impl LiveConfig {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl LiveConfig {
+    #[deprecated(note = "renamed to `set_local`")]
+    pub fn set_own(&self, next: &Config) {
+        self.set_local(next);
+    }
+}
+
 /// Validates a change to a cluster-wide setting, and returns the default configuration with that value applied.
 pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError> {
     if !LIVE.contains(&name) {
-        let is_of_node = flags().get_arguments().any(|flag| flag.get_long() == Some(name));
-        let why = if is_of_node {
+        let is_node_setting = flags().get_arguments().any(|flag| flag.get_long() == Some(name));
+        let message = if is_node_setting {
             format!("{name} is a per-node setting: change the node's flag or file, and restart it")
         } else {
-            let near = nearest(name, LIVE.iter().copied());
-            let near = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-            format!("there is no setting {name}{near}")
+            let suggestion = nearest(name, LIVE.iter().copied());
+            let suggestion = suggestion
+                .map(|suggestion| format!("; did you mean {suggestion}?"))
+                .unwrap_or_default();
+            format!("there is no setting {name}{suggestion}")
         };
-        return Err(ConfigError(why));
+        return Err(ConfigError(message));
     }
     let Some(value) = value else { return Ok(Config::default()) };
-    let refuse = |why: String| ConfigError(format!("{name} {value:?}: {why}"));
-    let config = read(name, value).map_err(refuse)?;
+    let invalid = |reason: String| ConfigError(format!("{name} {value:?}: {reason}"));
+    let config = parse_setting(name, value).map_err(invalid)?;
     config.check()?;
     Ok(config)
 }
 
 /// Returns the default configuration with `name` set to `value`.
-pub(super) fn read(name: &str, value: &str) -> Result<Config, String> {
+pub(super) fn parse_setting(name: &str, value: &str) -> Result<Config, String> {
     let matches = flags().try_get_matches_from([NAME.to_owned(), format!("--{name}={value}")]);
     let config = matches.and_then(|matches| Config::from_arg_matches(&matches));
     config.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
@@ -186,19 +197,19 @@ mod tests {
 
     #[test]
     fn cluster_settings_override_node_settings() {
-        let own = Config { log_level: "warn".to_owned(), ..Config::default() };
-        let live = LiveConfig::new(own.clone());
-        assert_eq!(*live.now(), own);
+        let local = Config { log_level: "warn".to_owned(), ..Config::default() };
+        let live = LiveConfig::new(local.clone());
+        assert_eq!(*live.now(), local);
         live.set_cluster(&cluster("log-level", "raft=debug,info"));
         assert_eq!(live.now().log_level, "raft=debug,info");
         let view = live.views().into_iter().find(|view| view.name == "log-level").unwrap();
         assert_eq!((view.default.as_str(), view.is_default), ("warn", false));
         // A reloaded file ranks below the cluster-wide settings, and changes only dynamic settings.
-        let next = Config { node_id: 7, repair_after: Duration::from_secs(5), ..own };
-        live.set_own(&next);
-        let now = live.now();
-        assert_eq!((now.node_id, now.repair_after.as_secs()), (1, 5));
-        assert_eq!(now.log_level, "raft=debug,info");
+        let next = Config { node_id: 7, repair_after: Duration::from_secs(5), ..local };
+        live.set_local(&next);
+        let effective = live.now();
+        assert_eq!((effective.node_id, effective.repair_after.as_secs()), (1, 5));
+        assert_eq!(effective.log_level, "raft=debug,info");
         live.set_cluster(&ClusterSettings::new());
         assert_eq!(live.now().log_level, "warn");
     }
@@ -214,7 +225,7 @@ mod tests {
 
     #[test]
     fn an_invalid_dynamic_setting_is_rejected_with_its_name() {
-        for (name, value, named) in [
+        for (name, value, expected) in [
             ("repair-after", "5", "did you mean repair-after-ms"),
             ("segment-bytes", "100000", "restart"),
             ("repair-after-ms", "soon", "repair-after-ms"),
@@ -224,7 +235,7 @@ mod tests {
             ("log-level", "", "log-level"),
         ] {
             let error = check_live(name, Some(value)).unwrap_err().0;
-            assert!(error.contains(named), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         check_live("log-level", None).unwrap();
     }
@@ -232,10 +243,10 @@ mod tests {
     #[tokio::test]
     async fn shortening_an_interval_wakes_a_waiting_task_earlier() {
         let live = LiveConfig::new(Config::default());
-        let waits = live.pause(|config| config.retention_check);
-        let mut waits = std::pin::pin!(waits);
-        assert!(futures::poll!(&mut waits).is_pending());
+        let pause = live.pause(|config| config.retention_check);
+        let mut pause = std::pin::pin!(pause);
+        assert!(futures::poll!(&mut pause).is_pending());
         live.set_cluster(&cluster("retention-check-ms", "10"));
-        waits.await;
+        pause.await;
     }
 }

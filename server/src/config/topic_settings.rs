@@ -31,9 +31,9 @@ impl FromStr for TopicSettings {
 
 impl fmt::Display for TopicSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let each: Vec<String> =
+        let pairs: Vec<String> =
             self.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        f.write_str(&each.join(","))
+        f.write_str(&pairs.join(","))
     }
 }
 

@@ -35,10 +35,10 @@ impl FromStr for TraceUrl {
             ));
         };
         if !url.username().is_empty() || url.password().is_some() {
-            let why =
+            let reason =
                 "the URL must not contain a user or password, because settings are not secret";
             return Err(format!(
-                "{why}; use a Collector, such as http://collector:4318, to add them"
+                "{reason}; use a Collector, such as http://collector:4318, to add them"
             ));
         }
         Ok(Self(Some(text.strip_suffix(PATH).unwrap_or(text).to_owned())))
@@ -60,8 +60,8 @@ mod tests {
         for good in ["none", "http://127.0.0.1:4318", "https://traces.example/otlp/"] {
             assert_eq!(good.parse::<TraceUrl>().unwrap().to_string(), good);
         }
-        let whole: TraceUrl = "http://collector:4318/v1/traces".parse().unwrap();
-        assert_eq!(whole.address(), Some("http://collector:4318"));
+        let full_url: TraceUrl = "http://collector:4318/v1/traces".parse().unwrap();
+        assert_eq!(full_url.address(), Some("http://collector:4318"));
         assert_eq!("none".parse(), Ok(TraceUrl::default()));
         for bad in [
             "",

@@ -40,7 +40,7 @@ pub enum ConsoleColour {
 
 impl HostName {
     /// Returns whether this pattern matches `name`, which must be lower case and have no port.
-    pub fn covers(&self, name: &str) -> bool {
+    pub fn matches(&self, name: &str) -> bool {
         match self.0.strip_prefix('*') {
             Some("") => true,
             Some(suffix) => name.len() > suffix.len() && name.ends_with(suffix),
@@ -61,6 +61,15 @@ impl HostName {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl HostName {
+    #[deprecated(note = "renamed to `matches`")]
+    pub fn covers(&self, name: &str) -> bool {
+        self.matches(name)
+    }
+}
+
 impl WebOrigin {
     /// Returns the origin in the form that browsers send.
     pub fn as_str(&self) -> &str {
@@ -75,14 +84,14 @@ impl FromStr for HostName {
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         let labels = match name.strip_prefix('*') {
             Some("") => return Ok(Self(name)),
-            Some(below) => below.strip_prefix('.').unwrap_or(""),
+            Some(suffix) => suffix.strip_prefix('.').unwrap_or(""),
             None => name.as_str(),
         };
-        let label = |label: &str| {
+        let is_label = |is_label: &str| {
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-            !label.is_empty() && label.bytes().all(allowed)
+            !is_label.is_empty() && is_label.bytes().all(allowed)
         };
-        if labels.len() > 253 || !labels.split('.').all(label) {
+        if labels.len() > 253 || !labels.split('.').all(is_label) {
             return Err(format!(
                 "{text:?} is not a host name without a port, such as ottla.example or *.ottla.example"
             ));
@@ -95,23 +104,23 @@ impl FromStr for WebOrigin {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let refuse = || {
+        let invalid = || {
             format!(
                 "{text:?} is not an exact origin, such as https://console.example or http://localhost:3000"
             )
         };
         let lower = text.to_ascii_lowercase();
-        let (scheme, place) = lower.split_once("://").ok_or_else(refuse)?;
-        let usual = match scheme {
+        let (scheme, authority) = lower.split_once("://").ok_or_else(invalid)?;
+        let default_port = match scheme {
             "http" => ":80",
             "https" => ":443",
-            _ => return Err(refuse()),
+            _ => return Err(invalid()),
         };
         // Browsers leave out the port that the scheme implies.
-        let place = place.strip_suffix(usual).unwrap_or(place);
-        let (host, port) = match place.rsplit_once(':') {
-            Some((host, port)) if !place.ends_with(']') => (host, Some(port)),
-            _ => (place, None),
+        let authority = authority.strip_suffix(default_port).unwrap_or(authority);
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !authority.ends_with(']') => (host, Some(port)),
+            _ => (authority, None),
         };
         let literal = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let is_host = literal.map_or_else(
@@ -119,9 +128,9 @@ impl FromStr for WebOrigin {
             |address| address.parse::<std::net::Ipv6Addr>().is_ok(),
         );
         if !is_host || port.is_some_and(|port| port.parse::<u16>().is_err()) {
-            return Err(refuse());
+            return Err(invalid());
         }
-        Ok(Self(format!("{scheme}://{place}")))
+        Ok(Self(format!("{scheme}://{authority}")))
     }
 }
 
@@ -155,7 +164,7 @@ mod tests {
         ];
         for (pattern, name, expected) in rows {
             let pattern: HostName = pattern.parse().unwrap();
-            assert_eq!(pattern.covers(name), expected, "{pattern} {name}");
+            assert_eq!(pattern.matches(name), expected, "{pattern} {name}");
         }
         for text in ["", ".", "a:80", "*a", "a..b", "http://a", "a/b", "[::1]", "a b"] {
             assert!(text.parse::<HostName>().is_err(), "{text}");

@@ -18,4 +18,8 @@ pub enum Applied {
 }
 
 /// The result of applying a command.
-pub type Answer = Result<Applied, Error>;
+pub type ApplyResult = Result<Applied, Error>;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::ApplyResult as Answer;

@@ -1,15 +1,15 @@
 //! The clock on which sessions and rebalance timeouts run. It stops while the coordinator cannot serve its members.
 //!
 //! A member must not be removed for missed heartbeats that the coordinator caused by being paused or losing its quorum.
-//! The leader therefore confirms its quorum every [`CONFIRM_EVERY`], and the clock runs for at most `RUNS_AHEAD_MAX`
+//! The leader therefore confirms its quorum every [`CONFIRM_INTERVAL`], and the clock runs for at most `UNCONFIRMED_MAX`
 //! after the last confirmation. An outage of any length thus uses up at most that much of a session timeout.
 
 use std::time::{Duration, Instant};
 
 /// How often the leader of a coordinator with members confirms its quorum.
-pub const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+pub const CONFIRM_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the clock runs after the last confirmation.
-const RUNS_AHEAD_MAX: Duration = CONFIRM_EVERY.saturating_mul(2);
+const UNCONFIRMED_MAX: Duration = CONFIRM_INTERVAL.saturating_mul(2);
 
 /// One reading of the leader's clocks.
 #[derive(Debug, Clone, Copy)]
@@ -51,16 +51,16 @@ impl SessionClock {
     /// Returns the session time at the real time `now`.
     pub fn read(&self, now: Instant) -> Instant {
         self.confirmed.map_or(now, |last| {
-            last.session + now.saturating_duration_since(last.real).min(RUNS_AHEAD_MAX)
+            last.session + now.saturating_duration_since(last.real).min(UNCONFIRMED_MAX)
         })
     }
 
     /// Returns the real time at which to check whether the session time `due` has come.
     pub fn wake_at(&self, due: Instant, now: Instant) -> Instant {
-        let left = due.saturating_duration_since(self.read(now));
-        let is_stopped = self.confirmed_at().is_some_and(|last| last + RUNS_AHEAD_MAX <= now);
+        let remaining = due.saturating_duration_since(self.read(now));
+        let is_stopped = self.confirmed_at().is_some_and(|last| last + UNCONFIRMED_MAX <= now);
         // A stopped clock gets no closer to `due`, so a short wait would become a busy loop.
-        now + if is_stopped { left.max(CONFIRM_EVERY) } else { left }
+        now + if is_stopped { remaining.max(CONFIRM_INTERVAL) } else { remaining }
     }
 }
 
@@ -74,9 +74,9 @@ mod tests {
     fn a_confirmed_clock_keeps_real_time() {
         let (mut clock, start) = (SessionClock::default(), Instant::now());
         for step in 0..100 {
-            let now = start + CONFIRM_EVERY * step;
+            let now = start + CONFIRM_INTERVAL * step;
             clock.confirm(now);
-            assert_eq!(clock.read(now + CONFIRM_EVERY), now + CONFIRM_EVERY);
+            assert_eq!(clock.read(now + CONFIRM_INTERVAL), now + CONFIRM_INTERVAL);
             assert_eq!(clock.wake_at(now + OUTAGE, now), now + OUTAGE);
         }
     }
@@ -85,11 +85,11 @@ mod tests {
     fn the_session_clock_excludes_an_outage() {
         let (mut clock, start) = (SessionClock::default(), Instant::now());
         clock.confirm(start);
-        let (stopped, end) = (start + RUNS_AHEAD_MAX, start + OUTAGE);
+        let (stopped, end) = (start + UNCONFIRMED_MAX, start + OUTAGE);
         assert_eq!(clock.read(end), stopped);
-        assert_eq!(clock.wake_at(stopped + Duration::from_millis(1), end), end + CONFIRM_EVERY);
+        assert_eq!(clock.wake_at(stopped + Duration::from_millis(1), end), end + CONFIRM_INTERVAL);
         clock.confirm(end);
-        assert_eq!(clock.read(end + CONFIRM_EVERY), stopped + CONFIRM_EVERY);
+        assert_eq!(clock.read(end + CONFIRM_INTERVAL), stopped + CONFIRM_INTERVAL);
         assert_eq!(clock.wake_at(stopped + OUTAGE, end), end + OUTAGE);
     }
 }

@@ -221,7 +221,7 @@ impl Command {
 mod tests {
     use super::*;
     use crate::coordinator::fixtures::{group, member, partitions, spec, topic};
-    use crate::coordinator::target::{Share, TopicShape, Topics};
+    use crate::coordinator::target::{TargetPartitions, TopicShape, Topics};
     use crate::coordinator::{ClassicMember, InstanceId};
     use protocol::{Assignor, PartitionId};
     use std::collections::BTreeMap;
@@ -252,7 +252,7 @@ mod tests {
                     TopicShape { id: Uuid::from_u128(9), partitions: 2 },
                 )]),
             },
-            members: BTreeMap::from([(member("m"), Share(partitions("t", 0..2)))]),
+            members: BTreeMap::from([(member("m"), TargetPartitions(partitions("t", 0..2)))]),
         };
         check(&Command::Assign { group: group("g"), target }, b"\x01\x04\x01g\x02\0\x03\x01\x01t\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x09\x02\x01\x01m\x01\x01t\x02\0\x01");
         let commit = Command::Commit {

@@ -3,7 +3,7 @@
 //! delivery is at least once.
 //!
 //! ```text
-//!   received ≤ given (start of last delivery) ≤ position     per partition
+//!   received ≤ unconfirmed (start of last delivery) ≤ position     per partition
 //!   ────────┬──────────────────┬─────────────────┬────────►
 //!   safe to commit             unconfirmed       next to deliver
 //! ```
@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 /// The number of delivery numbers reserved for each term: enough for one per microsecond for an hour. JavaScript
 /// numbers are exact up to 2^53, which allows two million terms.
-const PER_TERM: u64 = 1 << 32;
+const NUMBERS_PER_TERM: u64 = 1 << 32;
 
 /// The delivery state of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,17 +42,17 @@ pub struct Deliveries {
     /// The number of the last delivery.
     number: u64,
     /// The first offset of the last delivery in each partition that it advanced. Empty once the delivery is settled.
-    given: BTreeMap<TopicPartition, u64>,
+    unconfirmed: BTreeMap<TopicPartition, u64>,
     /// The offsets up to which the member has received records, which may be committed on its behalf.
     received: BTreeMap<TopicPartition, u64>,
     /// The ticket of the latest poll.
     ticket: u64,
     /// The ticket of the poll that made the last delivery.
-    delivered: u64,
+    delivered_ticket: u64,
     /// The node that sent the last delivery to the member.
-    by: NodeId,
+    sender: NodeId,
     /// Whether the member confirms deliveries by number.
-    says: bool,
+    acks_explicitly: bool,
     /// The ids of the topics that the positions belong to.
     topics: BTreeMap<TopicName, Uuid>,
 }
@@ -123,46 +123,46 @@ impl Received {
 impl PollStart {
     /// Returns the term of the leader that started this poll.
     pub const fn term(&self) -> u64 {
-        self.ticket / PER_TERM
+        self.ticket / NUMBERS_PER_TERM
     }
 }
 
 impl Deliveries {
     /// Creates the state of a member that has had no deliveries from the leader of `term`.
     pub fn new(term: u64) -> Self {
-        let first = term.saturating_mul(PER_TERM);
+        let first = term.saturating_mul(NUMBERS_PER_TERM);
         Self {
             positions: BTreeMap::new(),
             number: first,
-            given: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             received: BTreeMap::new(),
             ticket: first,
-            delivered: first,
-            by: NodeId(0),
-            says: false,
+            delivered_ticket: first,
+            sender: NodeId(0),
+            acks_explicitly: false,
             topics: BTreeMap::new(),
         }
     }
 
     /// Marks the last delivery as received or lost according to the report. Returns whether a delivery was outstanding.
     pub fn settle(&mut self, received: Received) -> Result<bool, Unsettled> {
-        self.says = matches!(received, Received::Named(_));
-        if self.given.is_empty() {
+        self.acks_explicitly = matches!(received, Received::Named(_));
+        if self.unconfirmed.is_empty() {
             return Ok(false);
         }
         let arrived = match received {
             Received::Named(number) => number == self.number,
             Received::Answer { number, arrived } if number == self.number => arrived,
             Received::Answer { .. } | Received::Untold => {
-                return Err(Unsettled { number: self.number, by: self.by });
+                return Err(Unsettled { number: self.number, by: self.sender });
             }
         };
         if !arrived {
-            self.take_back();
+            self.roll_back();
         }
-        for at in std::mem::take(&mut self.given).into_keys() {
-            if let Some(next) = self.positions.get(&at) {
-                self.received.insert(at, *next);
+        for tp in std::mem::take(&mut self.unconfirmed).into_keys() {
+            if let Some(next) = self.positions.get(&tp) {
+                self.received.insert(tp, *next);
             }
         }
         Ok(true)
@@ -172,8 +172,8 @@ impl Deliveries {
     ///
     /// A client that used to confirm deliveries by number and now omits it has lost its state, including the records.
     pub fn settle_for_poll(&mut self, received: Received) -> Result<bool, Unsettled> {
-        if self.says && !matches!(received, Received::Named(_)) {
-            self.take_back();
+        if self.acks_explicitly && !matches!(received, Received::Named(_)) {
+            self.roll_back();
         }
         self.settle(received)
     }
@@ -181,7 +181,7 @@ impl Deliveries {
     /// Handles a restart of the member's process: the last delivery is redelivered, and open polls deliver nothing.
     pub fn restart(&mut self) {
         self.ticket += 1;
-        self.take_back();
+        self.roll_back();
     }
 
     /// Handles a restart of a member that commits manually: reading continues at the committed offsets.
@@ -192,14 +192,14 @@ impl Deliveries {
     }
 
     /// Moves the positions back to where the unconfirmed delivery began.
-    fn take_back(&mut self) {
-        self.positions.append(&mut self.given);
+    fn roll_back(&mut self) {
+        self.positions.append(&mut self.unconfirmed);
     }
 
     /// Settles the last delivery when the member leaves. It counts as received if the response arrived, unless the
     /// member confirms deliveries by number.
-    pub fn part(&mut self, received: Received) -> Result<(), Unsettled> {
-        if self.says {
+    pub fn settle_on_leave(&mut self, received: Received) -> Result<(), Unsettled> {
+        if self.acks_explicitly {
             return Ok(());
         }
         self.settle(received).map(drop)
@@ -212,27 +212,27 @@ impl Deliveries {
 
     /// Records that these offsets have been committed.
     pub fn committed(&mut self, offsets: &BTreeMap<TopicPartition, u64>) {
-        self.received.retain(|at, next| offsets.get(at) != Some(next));
+        self.received.retain(|tp, next| offsets.get(tp) != Some(next));
     }
 
     /// Drops the state of partitions that the member no longer owns.
-    pub fn keep(&mut self, owned: &Partitions) {
-        self.positions.retain(|at, _| owned.contains(at));
-        self.given.retain(|at, _| owned.contains(at));
-        self.received.retain(|at, _| owned.contains(at));
+    pub fn retain_owned(&mut self, owned: &Partitions) {
+        self.positions.retain(|tp, _| owned.contains(tp));
+        self.unconfirmed.retain(|tp, _| owned.contains(tp));
+        self.received.retain(|tp, _| owned.contains(tp));
         let first = |name: &TopicName| TopicPartition::new(name.clone(), PartitionId(0));
         self.topics.retain(|name, _| {
-            owned.range(first(name)..).next().is_some_and(|at| at.topic == *name)
+            owned.range(first(name)..).next().is_some_and(|tp| tp.topic == *name)
         });
     }
 
     /// Drops the state of topics that were recreated, because their offsets now refer to different records.
-    pub fn renew(&mut self, topics: BTreeMap<TopicName, Uuid>) {
+    pub fn update_topic_ids(&mut self, topics: BTreeMap<TopicName, Uuid>) {
         for (name, id) in topics {
             if self.topics.insert(name.clone(), id).is_some_and(|known| known != id) {
-                self.positions.retain(|at, _| at.topic != name);
-                self.given.retain(|at, _| at.topic != name);
-                self.received.retain(|at, _| at.topic != name);
+                self.positions.retain(|tp, _| tp.topic != name);
+                self.unconfirmed.retain(|tp, _| tp.topic != name);
+                self.received.retain(|tp, _| tp.topic != name);
             }
         }
     }
@@ -243,66 +243,86 @@ impl Deliveries {
         owned: &Partitions,
         committed: impl Fn(&TopicPartition) -> Option<u64>,
     ) -> PollStart {
-        self.keep(owned);
+        self.retain_owned(owned);
         self.ticket += 1;
-        let position = |at: &TopicPartition| {
-            let position = self.positions.get(at).copied().or_else(|| committed(at));
-            (at.clone(), position)
+        let position = |tp: &TopicPartition| {
+            let position = self.positions.get(tp).copied().or_else(|| committed(tp));
+            (tp.clone(), position)
         };
         let positions: Vec<_> = owned.iter().map(position).collect();
-        let known = positions.iter().filter_map(|(at, position)| Some((at.clone(), (*position)?)));
+        let known = positions.iter().filter_map(|(tp, position)| Some((tp.clone(), (*position)?)));
         self.positions.extend(known);
         PollStart { ticket: self.ticket, number: self.number, positions }
     }
 
     /// Returns the next offset to deliver from a partition, if it is known.
-    pub fn position(&self, at: &TopicPartition) -> Option<u64> {
-        self.positions.get(at).copied()
+    pub fn position(&self, tp: &TopicPartition) -> Option<u64> {
+        self.positions.get(tp).copied()
     }
 
     /// Moves the positions of the given partitions, invalidating open polls and unconfirmed deliveries from those
     /// partitions.
     pub fn seek(&mut self, to: impl IntoIterator<Item = (TopicPartition, u64)>) {
         self.ticket += 1;
-        for (at, offset) in to {
-            self.given.remove(&at);
-            self.positions.insert(at, offset);
+        for (tp, offset) in to {
+            self.unconfirmed.remove(&tp);
+            self.positions.insert(tp, offset);
         }
     }
 
-    /// Atomically records what a poll has read as a delivery that node `by` will send, and returns the delivery's
+    /// Atomically records what a poll has read as a delivery that node `sender` will send, and returns the delivery's
     /// number. A retry after a lost coordinator response returns the same number.
     pub fn deliver(
         &mut self,
         ticket: u64,
         advances: &[Advance],
         owned: &Partitions,
-        by: NodeId,
+        sender: NodeId,
     ) -> Result<u64, Denied> {
         if ticket != self.ticket {
             return Err(Denied::Overtaken);
         }
-        if ticket == self.delivered {
+        if ticket == self.delivered_ticket {
             return Ok(self.number);
         }
-        let valid = |step: &Advance| {
-            owned.contains(&step.at) && self.positions.get(&step.at).copied() == step.before
+        let is_valid = |advance: &Advance| {
+            owned.contains(&advance.at)
+                && self.positions.get(&advance.at).copied() == advance.before
         };
-        if !advances.iter().all(valid) {
+        if !advances.iter().all(is_valid) {
             return Err(Denied::Revoked);
         }
-        self.delivered = ticket;
-        self.by = by;
-        if advances.iter().any(|step| step.next > step.from) {
+        self.delivered_ticket = ticket;
+        self.sender = sender;
+        if advances.iter().any(|advance| advance.next > advance.from) {
             self.number += 1;
         }
-        for step in advances {
-            self.positions.insert(step.at.clone(), step.next);
-            if step.next > step.from {
-                self.given.insert(step.at.clone(), step.from);
+        for advance in advances {
+            self.positions.insert(advance.at.clone(), advance.next);
+            if advance.next > advance.from {
+                self.unconfirmed.insert(advance.at.clone(), advance.from);
             }
         }
         Ok(self.number)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Deliveries {
+    #[deprecated(note = "renamed to `settle_on_leave`")]
+    pub fn part(&mut self, received: Received) -> Result<(), Unsettled> {
+        self.settle_on_leave(received)
+    }
+
+    #[deprecated(note = "renamed to `retain_owned`")]
+    pub fn keep(&mut self, owned: &Partitions) {
+        self.retain_owned(owned);
+    }
+
+    #[deprecated(note = "renamed to `update_topic_ids`")]
+    pub fn renew(&mut self, topics: BTreeMap<TopicName, Uuid>) {
+        self.update_topic_ids(topics);
     }
 }
 

@@ -12,7 +12,7 @@
 //!
 //! - `revision` increases whenever the members or their subscriptions change.
 //! - `generation` increases with each target assignment that differs from the previous one.
-//! - A partition has at most one owner: only `Group::take` grants ownership, and it skips owned partitions.
+//! - A partition has at most one owner: only `Group::acquire` grants ownership, and it skips owned partitions.
 //! - A target assigns each partition to at most one member.
 //! - `epoch <= generation` for each member. A member that has acknowledged the latest generation owns only partitions
 //!   in its target.
@@ -27,7 +27,7 @@ use super::name::{InstanceId, MemberId};
 use super::offsets::Committer;
 use super::partitions::Partitions;
 use super::subscription::Subscription;
-use super::target::{Share, Target, Topics};
+use super::target::{Target, TargetPartitions, Topics};
 use crate::error::{Error, ErrorKind};
 use protocol::{Assignor, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ pub enum GroupState {
 
 /// The outcome of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Beat {
+pub enum HeartbeatOutcome {
     /// The state does not change, and this assignment is the response.
     Steady(MemberAssignment),
     /// The heartbeat changes the member's state, so [`super::Command::Acknowledge`] must be proposed.
@@ -61,7 +61,7 @@ pub enum Beat {
 
 /// The inputs from which the current target assignment was computed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Basis {
+pub struct AssignmentBasis {
     /// The group's revision.
     pub revision: u64,
     /// The assignor that computed the target.
@@ -78,7 +78,7 @@ const GROUP_BYTES_MAX: usize = 96;
 pub struct Group {
     revision: u64,
     generation: u32,
-    basis: Option<Basis>,
+    basis: Option<AssignmentBasis>,
     members: BTreeMap<MemberId, Member>,
     /// The time at which the last member left.
     emptied_at_ms: Option<i64>,
@@ -104,7 +104,7 @@ impl Group {
     }
 
     /// Returns the inputs of the current target assignment, or `None` if no target has been computed yet.
-    pub fn basis(&self) -> Option<&Basis> {
+    pub fn basis(&self) -> Option<&AssignmentBasis> {
         self.basis.as_ref()
     }
 
@@ -130,13 +130,13 @@ impl Group {
 
     /// Returns the group's rebalance state.
     pub fn state(&self) -> GroupState {
-        let has_all =
+        let is_reconciled =
             |member: &Member| member.epoch == self.generation && member.owned == member.target;
         if self.members.is_empty() {
             GroupState::Empty
         } else if self.basis.as_ref().is_none_or(|basis| basis.revision != self.revision) {
             GroupState::Assigning
-        } else if self.members.values().all(has_all) {
+        } else if self.members.values().all(is_reconciled) {
             GroupState::Stable
         } else {
             GroupState::Reconciling
@@ -178,27 +178,31 @@ impl Group {
     /// | the latest, not yet acknowledged | acknowledge |
     /// | the latest, and a target partition is unowned | acknowledge, which acquires the partition |
     /// | the latest, otherwise | steady |
-    pub fn beat(&self, id: &MemberId, generation: Option<u32>) -> Result<Beat, Error> {
+    pub fn heartbeat(
+        &self,
+        id: &MemberId,
+        generation: Option<u32>,
+    ) -> Result<HeartbeatOutcome, Error> {
         let member = self.member(id)?;
-        let steady = || Beat::Steady(member.assignment(self.generation));
-        let Some(said) = generation else { return Ok(steady()) };
-        self.check_generation(member, said)?;
+        let steady = || HeartbeatOutcome::Steady(member.assignment(self.generation));
+        let Some(reported) = generation else { return Ok(steady()) };
+        self.check_generation(member, reported)?;
         let is_free = |partition: &TopicPartition| !self.owners.contains_key(partition);
-        let is_newest = said == self.generation;
-        if is_newest && (member.epoch != said || member.target.iter().any(is_free)) {
-            return Ok(Beat::Acknowledge);
+        let is_latest = reported == self.generation;
+        if is_latest && (member.epoch != reported || member.target.iter().any(is_free)) {
+            return Ok(HeartbeatOutcome::Acknowledge);
         }
         Ok(steady())
     }
 
-    /// Checks that `said` lies between the member's acknowledged generation and the latest one, inclusive.
-    fn check_generation(&self, member: &Member, said: u32) -> Result<(), Error> {
-        if (member.epoch..=self.generation).contains(&said) {
+    /// Checks that `generation` lies between the member's acknowledged generation and the latest one, inclusive.
+    fn check_generation(&self, member: &Member, generation: u32) -> Result<(), Error> {
+        if (member.epoch..=self.generation).contains(&generation) {
             return Ok(());
         }
-        let (id, epoch, newest) = (&member.spec.id, member.epoch, self.generation);
+        let (id, epoch, latest) = (&member.spec.id, member.epoch, self.generation);
         let message = format!(
-            "member {id} sent generation {said}; it acknowledged {epoch} and the latest is {newest}"
+            "member {id} sent generation {generation}; it acknowledged {epoch} and the latest is {latest}"
         );
         Err(Error::new(ErrorKind::StaleGeneration, message))
     }
@@ -207,19 +211,19 @@ impl Group {
     /// [`offsets`](super::offsets).
     pub fn check_commit<'a>(
         &self,
-        by: &Committer,
+        committer: &Committer,
         partitions: impl Iterator<Item = &'a TopicPartition>,
     ) -> Result<(), Error> {
         if planted!(NoGenerationCheck) {
             return Ok(());
         }
-        let id = match by {
+        let id = match committer {
             Committer::Operator => return self.check_empty(),
             Committer::Nobody | Committer::Classic { .. } => None,
             Committer::Member { id, generation } => {
                 let member = self.member(id)?;
-                if let Some(said) = generation {
-                    self.check_generation(member, *said)?;
+                if let Some(reported) = generation {
+                    self.check_generation(member, *reported)?;
                 }
                 Some(id)
             }
@@ -227,9 +231,9 @@ impl Group {
         for partition in partitions {
             let owner = self.owners.get(partition);
             if owner != id {
-                let whose =
+                let owner_name =
                     owner.map_or_else(|| "no member".to_owned(), |id| format!("member {id}"));
-                let message = format!("{partition} belongs to {whose}");
+                let message = format!("{partition} belongs to {owner_name}");
                 return Err(Error::new(ErrorKind::NotOwner, message));
             }
         }
@@ -247,6 +251,15 @@ impl Group {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Group {
+    #[deprecated(note = "renamed to `heartbeat`")]
+    pub fn beat(&self, id: &MemberId, generation: Option<u32>) -> Result<HeartbeatOutcome, Error> {
+        self.heartbeat(id, generation)
+    }
+}
+
 /// State transitions. Each is deterministic and leaves the state unchanged if it is rejected.
 impl Group {
     /// Adds a member to the group.
@@ -260,19 +273,20 @@ impl Group {
     /// | otherwise | the member joins, without partitions until a target is computed |
     pub(super) fn join(&mut self, spec: MemberSpec, at_ms: i64) -> Result<MemberAssignment, Error> {
         let id = spec.id.clone();
-        let there = self.members.get(&id);
-        if there.is_some_and(|member| member.spec.attempt == spec.attempt) {
+        let existing = self.members.get(&id);
+        if existing.is_some_and(|member| member.spec.attempt == spec.attempt) {
             return self.assignment(&id);
         }
-        let predecessor = spec.instance.as_ref().and_then(|instance| self.instance(instance));
-        if let Some(member) = there.filter(|_| predecessor != Some(&id)) {
-            let joined = member.joined_at_ms;
+        let predecessor =
+            spec.instance.as_ref().and_then(|instance| self.find_static_member(instance));
+        if let Some(member) = existing.filter(|_| predecessor != Some(&id)) {
+            let joined_at_ms = member.joined_at_ms;
             let message =
-                format!("the group already has a member {id}, which joined at {joined} ms");
+                format!("the group already has a member {id}, which joined at {joined_at_ms} ms");
             return Err(Error::new(ErrorKind::MemberExists, message));
         }
         if let Some(predecessor) = predecessor.cloned() {
-            self.succeed(&predecessor, spec, at_ms);
+            self.replace_static_member(&predecessor, spec, at_ms);
         } else {
             let count = self.members.len();
             if count >= MEMBERS_MAX {
@@ -289,7 +303,7 @@ impl Group {
                 joined_at_ms: at_ms,
                 bytes: 0,
             };
-            member.weigh();
+            member.update_size();
             self.members.insert(id.clone(), member);
             self.revision += 1;
         }
@@ -297,24 +311,24 @@ impl Group {
     }
 
     /// Returns the id of the member with this instance id.
-    fn instance(&self, instance: &InstanceId) -> Option<&MemberId> {
+    fn find_static_member(&self, instance: &InstanceId) -> Option<&MemberId> {
         let mut members = self.members.iter();
         members.find(|(_, member)| member.spec.instance.as_ref() == Some(instance)).map(|it| it.0)
     }
 
     /// Replaces a static member with its restarted process. The new process is not consuming yet, so the partitions
     /// that its predecessor had to release are released immediately.
-    fn succeed(&mut self, predecessor: &MemberId, spec: MemberSpec, at_ms: i64) {
+    fn replace_static_member(&mut self, predecessor: &MemberId, spec: MemberSpec, at_ms: i64) {
         let Some(mut member) = self.members.remove(predecessor) else { return };
         // A proposed target still refers to the predecessor, so it becomes stale. The current target stays valid if the
         // successor has the same subscription and assignor.
-        let wants_the_same =
+        let is_same_subscription =
             member.spec.subscription == spec.subscription && member.spec.assignor == spec.assignor;
         let revision = self.revision;
         self.revision += 1;
         if let Some(basis) = &mut self.basis
             && basis.revision == revision
-            && wants_the_same
+            && is_same_subscription
         {
             basis.revision = self.revision;
         }
@@ -326,7 +340,7 @@ impl Group {
         member.spec = spec;
         member.joined_at_ms = at_ms;
         self.members.insert(id.clone(), member);
-        self.settle(&id);
+        self.reconcile(&id);
     }
 
     pub(super) fn leave(&mut self, id: &MemberId, at_ms: i64) -> Result<Applied, Error> {
@@ -343,11 +357,11 @@ impl Group {
         epoch: u32,
         at_ms: i64,
     ) -> Applied {
-        let is_meant = self
+        let is_current = self
             .members
             .get(id)
             .is_some_and(|member| member.spec.attempt == attempt && member.epoch == epoch);
-        if !is_meant {
+        if !is_current {
             return Applied::Stale;
         }
         self.remove(id, at_ms);
@@ -375,7 +389,7 @@ impl Group {
             && member.spec.subscription != subscription
         {
             member.spec.subscription = subscription;
-            member.weigh();
+            member.update_size();
             self.revision += 1;
         }
         Ok(Applied::Done)
@@ -383,21 +397,21 @@ impl Group {
 
     /// Installs a target assignment, unless it was computed from an outdated group revision or outdated metadata.
     pub(super) fn assign(&mut self, target: Target) -> Result<Applied, Error> {
-        let newest = self.basis.as_ref().map_or(0, |basis| basis.topics.revision);
-        if target.based_on != self.revision || target.topics.revision < newest {
+        let current_revision = self.basis.as_ref().map_or(0, |basis| basis.topics.revision);
+        if target.based_on != self.revision || target.topics.revision < current_revision {
             return Ok(Applied::Stale);
         }
         self.check_target(&target)?;
         let Target { based_on, assignor, topics, members: mut shares } = target;
-        let mut is_news = self.basis.as_ref().is_some_and(|basis| {
+        let mut has_changed = self.basis.as_ref().is_some_and(|basis| {
             // A recreated topic has different records, so it needs a new generation even if no partition moves.
             let id = |topics: &Topics, name| topics.shapes.get(name).map(|shape| shape.id);
-            let both = basis
+            let id_pairs = basis
                 .topics
                 .shapes
                 .iter()
                 .filter_map(|(name, shape)| id(&topics, name).map(|id| (shape.id, id)));
-            both.into_iter().any(|(old, new)| old != new)
+            id_pairs.into_iter().any(|(old, new)| old != new)
         });
         if planted!(TwoOwners) {
             let firsts: Partitions =
@@ -408,29 +422,29 @@ impl Group {
         }
         for (id, member) in &mut self.members {
             let share = shares.remove(id).unwrap_or_default().0;
-            is_news |= member.target != share;
+            has_changed |= member.target != share;
             member.target = share;
-            member.weigh();
+            member.update_size();
         }
-        if is_news {
+        if has_changed {
             self.generation += 1;
         }
-        self.basis = Some(Basis { revision: based_on, assignor, topics });
+        self.basis = Some(AssignmentBasis { revision: based_on, assignor, topics });
         Ok(Applied::Done)
     }
 
     /// Checks the invariants that a target must satisfy, regardless of the software version of the leader that computed
     /// it.
     fn check_target(&self, target: &Target) -> Result<(), Error> {
-        let mut given = BTreeSet::new();
+        let mut assigned = BTreeSet::new();
         for (id, share) in &target.members {
             if !self.members.contains_key(id) {
                 let message =
                     format!("the target assignment refers to {id}, which is not a member");
                 return Err(Error::new(ErrorKind::Internal, message));
             }
-            if let Some(twice) = share.0.iter().find(|partition| !given.insert(*partition)) {
-                let message = format!("the target assignment gives {twice} to two members");
+            if let Some(duplicate) = share.0.iter().find(|partition| !assigned.insert(*partition)) {
+                let message = format!("the target assignment gives {duplicate} to two members");
                 return Err(Error::new(ErrorKind::Internal, message));
             }
         }
@@ -451,7 +465,7 @@ impl Group {
     ) -> Result<MemberAssignment, Error> {
         self.check_generation(self.member(id)?, generation)?;
         if generation == self.generation {
-            self.settle(id);
+            self.reconcile(id);
         }
         self.assignment(id)
     }
@@ -467,9 +481,9 @@ impl Group {
 
     /// Releases the member's revoked partitions, acquires its unowned target partitions, and advances its epoch to the
     /// current generation.
-    fn settle(&mut self, id: &MemberId) {
+    fn reconcile(&mut self, id: &MemberId) {
         self.release(id);
-        self.take(id);
+        self.acquire(id);
         if let Some(member) = self.members.get_mut(id) {
             member.epoch = self.generation;
         }
@@ -481,10 +495,10 @@ impl Group {
             member.owned.remove(&partition);
             self.owners.remove(&partition);
         }
-        member.weigh();
+        member.update_size();
     }
 
-    fn take(&mut self, id: &MemberId) {
+    fn acquire(&mut self, id: &MemberId) {
         let Some(member) = self.members.get_mut(id) else { return };
         for partition in &member.target - &member.owned {
             if planted!(TwoOwners) || !self.owners.contains_key(&partition) {
@@ -492,7 +506,7 @@ impl Group {
                 member.owned.insert(partition);
             }
         }
-        member.weigh();
+        member.update_size();
     }
 
     /// Returns an upper bound on the encoded size. Acknowledgements and revocations never increase it.
@@ -504,23 +518,23 @@ impl Group {
 
     /// Returns an upper bound on the encoded size after `target` is installed.
     pub(super) fn bytes_with(&self, target: &Target) -> usize {
-        let nothing = Share::default();
-        let member = |(id, member): (&MemberId, &Member)| {
-            member.bytes_with(&target.members.get(id).unwrap_or(&nothing).0)
+        let empty = TargetPartitions::default();
+        let member_bytes = |(id, member_bytes): (&MemberId, &Member)| {
+            member_bytes.bytes_with(&target.members.get(id).unwrap_or(&empty).0)
         };
-        let members: usize = self.members.iter().map(member).sum();
+        let members: usize = self.members.iter().map(member_bytes).sum();
         members + target.topics.encoded_bytes_max() + GROUP_BYTES_MAX
     }
 
     /// Rebuilds the derived fields after decoding.
-    pub(super) fn restored(&mut self) -> io::Result<()> {
+    pub(super) fn rebuild_derived(&mut self) -> io::Result<()> {
         self.owners.clear();
         for (id, member) in &mut self.members {
-            member.weigh();
+            member.update_size();
             for partition in &member.owned {
                 if let Some(other) = self.owners.insert(partition.clone(), id.clone()) {
-                    let why = format!("{partition} is owned by {other} and by {id}");
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                    let message = format!("{partition} is owned by {other} and by {id}");
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                 }
             }
         }
@@ -549,3 +563,7 @@ impl fmt::Display for GroupState {
 #[cfg(test)]
 #[path = "group_tests.rs"]
 mod tests;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{AssignmentBasis as Basis, HeartbeatOutcome as Beat};

@@ -5,7 +5,7 @@
 //! `Group::encoded_bytes_max`). The size limit can therefore reject only joins, subscriptions, targets and commits, and
 //! never a command that frees space.
 
-use super::applied::{Answer, Applied};
+use super::applied::{Applied, ApplyResult};
 use super::classic::ClassicGroup;
 use super::command::{Command, Orphan};
 use super::group::Group;
@@ -23,9 +23,9 @@ use std::sync::Arc;
 use storage::planted;
 
 /// The estimated ratio of the groups' size in memory to the upper bound on their encoded size.
-const IN_MEMORY: usize = 4;
+const MEMORY_FACTOR: usize = 4;
 /// The maximum memory that the groups of one coordinator use, in bytes.
-pub const MEMORY_BYTES_MAX: usize = STATE_BYTES_MAX * IN_MEMORY;
+pub const MEMORY_BYTES_MAX: usize = STATE_BYTES_MAX * MEMORY_FACTOR;
 /// The encoded size of a new member in addition to its `MemberSpec`: its id as a map key, and the member that it
 /// fenced.
 const JOIN_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * LENGTH_BYTES_MAX;
@@ -43,7 +43,7 @@ struct Entry {
 }
 
 /// The checkpoint format version that includes classic groups. Version 1 is [`CheckpointV1`].
-const FORM: u8 = 2;
+const FORMAT_VERSION: u8 = 2;
 
 /// Version 1 of the checkpoint format, which has no classic groups.
 #[derive(Deserialize)]
@@ -52,9 +52,9 @@ struct CheckpointV1 {
 }
 
 impl From<CheckpointV1> for Groups {
-    fn from(first: CheckpointV1) -> Self {
+    fn from(checkpoint: CheckpointV1) -> Self {
         let entry = |(name, (group, offsets))| (name, Entry { group, offsets, ..Entry::default() });
-        Self { entries: first.entries.into_iter().map(entry).collect(), ..Self::default() }
+        Self { entries: checkpoint.entries.into_iter().map(entry).collect(), ..Self::default() }
     }
 }
 
@@ -78,17 +78,17 @@ impl Groups {
 
     /// Returns a group's membership, or an `UnknownGroup` error.
     pub fn group(&self, name: &GroupName) -> Result<&Arc<Group>, Error> {
-        self.entries.get(name).map(|entry| &entry.group).ok_or_else(|| unknown(name))
+        self.entries.get(name).map(|entry| &entry.group).ok_or_else(|| unknown_group(name))
     }
 
     /// Returns a group's classic protocol state, or an `UnknownGroup` error.
     pub fn classic(&self, name: &GroupName) -> Result<&Arc<ClassicGroup>, Error> {
-        self.entries.get(name).map(|entry| &entry.classic).ok_or_else(|| unknown(name))
+        self.entries.get(name).map(|entry| &entry.classic).ok_or_else(|| unknown_group(name))
     }
 
     /// Returns a group's committed offsets, or an `UnknownGroup` error.
     pub fn offsets(&self, name: &GroupName) -> Result<&Offsets, Error> {
-        self.entries.get(name).map(|entry| &entry.offsets).ok_or_else(|| unknown(name))
+        self.entries.get(name).map(|entry| &entry.offsets).ok_or_else(|| unknown_group(name))
     }
 
     /// Returns the time since which a group has had no members and no commits, or `None` if it has members.
@@ -126,7 +126,7 @@ impl Groups {
 
     /// Returns the estimated memory use of the groups in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.encoded_bytes_max() * IN_MEMORY
+        self.encoded_bytes_max() * MEMORY_FACTOR
     }
 
     /// Returns an upper bound on the encoded size of the groups.
@@ -159,42 +159,43 @@ impl Groups {
     }
 
     /// Applies one command to the state.
-    pub fn apply(&mut self, command: Command) -> Answer {
+    pub fn apply(&mut self, command: Command) -> ApplyResult {
         match command {
             Command::Join { group, spec, at_ms } => self.join(&group, spec, at_ms),
             Command::Leave { group, member, at_ms } => {
-                self.change(&group, |group| group.leave(&member, at_ms))
+                self.update_group(&group, |group| group.leave(&member, at_ms))
             }
             Command::Subscribe { group, member, subscription } => {
                 self.check_bytes(subscription.encoded_bytes_max())?;
-                self.change(&group, |group| group.subscribe(&member, subscription))
+                self.update_group(&group, |group| group.subscribe(&member, subscription))
             }
-            Command::Acknowledge { group, member, generation } => self.change(&group, |group| {
-                group.acknowledge(&member, generation).map(Applied::Acknowledged)
-            }),
+            Command::Acknowledge { group, member, generation } => self
+                .update_group(&group, |group| {
+                    group.acknowledge(&member, generation).map(Applied::Acknowledged)
+                }),
             Command::Assign { group, target } => {
-                let present = self.group(&group)?;
+                let current = self.group(&group)?;
                 let growth =
-                    present.bytes_with(&target).saturating_sub(present.encoded_bytes_max());
+                    current.bytes_with(&target).saturating_sub(current.encoded_bytes_max());
                 self.check_bytes(growth)?;
-                self.change(&group, |group| group.assign(target))
+                self.update_group(&group, |group| group.assign(target))
             }
             Command::Revoke { group, member, generation } => {
-                self.change(&group, |group| Ok(group.revoke(&member, generation)))
+                self.update_group(&group, |group| Ok(group.revoke(&member, generation)))
             }
             Command::Expire { group, member, attempt, epoch, at_ms } => {
-                self.change(&group, |group| Ok(group.expire(&member, attempt, epoch, at_ms)))
+                self.update_group(&group, |group| Ok(group.expire(&member, attempt, epoch, at_ms)))
             }
             Command::Commit { group, by, offsets, rule, metadata_revision, at_ms } => {
                 let offsets = self.check_commit(&group, &by, offsets)?;
-                self.change_offsets(&group, |stored| {
+                self.update_offsets(&group, |stored| {
                     stored.commit(offsets, rule, metadata_revision, at_ms);
                 });
                 Ok(Applied::Done)
             }
             Command::Begin { group, starts, metadata_revision, at_ms } => {
                 let starts = self.check_starts(&group, starts, metadata_revision)?;
-                self.change_offsets(&group, |stored| {
+                self.update_offsets(&group, |stored| {
                     stored.commit(starts, CommitRule::Explicit, metadata_revision, at_ms);
                 });
                 Ok(Applied::Done)
@@ -228,26 +229,26 @@ impl Groups {
 
     /// Encodes the groups for a checkpoint.
     pub fn encode(&self) -> Vec<u8> {
-        storage::codec::encode_versioned(FORM, self)
+        storage::codec::encode_versioned(FORMAT_VERSION, self)
     }
 
     /// Decodes a checkpoint in the current or the previous format version.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut groups: Self = match storage::codec::version_of(bytes) {
             1 => storage::codec::decode::<CheckpointV1>(bytes)?.into(),
-            FORM => storage::codec::decode(bytes)?,
-            form => {
-                let why = format!(
-                    "the groups checkpoint has format {form}; this version supports formats up to {FORM}"
+            FORMAT_VERSION => storage::codec::decode(bytes)?,
+            version => {
+                let message = format!(
+                    "the groups checkpoint has format {version}; this version supports formats up to {FORMAT_VERSION}"
                 );
-                return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
         };
         for (name, entry) in &mut groups.entries {
             Arc::make_mut(&mut entry.group)
-                .restored()
+                .rebuild_derived()
                 .map_err(|error| io::Error::new(error.kind(), format!("group {name}: {error}")))?;
-            entry.offsets.restored();
+            entry.offsets.rebuild_derived();
             entry.bytes = entry.encoded_bytes_max(name);
             groups.bytes += entry.bytes;
             groups.offsets += entry.offsets.len();
@@ -255,8 +256,8 @@ impl Groups {
         Ok(groups)
     }
 
-    fn join(&mut self, name: &GroupName, spec: MemberSpec, at_ms: i64) -> Answer {
-        self.check_room_for_group(name)?;
+    fn join(&mut self, name: &GroupName, spec: MemberSpec, at_ms: i64) -> ApplyResult {
+        self.check_group_capacity(name)?;
         if let Ok(classic) = self.classic(name) {
             check_no_classic(classic)?;
         }
@@ -265,39 +266,39 @@ impl Groups {
         )?;
         if !self.entries.contains_key(name) {
             // The first member of a group is never rejected, so this leaves no empty entry behind.
-            self.change_offsets(name, |_| ());
+            self.update_offsets(name, |_| ());
         }
-        self.change(name, |group| group.join(spec, at_ms).map(Applied::Joined))
+        self.update_group(name, |group| group.join(spec, at_ms).map(Applied::Joined))
     }
 
     /// Checks that every offset of a commit can be stored.
     fn check_commit(
         &self,
         name: &GroupName,
-        by: &Committer,
-        rows: Vec<OffsetCommit>,
+        committer: &Committer,
+        commits: Vec<OffsetCommit>,
     ) -> Result<Vec<OffsetCommit>, Error> {
-        let nothing = Entry::default();
-        let entry = match (self.entries.get(name), by) {
+        let empty = Entry::default();
+        let entry = match (self.entries.get(name), committer) {
             (Some(entry), _) => entry,
             (None, Committer::Member { .. } | Committer::Classic { .. }) => {
-                return Err(unknown(name));
+                return Err(unknown_group(name));
             }
             (None, Committer::Nobody | Committer::Operator) => {
-                self.check_room_for_group(name)?;
-                self.check_bytes(nothing.encoded_bytes_max(name))?;
-                &nothing
+                self.check_group_capacity(name)?;
+                self.check_bytes(empty.encoded_bytes_max(name))?;
+                &empty
             }
         };
-        match by {
+        match committer {
             Committer::Classic { generation } => entry.check_generation(*generation)?,
             Committer::Member { .. } | Committer::Nobody | Committer::Operator => {
                 check_no_classic(&entry.classic)?;
             }
         }
-        entry.group.check_commit(by, rows.iter().map(|row| &row.partition))?;
-        self.check_room_for_offsets(name, &entry.offsets, &rows)?;
-        Ok(rows)
+        entry.group.check_commit(committer, commits.iter().map(|row| &row.partition))?;
+        self.check_offset_capacity(name, &entry.offsets, &commits)?;
+        Ok(commits)
     }
 
     /// Checks that a classic group can be stored if that frees `replaced_bytes`.
@@ -307,7 +308,7 @@ impl Groups {
         classic: &ClassicGroup,
         replaced_bytes: usize,
     ) -> Result<(), Error> {
-        self.check_room_for_group(name)?;
+        self.check_group_capacity(name)?;
         if let Ok(group) = self.group(name) {
             group.check_empty()?;
         }
@@ -327,17 +328,19 @@ impl Groups {
         name: &GroupName,
         classic: ClassicGroup,
         replaced_bytes: usize,
-    ) -> Answer {
+    ) -> ApplyResult {
         self.check_classic(name, &classic, replaced_bytes)?;
         self.entries.entry(name.clone()).or_default().classic = Arc::new(classic);
-        self.weigh(name);
+        self.update_size(name);
         Ok(Applied::Done)
     }
 
     fn drop_orphans(&mut self, orphans: Vec<Orphan>) -> Applied {
         for Orphan { group, partition, topic_id } in orphans {
             if self.entries.contains_key(&group) {
-                self.change_offsets(&group, |stored| stored.drop_of(&partition, topic_id));
+                self.update_offsets(&group, |stored| {
+                    stored.remove_for_topic_id(&partition, topic_id);
+                });
             }
         }
         Applied::Done
@@ -348,11 +351,11 @@ impl Groups {
         name: &GroupName,
         mut partitions: Partitions,
         committed_by_ms: i64,
-    ) -> Answer {
+    ) -> ApplyResult {
         let (group, offsets) = (self.group(name)?, self.offsets(name)?);
-        partitions.retain(|at| {
+        partitions.retain(|partition| {
             let is_old = |stored: &Committed| stored.committed_at_ms <= committed_by_ms;
-            group.owner(at).is_none() && offsets.get(at).is_some_and(is_old)
+            group.owner(partition).is_none() && offsets.get(partition).is_some_and(is_old)
         });
         self.delete_offsets(name, &partitions)
     }
@@ -371,35 +374,35 @@ impl Groups {
                 stored.topic_id != row.topic_id && is_older
             })
         });
-        self.check_room_for_offsets(name, offsets, &starts)?;
+        self.check_offset_capacity(name, offsets, &starts)?;
         Ok(starts)
     }
 
-    fn check_room_for_offsets(
+    fn check_offset_capacity(
         &self,
         name: &GroupName,
         stored: &Offsets,
-        rows: &[OffsetCommit],
+        commits: &[OffsetCommit],
     ) -> Result<(), Error> {
-        let (count, bytes) = stored.growth(rows);
+        let (count, bytes) = stored.growth(commits);
         let count = self.offsets + count;
         if count > OFFSETS_MAX {
-            let why =
+            let message =
                 format!("{count} committed offsets; a coordinator holds at most {OFFSETS_MAX}");
-            return Err(Error::new(ErrorKind::GroupFull, why));
+            return Err(Error::new(ErrorKind::GroupFull, message));
         }
         self.check_bytes(bytes + Entry::default().encoded_bytes_max(name))
     }
 
-    fn delete_offsets(&mut self, name: &GroupName, partitions: &Partitions) -> Answer {
+    fn delete_offsets(&mut self, name: &GroupName, partitions: &Partitions) -> ApplyResult {
         let group = self.group(name)?;
         for partition in partitions {
             if let Some(owner) = group.owner(partition) {
-                let why = format!("{partition} belongs to member {owner}");
-                return Err(Error::new(ErrorKind::GroupNotEmpty, why));
+                let message = format!("{partition} belongs to member {owner}");
+                return Err(Error::new(ErrorKind::GroupNotEmpty, message));
             }
         }
-        self.change_offsets(name, |stored| {
+        self.update_offsets(name, |stored| {
             for partition in partitions {
                 stored.remove(partition);
             }
@@ -407,42 +410,46 @@ impl Groups {
         Ok(Applied::Done)
     }
 
-    fn check_room_for_group(&self, name: &GroupName) -> Result<(), Error> {
+    fn check_group_capacity(&self, name: &GroupName) -> Result<(), Error> {
         let count = self.entries.len();
         if self.entries.contains_key(name) || count < GROUPS_MAX {
             return Ok(());
         }
-        let why = format!("the coordinator has {count} groups; the limit is {GROUPS_MAX}");
-        Err(Error::new(ErrorKind::GroupFull, why))
+        let message = format!("the coordinator has {count} groups; the limit is {GROUPS_MAX}");
+        Err(Error::new(ErrorKind::GroupFull, message))
     }
 
-    fn check_bytes(&self, more: usize) -> Result<(), Error> {
-        let bytes = self.bytes + more;
+    fn check_bytes(&self, additional: usize) -> Result<(), Error> {
+        let bytes = self.bytes + additional;
         if bytes <= STATE_BYTES_MAX {
             return Ok(());
         }
-        let why = format!(
+        let message = format!(
             "the coordinator's groups would use {bytes} bytes; the limit is {STATE_BYTES_MAX}"
         );
-        Err(Error::new(ErrorKind::GroupFull, why))
+        Err(Error::new(ErrorKind::GroupFull, message))
     }
 
     /// Changes the membership of a group that exists.
-    fn change(&mut self, name: &GroupName, change: impl FnOnce(&mut Group) -> Answer) -> Answer {
-        let entry = self.entries.get_mut(name).ok_or_else(|| unknown(name))?;
+    fn update_group(
+        &mut self,
+        name: &GroupName,
+        update: impl FnOnce(&mut Group) -> ApplyResult,
+    ) -> ApplyResult {
+        let entry = self.entries.get_mut(name).ok_or_else(|| unknown_group(name))?;
         // The group is cloned only if a reader still holds a reference.
-        let answer = change(Arc::make_mut(&mut entry.group));
-        self.weigh(name);
-        answer
+        let result = update(Arc::make_mut(&mut entry.group));
+        self.update_size(name);
+        result
     }
 
     /// Changes the offsets of a group, creating the group if it does not exist.
-    fn change_offsets(&mut self, name: &GroupName, change: impl FnOnce(&mut Offsets)) {
+    fn update_offsets(&mut self, name: &GroupName, update: impl FnOnce(&mut Offsets)) {
         let entry = self.entries.entry(name.clone()).or_default();
         self.offsets -= entry.offsets.len();
-        change(&mut entry.offsets);
+        update(&mut entry.offsets);
         self.offsets += entry.offsets.len();
-        self.weigh(name);
+        self.update_size(name);
     }
 
     fn remove(&mut self, name: &GroupName) {
@@ -452,7 +459,7 @@ impl Groups {
         }
     }
 
-    fn weigh(&mut self, name: &GroupName) {
+    fn update_size(&mut self, name: &GroupName) {
         if let Some(entry) = self.entries.get_mut(name) {
             self.bytes -= entry.bytes;
             entry.bytes = entry.encoded_bytes_max(name);
@@ -471,19 +478,21 @@ impl Entry {
     }
 
     /// Rejects a classic member's commit if its generation is not the current one.
-    fn check_generation(&self, said: i32) -> Result<(), Error> {
-        let newest = self.classic.generation;
-        if (said == newest && !self.classic.members.is_empty()) || planted!(NoGenerationCheck) {
+    fn check_generation(&self, generation: i32) -> Result<(), Error> {
+        let latest = self.classic.generation;
+        if (generation == latest && !self.classic.members.is_empty()) || planted!(NoGenerationCheck)
+        {
             return Ok(());
         }
-        let message = format!("a classic member sent generation {said}; the latest is {newest}");
+        let message =
+            format!("a classic member sent generation {generation}; the latest is {latest}");
         Err(Error::new(ErrorKind::StaleGeneration, message))
     }
 
     fn idle_since_ms(&self) -> Option<i64> {
-        let emptied = self.group.emptied_at_ms().max(self.classic.emptied_at_ms);
-        let used = emptied.max(self.offsets.newest_ms());
-        used.filter(|_| self.group.members().len() == 0 && self.classic.members.is_empty())
+        let emptied_at_ms = self.group.emptied_at_ms().max(self.classic.emptied_at_ms);
+        let last_used_ms = emptied_at_ms.max(self.offsets.newest_ms());
+        last_used_ms.filter(|_| self.group.members().len() == 0 && self.classic.members.is_empty())
     }
 }
 
@@ -498,7 +507,7 @@ fn check_no_classic(classic: &ClassicGroup) -> Result<(), Error> {
     }
 }
 
-fn unknown(name: &GroupName) -> Error {
+fn unknown_group(name: &GroupName) -> Error {
     Error::new(ErrorKind::UnknownGroup, format!("no group {name}"))
 }
 

@@ -10,12 +10,12 @@ use protocol::TopicPartition;
 use storage::Offset;
 use uuid::Uuid;
 
-const T: Uuid = Uuid::from_u128(0x0174);
+const TOPIC_ID: Uuid = Uuid::from_u128(0x0174);
 
-fn row(partition: TopicPartition, offset: u64) -> OffsetCommit {
+fn offset_commit(partition: TopicPartition, offset: u64) -> OffsetCommit {
     OffsetCommit {
         partition,
-        topic_id: T,
+        topic_id: TOPIC_ID,
         offset: Offset::new(offset),
         leader_epoch: None,
         metadata: String::new(),
@@ -37,7 +37,7 @@ fn explicit(name: &str, offsets: Vec<OffsetCommit>) -> Command {
     commit(name, CommitRule::Explicit, offsets)
 }
 
-fn stored(groups: &Groups, name: &str, partition: &TopicPartition) -> Option<u64> {
+fn stored_offset(groups: &Groups, name: &str, partition: &TopicPartition) -> Option<u64> {
     groups.offsets(&group(name)).unwrap().get(partition).map(|stored| stored.offset.get())
 }
 
@@ -54,9 +54,9 @@ fn consuming() -> Groups {
 }
 
 #[test]
-fn a_checkpoint_from_before_there_were_classic_groups_is_still_read() {
+fn a_version_1_checkpoint_is_decoded_and_a_newer_version_is_rejected() {
     let mut groups = consuming();
-    let mut commit = commit("g", CommitRule::Forward, vec![row(tp("t", 0), 5)]);
+    let mut commit = commit("g", CommitRule::Forward, vec![offset_commit(tp("t", 0), 5)]);
     if let Command::Commit { by, .. } = &mut commit {
         *by = Committer::Member { id: member("m"), generation: None };
     }
@@ -64,12 +64,12 @@ fn a_checkpoint_from_before_there_were_classic_groups_is_still_read() {
     let entries: BTreeMap<_, _> =
         groups.iter().map(|(name, group, offsets)| (name, (group, offsets))).collect();
     assert_eq!(Groups::decode(&storage::codec::encode(&entries)).unwrap(), groups);
-    let later = storage::codec::encode_versioned(FORM + 1, &groups);
-    assert_eq!(Groups::decode(&later).unwrap_err().kind(), io::ErrorKind::Unsupported);
+    let newer = storage::codec::encode_versioned(FORMAT_VERSION + 1, &groups);
+    assert_eq!(Groups::decode(&newer).unwrap_err().kind(), io::ErrorKind::Unsupported);
 }
 
 #[track_caller]
-fn refused(groups: &mut Groups, command: Command) -> Error {
+fn expect_rejected(groups: &mut Groups, command: Command) -> Error {
     let before = groups.clone();
     let error = groups.apply(command).unwrap_err();
     assert_eq!(*groups, before, "a rejected command changes nothing");
@@ -97,7 +97,7 @@ mod a_command_to_an_unknown_group {
             },
         ];
         for command in commands {
-            let error = refused(&mut Groups::default(), command);
+            let error = expect_rejected(&mut Groups::default(), command);
             assert_eq!((error.kind, &*error.message), (ErrorKind::UnknownGroup, "no group g"));
         }
     }
@@ -115,14 +115,14 @@ mod offsets_are {
     #[test]
     fn stored_without_a_member_and_create_the_group() {
         let mut groups = Groups::default();
-        groups.apply(explicit("g", vec![row(tp("t", 1), 7)])).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 1)), Some(7));
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 1), 7)])).unwrap();
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 1)), Some(7));
     }
 
     #[test]
     fn stored_atomically() {
         let mut groups = consuming();
-        let rows = vec![row(tp("t", 0), 1), row(tp("u", 0), 1)];
+        let rows = vec![offset_commit(tp("t", 0), 1), offset_commit(tp("u", 0), 1)];
         let command = Command::Commit {
             group: group("g"),
             by: Committer::Member { id: member("m"), generation: Some(1) },
@@ -131,28 +131,31 @@ mod offsets_are {
             metadata_revision: 1,
             at_ms: 0,
         };
-        assert_eq!(refused(&mut groups, command).kind, ErrorKind::NotOwner);
+        assert_eq!(expect_rejected(&mut groups, command).kind, ErrorKind::NotOwner);
     }
 
     #[test]
     fn rewound_only_by_an_explicit_commit() {
         let mut groups = Groups::default();
-        groups.apply(explicit("g", vec![row(tp("t", 0), 9), row(tp("t", 1), 9)])).unwrap();
-        let rows = vec![row(tp("t", 0), 8), row(tp("t", 1), 10)];
+        groups
+            .apply(explicit("g", vec![offset_commit(tp("t", 0), 9), offset_commit(tp("t", 1), 9)]))
+            .unwrap();
+        let rows = vec![offset_commit(tp("t", 0), 8), offset_commit(tp("t", 1), 10)];
         groups.apply(commit("g", CommitRule::Forward, rows)).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 0)), Some(9));
-        assert_eq!(stored(&groups, "g", &tp("t", 1)), Some(10));
-        groups.apply(explicit("g", vec![row(tp("t", 0), 8)])).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 0)), Some(8));
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), Some(9));
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 1)), Some(10));
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 0), 8)])).unwrap();
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), Some(8));
     }
 
     #[test]
     fn not_compared_across_topic_recreation() {
         let mut groups = Groups::default();
-        groups.apply(explicit("g", vec![row(tp("t", 0), 9)])).unwrap();
-        let anew = OffsetCommit { topic_id: Uuid::from_u128(5), ..row(tp("t", 0), 1) };
-        groups.apply(commit("g", CommitRule::Forward, vec![anew])).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 0)), Some(1));
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 0), 9)])).unwrap();
+        let recreated =
+            OffsetCommit { topic_id: Uuid::from_u128(5), ..offset_commit(tp("t", 0), 1) };
+        groups.apply(commit("g", CommitRule::Forward, vec![recreated])).unwrap();
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), Some(1));
     }
 
     #[test]
@@ -160,7 +163,7 @@ mod offsets_are {
         let mut groups = consuming();
         let by = Committer::Member { id: member("m"), generation: Some(1) };
         let Command::Commit { group, offsets, rule, metadata_revision, at_ms, .. } =
-            explicit("g", vec![row(tp("t", 0), 3)])
+            explicit("g", vec![offset_commit(tp("t", 0), 3)])
         else {
             panic!()
         };
@@ -168,7 +171,7 @@ mod offsets_are {
         groups.apply(command).unwrap();
         let (group, member) = (super::group("g"), member("m"));
         groups.apply(Command::Leave { group, member, at_ms: 0 }).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 0)), Some(3));
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), Some(3));
     }
 
     #[test]
@@ -178,21 +181,22 @@ mod offsets_are {
             group: group("g"),
             partitions: partitions(name, 0..1),
         };
-        let error = refused(&mut groups, delete("t"));
+        let error = expect_rejected(&mut groups, delete("t"));
         assert_eq!(error.kind, ErrorKind::GroupNotEmpty);
         assert_eq!(error.message, "t-0 belongs to member m");
-        groups.apply(explicit("g", vec![row(tp("u", 0), 3)])).unwrap();
+        groups.apply(explicit("g", vec![offset_commit(tp("u", 0), 3)])).unwrap();
         groups.apply(delete("u")).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("u", 0)), None);
+        assert_eq!(stored_offset(&groups, "g", &tp("u", 0)), None);
     }
 
     #[test]
-    fn refused_with_too_much_metadata() {
+    fn rejected_with_too_much_metadata() {
         let metadata = "x".repeat(METADATA_BYTES_MAX + 1);
-        let error = offsets::check(&[OffsetCommit { metadata, ..row(tp("t", 3), 0) }]).unwrap_err();
+        let error = offsets::check(&[OffsetCommit { metadata, ..offset_commit(tp("t", 3), 0) }])
+            .unwrap_err();
         assert_eq!(error.message, "t-3: metadata of 4097 bytes; the limit is 4096");
         let metadata = "x".repeat(METADATA_BYTES_MAX);
-        let many = vec![OffsetCommit { metadata, ..row(tp("t", 3), 0) }; 1024];
+        let many = vec![OffsetCommit { metadata, ..offset_commit(tp("t", 3), 0) }; 1024];
         let error = offsets::check(&many).unwrap_err();
         assert!(error.message.ends_with("a commit has at most 4194304"), "{error}");
         assert_eq!(offsets::check(&many[..1000]), Ok(()));
@@ -203,9 +207,9 @@ mod offsets_of_a_topic {
     use super::*;
 
     /// Returns a state with offset 5 of `t-0`, committed at metadata revision 1.
-    fn one() -> Groups {
+    fn with_one_offset() -> Groups {
         let mut groups = Groups::default();
-        groups.apply(explicit("g", vec![row(tp("t", 0), 5)])).unwrap();
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 0), 5)])).unwrap();
         groups
     }
 
@@ -217,34 +221,35 @@ mod offsets_of_a_topic {
 
     #[test]
     fn that_exists_are_kept() {
-        assert_eq!(one().orphans(&with_id(9, T)), []);
+        assert_eq!(with_one_offset().orphans(&with_id(9, TOPIC_ID)), []);
     }
 
     #[test]
     fn that_was_deleted_or_recreated_are_dropped_as_orphans() {
-        for gone in [topics(1, &[]), with_id(1, Uuid::from_u128(5))] {
-            let mut groups = one();
-            let orphans = groups.orphans(&gone);
-            let orphan = Orphan { group: group("g"), partition: tp("t", 0), topic_id: T };
+        for metadata in [topics(1, &[]), with_id(1, Uuid::from_u128(5))] {
+            let mut groups = with_one_offset();
+            let orphans = groups.orphans(&metadata);
+            let orphan = Orphan { group: group("g"), partition: tp("t", 0), topic_id: TOPIC_ID };
             assert_eq!(orphans, [orphan]);
             groups.apply(Command::DropOffsets { orphans }).unwrap();
-            assert_eq!(stored(&groups, "g", &tp("t", 0)), None);
+            assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), None);
         }
     }
 
     #[test]
     fn that_is_not_yet_in_local_metadata_are_kept() {
-        assert_eq!(one().orphans(&topics(0, &[])), []);
+        assert_eq!(with_one_offset().orphans(&topics(0, &[])), []);
     }
 
     #[test]
     fn that_was_recreated_after_the_drop_was_proposed_are_kept() {
-        let mut groups = one();
+        let mut groups = with_one_offset();
         let orphans = groups.orphans(&topics(1, &[]));
-        let anew = OffsetCommit { topic_id: Uuid::from_u128(5), ..row(tp("t", 0), 1) };
-        groups.apply(explicit("g", vec![anew])).unwrap();
+        let recreated =
+            OffsetCommit { topic_id: Uuid::from_u128(5), ..offset_commit(tp("t", 0), 1) };
+        groups.apply(explicit("g", vec![recreated])).unwrap();
         groups.apply(Command::DropOffsets { orphans }).unwrap();
-        assert_eq!(stored(&groups, "g", &tp("t", 0)), Some(1));
+        assert_eq!(stored_offset(&groups, "g", &tp("t", 0)), Some(1));
     }
 }
 
@@ -253,7 +258,7 @@ mod a_group {
 
     #[test]
     fn with_members_is_not_deleted() {
-        let error = refused(&mut consuming(), Command::DeleteGroup { group: group("g") });
+        let error = expect_rejected(&mut consuming(), Command::DeleteGroup { group: group("g") });
         assert_eq!(error.kind, ErrorKind::GroupNotEmpty);
         assert_eq!(error.message, "the group has members: 1");
     }
@@ -261,7 +266,7 @@ mod a_group {
     #[test]
     fn without_members_is_deleted_with_its_offsets() {
         let mut groups = Groups::default();
-        groups.apply(explicit("g", vec![row(tp("t", 0), 1)])).unwrap();
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 0), 1)])).unwrap();
         groups.apply(Command::DeleteGroup { group: group("g") }).unwrap();
         assert_eq!(groups, Groups::default());
     }
@@ -273,13 +278,13 @@ mod a_group {
         let (name, member) = (group("g"), member("m"));
         groups.apply(Command::Leave { group: name.clone(), member, at_ms: 50 }).unwrap();
         assert_eq!(groups.abandoned(149, 100), []);
-        let decided = groups.abandoned(150, 100);
-        assert_eq!(decided, [Command::Abandon { group: name.clone(), idle_since_ms: 50 }]);
+        let commands = groups.abandoned(150, 100);
+        assert_eq!(commands, [Command::Abandon { group: name.clone(), idle_since_ms: 50 }]);
         // A commit at time 70 marks the group as used.
         let mut used = groups.clone();
         used.apply(explicit("g", vec![])).unwrap();
-        assert_eq!(used.apply(decided[0].clone()), Ok(Applied::Stale));
-        assert_eq!(groups.apply(decided[0].clone()), Ok(Applied::Done));
+        assert_eq!(used.apply(commands[0].clone()), Ok(Applied::Stale));
+        assert_eq!(groups.apply(commands[0].clone()), Ok(Applied::Done));
         assert!(groups.group(&name).is_err());
     }
 }
@@ -294,7 +299,7 @@ mod beyond_the_limit {
             groups.apply(explicit(&format!("g{number}"), vec![])).unwrap();
         }
         for command in [explicit("x", vec![]), join("x", spec("m", &["t"]))] {
-            let error = refused(&mut groups, command);
+            let error = expect_rejected(&mut groups, command);
             assert_eq!(error.kind, ErrorKind::GroupFull);
             assert_eq!(error.message, "the coordinator has 1000 groups; the limit is 1000");
         }
@@ -305,49 +310,51 @@ mod beyond_the_limit {
     fn of_offsets_no_offset_is_stored() {
         let mut groups = Groups::default();
         let count = u32::try_from(OFFSETS_MAX).unwrap();
-        let rows = partitions("t", 0..count).into_iter().map(|partition| row(partition, 0));
+        let rows =
+            partitions("t", 0..count).into_iter().map(|partition| offset_commit(partition, 0));
         groups.apply(explicit("g", rows.collect())).unwrap();
-        let error = refused(&mut groups, explicit("h", vec![row(tp("t", 0), 0)]));
+        let error = expect_rejected(&mut groups, explicit("h", vec![offset_commit(tp("t", 0), 0)]));
         assert_eq!(error.kind, ErrorKind::GroupFull);
-        let why = "50001 committed offsets; a coordinator holds at most 50000";
-        assert_eq!(error.message, why);
-        groups.apply(explicit("g", vec![row(tp("t", 0), 1)])).unwrap();
+        let expected = "50001 committed offsets; a coordinator holds at most 50000";
+        assert_eq!(error.message, expected);
+        groups.apply(explicit("g", vec![offset_commit(tp("t", 0), 1)])).unwrap();
     }
 
     #[test]
     fn of_bytes_growth_is_rejected_and_shrinking_is_allowed() {
         let mut groups = Groups::default();
         let metadata = "x".repeat(METADATA_BYTES_MAX);
-        let full = |number| {
-            let row = OffsetCommit { metadata: metadata.clone(), ..row(tp("t", number), 0) };
+        let large_commit = |number| {
+            let row =
+                OffsetCommit { metadata: metadata.clone(), ..offset_commit(tp("t", number), 0) };
             explicit("g", vec![row])
         };
-        let refusal = (0..).find_map(|number| groups.apply(full(number)).err()).unwrap();
-        assert_eq!(refusal.kind, ErrorKind::GroupFull);
-        assert!(refusal.message.ends_with("the limit is 12582912"), "{refusal}");
+        let rejection = (0..).find_map(|number| groups.apply(large_commit(number)).err()).unwrap();
+        assert_eq!(rejection.kind, ErrorKind::GroupFull);
+        assert!(rejection.message.ends_with("the limit is 12582912"), "{rejection}");
         assert!(groups.encode().len() <= STATE_BYTES_MAX);
 
-        let error = refused(&mut groups, join("h", long_member()));
+        let error = expect_rejected(&mut groups, join("h", large_member()));
         assert_eq!(error.kind, ErrorKind::GroupFull);
         let partitions = partitions("t", 0..10);
         groups.apply(Command::DeleteOffsets { group: group("g"), partitions }).unwrap();
-        groups.apply(join("h", long_member())).unwrap();
+        groups.apply(join("h", large_member())).unwrap();
     }
 
     #[test]
     fn of_bytes_a_state_with_many_small_entries_still_decodes() {
         // The codec's limit counts small integers at their full width, not at their encoded size.
         let mut groups = Groups::default();
-        let member = |number: usize| {
+        let join_command = |number: usize| {
             let name = format!("g{}", number / MEMBERS_MAX);
             join(&name, spec(&format!("{number}"), &[]))
         };
-        let refusal = (0..).find_map(|number| groups.apply(member(number)).err()).unwrap();
-        assert!(refusal.message.ends_with("the limit is 12582912"), "{refusal}");
+        let error = (0..).find_map(|number| groups.apply(join_command(number)).err()).unwrap();
+        assert!(error.message.ends_with("the limit is 12582912"), "{error}");
         assert_eq!(Groups::decode(&groups.encode()).unwrap(), groups);
     }
 
-    fn long_member() -> MemberSpec {
+    fn large_member() -> MemberSpec {
         let mut spec = spec("m", &["t"]);
         spec.settings.insert("k".into(), "v".repeat(4000));
         spec

@@ -33,17 +33,17 @@ pub struct Leadership {
     clock: SessionClock,
     sessions: Sessions,
     /// The members with server-side delivery.
-    readers: BTreeMap<GroupName, BTreeMap<MemberId, Reader>>,
-    judgements: BTreeMap<GroupName, TargetAssignmentTracker>,
+    readers: BTreeMap<GroupName, BTreeMap<MemberId, MemberReader>>,
+    target_trackers: BTreeMap<GroupName, TargetAssignmentTracker>,
     /// The last metadata revision at which no orphaned offsets were found.
-    orphans_at: Option<u64>,
+    orphan_free_revision: Option<u64>,
     retention: Retention,
     retention_policy: RetentionPolicy,
 }
 
 /// The leader's state for a member with server-side delivery.
 #[derive(Debug)]
-pub struct Reader {
+pub struct MemberReader {
     /// The join attempt. A different attempt with the same member id is a different member.
     attempt: Uuid,
     /// The member's positions and last delivery.
@@ -56,30 +56,30 @@ pub struct Reader {
 #[derive(Debug, Default)]
 struct TargetAssignmentTracker {
     /// The group revision and metadata revision at which the target was last found to be up to date.
-    fine_at: Option<(u64, u64)>,
+    up_to_date_at: Option<(u64, u64)>,
     /// The time since which the target has been out of date.
-    due_since: Option<Instant>,
+    outdated_since: Option<Instant>,
     planner: Planner,
 }
 
 /// Whether and when to install a new target assignment.
 enum TargetAssignmentDecision {
-    Fine,
-    Later(Instant),
-    Now(Target),
+    UpToDate,
+    WaitUntil(Instant),
+    Install(Target),
 }
 
 impl Leadership {
     /// Resets the state if `term` is newer than the term that it belongs to.
-    pub fn enter(&mut self, term: u64) {
+    pub fn enter_term(&mut self, term: u64) {
         if self.term < term {
             *self = Self { term, ..Self::default() };
         }
     }
 
     /// Records a heartbeat or other request from a member, which renews its session.
-    pub fn hear(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
-        self.sessions.heard(group, member, self.clock.read(now));
+    pub fn renew_session(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
+        self.sessions.renew(group, member, self.clock.read(now));
     }
 
     /// Returns the `Expire` command that must be applied before a request of this member can succeed.
@@ -98,13 +98,14 @@ impl Leadership {
     }
 
     /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
-    pub fn reader(&mut self, group: &GroupName, spec: &MemberSpec) -> &mut Reader {
+    pub fn reader(&mut self, group: &GroupName, spec: &MemberSpec) -> &mut MemberReader {
         let (term, attempt) = (self.term, spec.attempt);
-        let fresh = || Reader { attempt, deliveries: Deliveries::new(term), committed: None };
+        let new_reader =
+            || MemberReader { attempt, deliveries: Deliveries::new(term), committed: None };
         let readers = self.readers.entry(group.clone()).or_default();
-        let reader = readers.entry(spec.id.clone()).or_insert_with(fresh);
+        let reader = readers.entry(spec.id.clone()).or_insert_with(new_reader);
         if reader.attempt != attempt {
-            *reader = fresh();
+            *reader = new_reader();
         }
         reader
     }
@@ -129,33 +130,33 @@ impl Leadership {
         at: Moment,
         rebalance_delay: Duration,
     ) -> Due {
-        self.forget(groups);
+        self.prune(groups);
         let mut due = self.sessions.due(groups, self.clock.read(at.now), at.ms);
         due.next = due.next.map(|next| self.clock.wake_at(next, at.now));
         for (name, group, _) in groups.iter() {
-            let judgement = self.judgements.entry(name.clone()).or_default();
-            match judgement.on(group, catalog, at.now, rebalance_delay) {
-                TargetAssignmentDecision::Fine => {}
-                TargetAssignmentDecision::Later(time) => due.look_at(time),
-                TargetAssignmentDecision::Now(target) => {
+            let tracker = self.target_trackers.entry(name.clone()).or_default();
+            match tracker.decide(group, catalog, at.now, rebalance_delay) {
+                TargetAssignmentDecision::UpToDate => {}
+                TargetAssignmentDecision::WaitUntil(time) => due.schedule_check(time),
+                TargetAssignmentDecision::Install(target) => {
                     due.commands.push(Command::Assign { group: name.clone(), target });
                     // Check again later in case the proposal fails.
-                    due.look_at(at.now + rebalance_delay);
+                    due.schedule_check(at.now + rebalance_delay);
                 }
             }
         }
-        self.orphans_due(groups, catalog.topics, at.now, &mut due);
+        self.check_orphans(groups, catalog.topics, at.now, &mut due);
         let expired = self.retention.due(groups, catalog.topics, at, self.retention_policy);
         due.commands.extend(expired.commands);
         if let Some(next) = expired.next {
-            due.look_at(next);
+            due.schedule_check(next);
         }
         due
     }
 
     /// Drops the state of groups and members that no longer exist.
-    fn forget(&mut self, groups: &Groups) {
-        self.judgements.retain(|name, _| groups.group(name).is_ok());
+    fn prune(&mut self, groups: &Groups) {
+        self.target_trackers.retain(|name, _| groups.group(name).is_ok());
         self.readers.retain(|name, readers| {
             let Ok(group) = groups.group(name) else { return false };
             readers.retain(|id, _| group.member(id).is_ok());
@@ -163,25 +164,39 @@ impl Leadership {
         });
     }
 
-    fn orphans_due(&mut self, groups: &Groups, topics: &Topics, now: Instant, due: &mut Due) {
-        if self.orphans_at == Some(topics.revision) {
+    fn check_orphans(&mut self, groups: &Groups, topics: &Topics, now: Instant, due: &mut Due) {
+        if self.orphan_free_revision == Some(topics.revision) {
             return;
         }
         let orphans = groups.orphans(topics);
         if orphans.is_empty() {
-            self.orphans_at = Some(topics.revision);
+            self.orphan_free_revision = Some(topics.revision);
         } else {
             // Check again until no orphans remain.
-            due.look_at(now);
+            due.schedule_check(now);
         }
-        let commands = orphans.chunks(ORPHANS_MAX);
-        due.commands.extend(commands.map(|some| Command::DropOffsets { orphans: some.to_vec() }));
+        let chunks = orphans.chunks(ORPHANS_MAX);
+        due.commands.extend(chunks.map(|chunk| Command::DropOffsets { orphans: chunk.to_vec() }));
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Leadership {
+    #[deprecated(note = "renamed to `enter_term`")]
+    pub fn enter(&mut self, term: u64) {
+        self.enter_term(term);
+    }
+
+    #[deprecated(note = "renamed to `renew_session`")]
+    pub fn hear(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
+        self.renew_session(group, member, now);
     }
 }
 
 impl TargetAssignmentTracker {
     /// Returns a new target once the current one has been out of date for `delay`.
-    fn on(
+    fn decide(
         &mut self,
         group: &Group,
         catalog: Catalog<'_>,
@@ -189,26 +204,30 @@ impl TargetAssignmentTracker {
         delay: Duration,
     ) -> TargetAssignmentDecision {
         let revisions = (group.revision(), catalog.topics.revision);
-        if self.fine_at == Some(revisions) {
-            return TargetAssignmentDecision::Fine;
+        if self.up_to_date_at == Some(revisions) {
+            return TargetAssignmentDecision::UpToDate;
         }
         let Some(target) = self.planner.due(group, catalog) else {
-            (self.fine_at, self.due_since) = (Some(revisions), None);
-            return TargetAssignmentDecision::Fine;
+            (self.up_to_date_at, self.outdated_since) = (Some(revisions), None);
+            return TargetAssignmentDecision::UpToDate;
         };
-        let due = *self.due_since.get_or_insert(now) + delay;
-        if now < due {
-            return TargetAssignmentDecision::Later(due);
+        let deadline = *self.outdated_since.get_or_insert(now) + delay;
+        if now < deadline {
+            return TargetAssignmentDecision::WaitUntil(deadline);
         }
-        self.due_since = None;
-        TargetAssignmentDecision::Now(target)
+        self.outdated_since = None;
+        TargetAssignmentDecision::Install(target)
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::MemberReader as Reader;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::clock::CONFIRM_EVERY;
+    use crate::coordinator::clock::CONFIRM_INTERVAL;
     use crate::coordinator::{
         CommitRule, Committer, Delivery, OffsetCommit, Subscription, TopicPattern, TopicShape,
         Visibility,
@@ -219,7 +238,7 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(50);
 
-    fn name() -> GroupName {
+    fn group_name() -> GroupName {
         GroupName::new("g").unwrap()
     }
 
@@ -244,7 +263,7 @@ mod tests {
 
     fn joined() -> Groups {
         let mut groups = Groups::default();
-        groups.apply(Command::Join { group: name(), spec: spec(), at_ms: 0 }).unwrap();
+        groups.apply(Command::Join { group: group_name(), spec: spec(), at_ms: 0 }).unwrap();
         groups
     }
 
@@ -264,8 +283,8 @@ mod tests {
         let now = Instant::now();
         let first = due(&mut leadership, &groups, &topics(1, 7, 2), now);
         assert_eq!((first.commands, first.next), (Vec::new(), Some(now + DELAY)));
-        let mut then = due(&mut leadership, &groups, &topics(1, 7, 2), now + DELAY).commands;
-        let [assign @ Command::Assign { .. }] = &mut then[..] else { panic!("{then:?}") };
+        let mut commands = due(&mut leadership, &groups, &topics(1, 7, 2), now + DELAY).commands;
+        let [assign @ Command::Assign { .. }] = &mut commands[..] else { panic!("{commands:?}") };
         groups.apply(assign.clone()).unwrap();
         let later = now + 2 * DELAY;
         assert!(due(&mut leadership, &groups, &topics(1, 7, 2), later).commands.is_empty());
@@ -281,11 +300,11 @@ mod tests {
         let (groups, mut leadership) = (joined(), Leadership::default());
         let now = Instant::now();
         for round in 0..3 {
-            let begin = now + 2 * DELAY * round;
-            assert!(due(&mut leadership, &groups, &topics(1, 7, 2), begin).commands.is_empty());
-            let then = due(&mut leadership, &groups, &topics(1, 7, 2), begin + DELAY);
-            assert_eq!(then.commands.len(), 1);
-            assert!(then.next.is_some_and(|next| next <= begin + 2 * DELAY));
+            let start = now + 2 * DELAY * round;
+            assert!(due(&mut leadership, &groups, &topics(1, 7, 2), start).commands.is_empty());
+            let after_delay = due(&mut leadership, &groups, &topics(1, 7, 2), start + DELAY);
+            assert_eq!(after_delay.commands.len(), 1);
+            assert!(after_delay.next.is_some_and(|next| next <= start + 2 * DELAY));
         }
     }
 
@@ -293,7 +312,7 @@ mod tests {
     fn offsets_of_a_recreated_topic_are_dropped() {
         let mut groups = Groups::default();
         let partition = TopicPartition::new(topic(), PartitionId(0));
-        let row = OffsetCommit {
+        let offset_commit = OffsetCommit {
             partition,
             topic_id: Uuid::from_u128(7),
             offset: Offset::new(5),
@@ -301,9 +320,9 @@ mod tests {
             metadata: String::new(),
         };
         let commit = Command::Commit {
-            group: name(),
+            group: group_name(),
             by: Committer::Nobody,
-            offsets: vec![row],
+            offsets: vec![offset_commit],
             rule: CommitRule::Explicit,
             metadata_revision: 1,
             at_ms: 0,
@@ -311,10 +330,10 @@ mod tests {
         groups.apply(commit).unwrap();
         let (mut leadership, now) = (Leadership::default(), Instant::now());
         assert!(due(&mut leadership, &groups, &topics(1, 7, 1), now).commands.is_empty());
-        let found = due(&mut leadership, &groups, &topics(2, 8, 1), now).commands;
-        let [drop @ Command::DropOffsets { .. }] = &found[..] else { panic!("{found:?}") };
+        let commands = due(&mut leadership, &groups, &topics(2, 8, 1), now).commands;
+        let [drop @ Command::DropOffsets { .. }] = &commands[..] else { panic!("{commands:?}") };
         groups.apply(drop.clone()).unwrap();
-        assert!(groups.offsets(&name()).unwrap().is_empty());
+        assert!(groups.offsets(&group_name()).unwrap().is_empty());
         assert!(due(&mut leadership, &groups, &topics(2, 8, 1), now).commands.is_empty());
     }
 
@@ -332,7 +351,7 @@ mod tests {
         assert!(!expels(&mut leadership, recovered));
         // The session of 10 s has 9.5 s left.
         for step in 0..=38 {
-            let now = recovered + CONFIRM_EVERY * step;
+            let now = recovered + CONFIRM_INTERVAL * step;
             leadership.clock().confirm(now);
             assert_eq!(expels(&mut leadership, now), step == 38, "step {step}");
         }
@@ -353,7 +372,7 @@ mod tests {
         for id in ["a", "b"] {
             let subscription = Subscription::Pattern(TopicPattern::new(".*").unwrap());
             let spec = MemberSpec { id: MemberId::new(id).unwrap(), subscription, ..spec() };
-            groups.apply(Command::Join { group: name(), spec, at_ms: 0 }).unwrap();
+            groups.apply(Command::Join { group: group_name(), spec, at_ms: 0 }).unwrap();
         }
         let mut leadership = Leadership::default();
         let at = Moment { now: Instant::now(), ms: 0 };
@@ -365,13 +384,13 @@ mod tests {
             (2, &["a", "b"], [0, 0]),
         ];
         for (revision, (term, hidden, expected)) in (1..).zip(steps) {
-            leadership.enter(term);
+            leadership.enter_term(term);
             let (topics, visibility) = (&topics(revision, 7, 2), &HiddenFrom(hidden));
             let catalog = Catalog { topics, visibility };
             for command in leadership.due_within(&groups, catalog, at, Duration::ZERO).commands {
                 groups.apply(command).unwrap();
             }
-            let members = groups.group(&name()).unwrap().members();
+            let members = groups.group(&group_name()).unwrap().members();
             let counts: Vec<usize> = members.map(|(_, member)| member.target().len()).collect();
             assert_eq!(counts, expected, "hidden from {hidden:?}");
             assert_eq!(leadership.due_within(&groups, catalog, at, Duration::ZERO).commands, []);
@@ -381,15 +400,24 @@ mod tests {
     #[test]
     fn delivery_state_is_reset_in_a_new_term() {
         let mut leadership = Leadership::default();
-        leadership.enter(2);
-        let at = TopicPartition::new(topic(), PartitionId(0));
-        leadership.reader(&name(), &spec()).deliveries.seek([(at.clone(), 9)]);
-        leadership.enter(1);
-        assert_eq!(leadership.reader(&name(), &spec()).deliveries.position(&at), Some(9));
-        let again = MemberSpec { attempt: Uuid::from_u128(2), ..spec() };
-        assert_eq!(leadership.reader(&name(), &again).deliveries.position(&at), None);
-        leadership.reader(&name(), &again).deliveries.seek([(at.clone(), 9)]);
-        leadership.enter(3);
-        assert_eq!(leadership.reader(&name(), &again).deliveries.position(&at), None);
+        leadership.enter_term(2);
+        let partition = TopicPartition::new(topic(), PartitionId(0));
+        leadership.reader(&group_name(), &spec()).deliveries.seek([(partition.clone(), 9)]);
+        leadership.enter_term(1);
+        assert_eq!(
+            leadership.reader(&group_name(), &spec()).deliveries.position(&partition),
+            Some(9)
+        );
+        let rejoined = MemberSpec { attempt: Uuid::from_u128(2), ..spec() };
+        assert_eq!(
+            leadership.reader(&group_name(), &rejoined).deliveries.position(&partition),
+            None
+        );
+        leadership.reader(&group_name(), &rejoined).deliveries.seek([(partition.clone(), 9)]);
+        leadership.enter_term(3);
+        assert_eq!(
+            leadership.reader(&group_name(), &rejoined).deliveries.position(&partition),
+            None
+        );
     }
 }

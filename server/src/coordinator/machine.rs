@@ -3,7 +3,7 @@
 //! Offset commits are frequent and small, so the state is not published as a copy. Readers instead hold a lock while
 //! they copy what they need. A watch channel publishes a counter of membership changes, which commits do not increment.
 
-use super::applied::{Answer, Applied};
+use super::applied::{Applied, ApplyResult};
 use super::classic::ClassicGroup;
 use super::command::Command;
 use super::group::Group;
@@ -39,19 +39,19 @@ impl CoordinatorMachine {
         (Self { groups, changes: sender }, reader)
     }
 
-    fn fold(&self, command: Command) -> Answer {
+    fn apply_command(&self, command: Command) -> ApplyResult {
         let is_membership = command.is_membership();
-        let answer = self.groups.write().apply(command);
-        if is_membership && answer.as_ref().is_ok_and(|applied| *applied != Applied::Stale) {
+        let result = self.groups.write().apply(command);
+        if is_membership && result.as_ref().is_ok_and(|applied| *applied != Applied::Stale) {
             self.changes.send_modify(|changes| *changes += 1);
         }
-        answer
+        result
     }
 }
 
 impl Machine for CoordinatorMachine {
     fn apply(&mut self, _at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
-        Ok(storage::codec::encode(&self.fold(storage::codec::decode(command)?)))
+        Ok(storage::codec::encode(&self.apply_command(storage::codec::decode(command)?)))
     }
 
     fn checkpoint(&self) -> Vec<u8> {
@@ -68,25 +68,25 @@ impl Machine for CoordinatorMachine {
 }
 
 impl GroupsReader {
-    /// Calls `look` under the read lock. This blocks the state machine, so `look` should only copy what it needs.
-    pub fn look<T>(&self, look: impl FnOnce(&Groups) -> T) -> T {
-        look(&self.groups.read())
+    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what it needs.
+    pub fn with_groups<T>(&self, f: impl FnOnce(&Groups) -> T) -> T {
+        f(&self.groups.read())
     }
 
     /// Returns a group's current membership, or an `UnknownGroup` error.
     pub fn group(&self, name: &GroupName) -> Result<Arc<Group>, Error> {
-        self.look(|groups| groups.group(name).map(Arc::clone))
+        self.with_groups(|groups| groups.group(name).map(Arc::clone))
     }
 
     /// Returns the last stored state of a classic group, or an empty state if the group is unknown.
     pub fn classic(&self, name: &GroupName) -> Arc<ClassicGroup> {
-        self.look(|groups| groups.classic(name).map(Arc::clone).unwrap_or_default())
+        self.with_groups(|groups| groups.classic(name).map(Arc::clone).unwrap_or_default())
     }
 
     /// Applies a command locally without replicating it, for the planted bug
     /// [`CommitInMemory`](storage::sabotage::Bug::CommitInMemory).
     #[cfg(feature = "sabotage")]
-    pub fn fold_alone(&self, command: Command) -> Answer {
+    pub fn apply_unreplicated(&self, command: Command) -> ApplyResult {
         self.groups.write().apply(command)
     }
 
@@ -96,16 +96,31 @@ impl GroupsReader {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl GroupsReader {
+    #[deprecated(note = "renamed to `with_groups`")]
+    pub fn look<T>(&self, f: impl FnOnce(&Groups) -> T) -> T {
+        self.with_groups(f)
+    }
+
+    #[cfg(feature = "sabotage")]
+    #[deprecated(note = "renamed to `apply_unreplicated`")]
+    pub fn fold_alone(&self, command: Command) -> ApplyResult {
+        self.apply_unreplicated(command)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::coordinator::fixtures::{group, join, member, spec};
     use storage::{Index, Term};
 
-    const AT: Position = Position::new(Term::ZERO, Index::ZERO);
+    const POSITION: Position = Position::new(Term::ZERO, Index::ZERO);
 
-    fn apply(machine: &mut CoordinatorMachine, command: &Command) -> Answer {
-        let bytes = machine.apply(AT, &storage::codec::encode(command)).unwrap();
+    fn apply(machine: &mut CoordinatorMachine, command: &Command) -> ApplyResult {
+        let bytes = machine.apply(POSITION, &storage::codec::encode(command)).unwrap();
         storage::codec::decode(&bytes).unwrap()
     }
 
@@ -126,8 +141,8 @@ mod tests {
     #[test]
     fn a_command_of_a_later_version_stops_the_replica_and_changes_nothing() {
         let (mut machine, reader) = CoordinatorMachine::new();
-        machine.apply(AT, b"\x01\xff").unwrap_err();
-        assert_eq!(reader.look(|groups| groups.iter().len()), 0);
+        machine.apply(POSITION, b"\x01\xff").unwrap_err();
+        assert_eq!(reader.with_groups(|groups| groups.iter().len()), 0);
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub struct MemberSpec {
 impl MemberSpec {
     /// Validates the parameters before the join is proposed.
     pub fn check(&self) -> Result<(), Error> {
-        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         self.subscription.check()?;
         if self.client.len() > NAME_BYTES_MAX {
             let bytes = self.client.len();
@@ -68,10 +68,10 @@ impl MemberSpec {
             ("session timeout", self.session_timeout_ms, TIMEOUT_MS_MAX),
             ("rebalance timeout", self.rebalance_timeout_ms, REBALANCE_TIMEOUT_MS_MAX),
         ];
-        for (what, ms, longest) in timeouts {
-            if !(TIMEOUT_MS_MIN..=longest).contains(&ms) {
+        for (name, ms, max_ms) in timeouts {
+            if !(TIMEOUT_MS_MIN..=max_ms).contains(&ms) {
                 return invalid(format!(
-                    "{what} of {ms} ms; {TIMEOUT_MS_MIN} to {longest} are allowed"
+                    "{name} of {ms} ms; {TIMEOUT_MS_MIN} to {max_ms} are allowed"
                 ));
             }
         }
@@ -86,13 +86,13 @@ impl MemberSpec {
 
     /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
-        let setting = |(name, value): (&String, &String)| name.len() + value.len();
+        let setting_bytes = |(name, value): (&String, &String)| name.len() + value.len();
         let instance = self.instance.as_ref().map_or(0, |instance| instance.as_str().len());
         self.id.as_str().len()
             + instance
             + self.client.len()
             + self.subscription.encoded_bytes_max()
-            + self.settings.iter().map(setting).sum::<usize>()
+            + self.settings.iter().map(setting_bytes).sum::<usize>()
             + 2 * LENGTH_BYTES_MAX * (self.settings.len() + 1)
             + MEMBER_BYTES_MAX
     }
@@ -156,13 +156,13 @@ impl Member {
     pub(super) fn bytes_with(&self, target: &Partitions) -> usize {
         let fenced = self.fenced.as_ref().map_or(0, |(id, _)| id.as_str().len());
         let (owned, target) = (encoded_bytes_max(&self.owned), encoded_bytes_max(target));
-        // Its id is the key as well.
+        // The id is counted again because it is also the map key.
         let id = self.spec.id.as_str().len();
         id + self.spec.encoded_bytes_max() + fenced + target + owned.max(target)
     }
 
     /// Recomputes the size bound. Must be called after each change.
-    pub(super) fn weigh(&mut self) {
+    pub(super) fn update_size(&mut self) {
         self.bytes = self.bytes_with(&self.target);
     }
 }
@@ -208,7 +208,7 @@ mod tests {
             attempt: Uuid::nil(),
             instance: None,
             client: String::new(),
-            subscription: Subscription::nothing(),
+            subscription: Subscription::empty(),
             assignor: None,
             delivery: Delivery::Client,
             session_timeout_ms: TIMEOUT_MS_MIN,
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn an_out_of_range_member_setting_is_rejected_with_its_limit() {
         spec().check().unwrap();
-        let rows = [
+        let cases = [
             (
                 MemberSpec { session_timeout_ms: 99, ..spec() },
                 "session timeout of 99 ms; 100 to 3600000 are allowed",
@@ -241,7 +241,7 @@ mod tests {
                 "settings of 4097 bytes; the limit is 4096",
             ),
         ];
-        for (spec, message) in rows {
+        for (spec, message) in cases {
             let error = spec.check().unwrap_err();
             assert_eq!((error.kind, error.message.as_str()), (ErrorKind::InvalidRequest, message));
         }

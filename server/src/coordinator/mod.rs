@@ -45,14 +45,14 @@ mod fixtures;
 #[cfg(test)]
 mod invariant_tests;
 
-pub use applied::{Answer, Applied};
+pub use applied::{Applied, ApplyResult};
 pub use classic::{ClassicGroup, ClassicMember, ClassicState, Rebalancer};
 pub use clock::{Moment, SessionClock};
 pub use command::{Command, Orphan};
 pub use deliveries::{Advance, Denied, PollStart, Received, Unsettled};
-pub use group::{Beat, Group, GroupState};
+pub use group::{Group, GroupState, HeartbeatOutcome};
 pub use groups::Groups;
-pub use leadership::{Leadership, Reader};
+pub use leadership::{Leadership, MemberReader};
 pub use machine::{CoordinatorMachine, GroupsReader};
 pub use member::{Delivery, Member, MemberAssignment, MemberSpec};
 pub use name::{GroupName, InstanceId, MemberId};
@@ -64,3 +64,7 @@ pub use starts::Starts;
 pub use subscription::{Subscription, TopicPattern};
 pub use target::{Target, TopicShape, Topics};
 pub use visibility::{Catalog, Visibility};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ApplyResult as Answer, HeartbeatOutcome as Beat, MemberReader as Reader};

@@ -20,7 +20,7 @@ macro_rules! name {
         impl $name {
             /// Validates `name` and wraps it.
             pub fn new(name: &str) -> Result<Self, Error> {
-                check($what, name)?;
+                validate_name($what, name)?;
                 Ok(Self(name.into()))
             }
 
@@ -64,20 +64,20 @@ name! {
     InstanceId, "instance id"
 }
 
-fn check(what: &str, name: &str) -> Result<(), Error> {
-    let why = if name.is_empty() {
+fn validate_name(kind: &str, name: &str) -> Result<(), Error> {
+    let reason = if name.is_empty() {
         "is empty".to_owned()
     } else if name.len() > NAME_BYTES_MAX {
         format!("has {} bytes; the limit is {NAME_BYTES_MAX}", name.len())
     } else if name == "." || name == ".." {
         "is a reserved path segment".to_owned()
-    } else if let Some(bad) = name.chars().find(|c| c.is_control()) {
-        format!("contains the control character {bad:?}")
+    } else if let Some(control) = name.chars().find(|c| c.is_control()) {
+        format!("contains the control character {control:?}")
     } else {
         return Ok(());
     };
-    let shown: String = name.chars().take(60).collect();
-    Err(Error::new(ErrorKind::InvalidGroup, format!("{what} {shown:?} {why}")))
+    let truncated: String = name.chars().take(60).collect();
+    Err(Error::new(ErrorKind::InvalidGroup, format!("{kind} {truncated:?} {reason}")))
 }
 
 #[cfg(test)]
@@ -93,18 +93,18 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_is_refused_with_the_reason() {
+    fn an_invalid_name_is_rejected_with_the_reason() {
         let long = "x".repeat(NAME_BYTES_MAX + 1);
-        let rows = [
+        let cases = [
             ("", "group name \"\" is empty"),
             (".", "group name \".\" is a reserved path segment"),
             ("a\nb", "group name \"a\\nb\" contains the control character '\\n'"),
             (&long, "has 256 bytes; the limit is 255"),
         ];
-        for (name, why) in rows {
+        for (name, expected) in cases {
             let error = GroupName::new(name).unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidGroup);
-            assert!(error.message.ends_with(why), "{error}");
+            assert!(error.message.ends_with(expected), "{error}");
         }
     }
 }

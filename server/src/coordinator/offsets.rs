@@ -112,18 +112,19 @@ const ROW_BYTES_MAX: usize = 96;
 const OFFSETS_BYTES_MAX: usize = 32;
 
 /// Checks the size limits of a commit before it is proposed.
-pub fn check(rows: &[OffsetCommit]) -> Result<(), Error> {
-    let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
-    if let Some(row) = rows.iter().find(|row| row.metadata.len() > METADATA_BYTES_MAX) {
+pub fn check(commits: &[OffsetCommit]) -> Result<(), Error> {
+    let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    if let Some(commit) = commits.iter().find(|commit| commit.metadata.len() > METADATA_BYTES_MAX) {
         return invalid(format!(
             "{}: metadata of {} bytes; the limit is {METADATA_BYTES_MAX}",
-            row.partition,
-            row.metadata.len()
+            commit.partition,
+            commit.metadata.len()
         ));
     }
-    let bytes: usize = rows.iter().map(|row| row_bytes_max(&row.partition, &row.metadata)).sum();
+    let bytes: usize =
+        commits.iter().map(|commit| row_bytes_max(&commit.partition, &commit.metadata)).sum();
     if bytes > COMMIT_BYTES_MAX {
-        let count = rows.len();
+        let count = commits.len();
         return invalid(format!(
             "{count} offsets need {bytes} bytes; a commit has at most {COMMIT_BYTES_MAX}"
         ));
@@ -163,15 +164,15 @@ impl Offsets {
     }
 
     /// Returns upper bounds on the number of rows and bytes that a commit would add.
-    pub(super) fn growth(&self, rows: &[OffsetCommit]) -> (usize, usize) {
+    pub(super) fn growth(&self, commits: &[OffsetCommit]) -> (usize, usize) {
         let mut count = 0;
         let mut bytes = 0;
-        for row in rows {
-            if let Some(old) = self.rows.get(&row.partition) {
-                bytes += row.metadata.len().saturating_sub(old.metadata.len());
+        for commit in commits {
+            if let Some(old) = self.rows.get(&commit.partition) {
+                bytes += commit.metadata.len().saturating_sub(old.metadata.len());
             } else {
                 count += 1;
-                bytes += row_bytes_max(&row.partition, &row.metadata);
+                bytes += row_bytes_max(&commit.partition, &commit.metadata);
             }
         }
         (count, bytes)
@@ -179,27 +180,27 @@ impl Offsets {
 
     pub(super) fn commit(
         &mut self,
-        rows: Vec<OffsetCommit>,
+        commits: Vec<OffsetCommit>,
         rule: CommitRule,
         metadata_revision: u64,
         at_ms: i64,
     ) {
-        for row in rows {
-            let is_back = self.rows.get(&row.partition).is_some_and(|stored| {
-                stored.topic_id == row.topic_id && row.offset < stored.offset
+        for commit in commits {
+            let is_rewind = self.rows.get(&commit.partition).is_some_and(|stored| {
+                stored.topic_id == commit.topic_id && commit.offset < stored.offset
             });
-            if rule == CommitRule::Forward && is_back {
+            if rule == CommitRule::Forward && is_rewind {
                 continue;
             }
             let stored = Committed {
-                offset: row.offset,
-                leader_epoch: row.leader_epoch,
-                metadata: row.metadata,
-                topic_id: row.topic_id,
+                offset: commit.offset,
+                leader_epoch: commit.leader_epoch,
+                metadata: commit.metadata,
+                topic_id: commit.topic_id,
                 metadata_revision,
                 committed_at_ms: at_ms,
             };
-            self.insert(row.partition, stored);
+            self.insert(commit.partition, stored);
         }
         self.newest_ms = self.newest_ms.max(Some(at_ms));
     }
@@ -217,7 +218,7 @@ impl Offsets {
     }
 
     /// Removes the offset of a partition if it was committed for `topic_id`.
-    pub(super) fn drop_of(&mut self, partition: &TopicPartition, topic_id: Uuid) {
+    pub(super) fn remove_for_topic_id(&mut self, partition: &TopicPartition, topic_id: Uuid) {
         if self.rows.get(partition).is_some_and(|stored| stored.topic_id == topic_id) {
             self.remove(partition);
         }
@@ -229,10 +230,10 @@ impl Offsets {
     }
 
     /// Rebuilds the derived fields after decoding.
-    pub(super) fn restored(&mut self) {
-        let row = |(partition, stored): (&TopicPartition, &Committed)| {
+    pub(super) fn rebuild_derived(&mut self) {
+        let row_bytes = |(partition, stored): (&TopicPartition, &Committed)| {
             row_bytes_max(partition, &stored.metadata)
         };
-        self.bytes = self.rows.iter().map(row).sum();
+        self.bytes = self.rows.iter().map(row_bytes).sum();
     }
 }

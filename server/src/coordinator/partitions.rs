@@ -28,10 +28,10 @@ pub(super) mod by_topic {
         deserializer: D,
     ) -> Result<Partitions, D::Error> {
         let topics: BTreeMap<TopicName, Vec<PartitionId>> = Deserialize::deserialize(deserializer)?;
-        let of = |(topic, partitions): (TopicName, Vec<PartitionId>)| {
+        let expand = |(topic, partitions): (TopicName, Vec<PartitionId>)| {
             partitions.into_iter().map(move |number| TopicPartition::new(topic.clone(), number))
         };
-        Ok(topics.into_iter().flat_map(of).collect())
+        Ok(topics.into_iter().flat_map(expand).collect())
     }
 }
 
@@ -67,10 +67,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_partition_set_round_trips_within_its_size_bound(
-            rows: BTreeSet<(u8, u32)>,
+            pairs: BTreeSet<(u8, u32)>,
         ) {
             let name = |topic: u8| TopicName::new(&format!("topic-{topic}")).unwrap();
-            let set: Partitions = rows
+            let set: Partitions = pairs
                 .into_iter()
                 .map(|(topic, number)| TopicPartition::new(name(topic), PartitionId(number)))
                 .collect();

@@ -9,12 +9,12 @@
 //! | an ACL change affects which topics a member's pattern may match | yes |
 //! | otherwise | no |
 
-use super::assignor::{self, Assignment, Demand};
+use super::assignor::{self, Assignment, AssignorInput};
 use super::group::Group;
 use super::member::Member;
 use super::name::{InstanceId, MemberId};
 use super::subscription::{Resolver, Subscription};
-use super::target::{Share, Target, TopicShape, Topics};
+use super::target::{Target, TargetPartitions, TopicShape, Topics};
 use super::visibility::{Catalog, Visibility, remove_hidden};
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,34 +47,36 @@ impl Planner {
         if group.members().len() == 0 {
             return None;
         }
-        let wanted = ResolvedSubscriptions::of(group, topics, visibility);
-        let relevant = wanted.relevant(topics);
-        let exclusions = wanted.exclusions(&relevant);
-        if self.exclusions.as_ref().is_some_and(|before| *before != exclusions) {
+        let subscriptions = ResolvedSubscriptions::resolve(group, topics, visibility);
+        let relevant = subscriptions.relevant_topics(topics);
+        let exclusions = subscriptions.exclusions(&relevant);
+        if self.exclusions.as_ref().is_some_and(|previous| *previous != exclusions) {
             self.changed_at = topics.revision;
         }
         self.exclusions = Some(exclusions);
         if let Some(basis) = group.basis() {
             let is_behind = topics.revision < basis.topics.revision;
-            let is_same = basis.revision == group.revision()
+            let is_up_to_date = basis.revision == group.revision()
                 && basis.topics.shapes == relevant.shapes
                 && basis.topics.revision >= self.changed_at
-                && !wanted.has_hidden_target();
-            if is_behind || is_same {
+                && !subscriptions.has_hidden_target();
+            if is_behind || is_up_to_date {
                 return None;
             }
         }
-        let assignor =
-            assignor::elected(group.members().filter_map(|(_, member)| member.spec().assignor));
-        let assignment = wanted.assign(assignor, group, &relevant);
-        let members = assignment.into_iter().map(|(member, set)| (member, Share(set))).collect();
+        let assignor = assignor::elect_assignor(
+            group.members().filter_map(|(_, member)| member.spec().assignor),
+        );
+        let assignment = subscriptions.assign(assignor, group, &relevant);
+        let members =
+            assignment.into_iter().map(|(member, set)| (member, TargetPartitions(set))).collect();
         Some(Target { based_on: group.revision(), assignor, topics: relevant, members })
     }
 }
 
 /// The subscriptions of a group's members, resolved against the existing topics.
 struct ResolvedSubscriptions<'a> {
-    shared: BTreeMap<MemberId, BTreeSet<TopicName>>,
+    subscribed: BTreeMap<MemberId, BTreeSet<TopicName>>,
     /// The manually assigned partitions, each with the members that claim it.
     claimed: BTreeMap<&'a TopicPartition, Vec<&'a Member>>,
     /// Members whose patterns match topics that they may not describe, with those topics.
@@ -82,29 +84,30 @@ struct ResolvedSubscriptions<'a> {
 }
 
 impl<'a> ResolvedSubscriptions<'a> {
-    fn of(group: &'a Group, topics: &'a Topics, visibility: &dyn Visibility) -> Self {
+    fn resolve(group: &'a Group, topics: &'a Topics, visibility: &dyn Visibility) -> Self {
         let mut resolver = Resolver::new(&topics.shapes);
-        let mut wanted =
-            Self { shared: BTreeMap::new(), claimed: BTreeMap::new(), hidden: Vec::new() };
+        let mut subscriptions =
+            Self { subscribed: BTreeMap::new(), claimed: BTreeMap::new(), hidden: Vec::new() };
         for (id, member) in group.members() {
-            let mut shared = resolver.shared(&member.spec().subscription);
-            let hidden = remove_hidden(visibility, member.spec(), &mut shared);
+            let mut subscribed = resolver.resolve(&member.spec().subscription);
+            let hidden = remove_hidden(visibility, member.spec(), &mut subscribed);
             if !hidden.is_empty() {
-                wanted.hidden.push((member, hidden));
+                subscriptions.hidden.push((member, hidden));
             }
-            wanted.shared.insert(id.clone(), shared);
+            subscriptions.subscribed.insert(id.clone(), subscribed);
             if let Subscription::Manual(claims) = &member.spec().subscription {
-                for claim in claims.iter().filter(|claim| topics.has(claim)) {
-                    wanted.claimed.entry(claim).or_default().push(member);
+                for claim in claims.iter().filter(|claim| topics.contains(claim)) {
+                    subscriptions.claimed.entry(claim).or_default().push(member);
                 }
             }
         }
-        wanted
+        subscriptions
     }
 
     /// Returns the topics that any member subscribes to or claims.
-    fn relevant(&self, topics: &Topics) -> Topics {
-        let names = self.shared.values().flatten().chain(self.claimed.keys().map(|tp| &tp.topic));
+    fn relevant_topics(&self, topics: &Topics) -> Topics {
+        let names =
+            self.subscribed.values().flatten().chain(self.claimed.keys().map(|tp| &tp.topic));
         // Most names are duplicates, so deduplicate the references before cloning.
         let names: BTreeSet<&TopicName> = names.collect();
         let shape = |name: &TopicName| topics.shapes.get(name).map(|it| (name.clone(), *it));
@@ -112,40 +115,41 @@ impl<'a> ResolvedSubscriptions<'a> {
     }
 
     fn exclusions(&self, relevant: &Topics) -> Exclusions {
-        let rows = self.hidden.iter().filter_map(|(member, hidden)| {
+        let entries = self.hidden.iter().filter_map(|(member, hidden)| {
             let spec = member.spec();
             let key = spec.instance.as_ref().map_or(spec.id.as_str(), InstanceId::as_str);
             let topics = hidden.iter().filter(|topic| relevant.shapes.contains_key(topic));
             let topics: BTreeSet<TopicName> = topics.cloned().collect();
             (!topics.is_empty()).then(|| (key.to_owned(), topics))
         });
-        rows.collect()
+        entries.collect()
     }
 
     /// Returns whether the current target gives some member a topic that is hidden from it.
     fn has_hidden_target(&self) -> bool {
-        self.hidden
-            .iter()
-            .any(|(member, hidden)| member.target().iter().any(|at| hidden.contains(&at.topic)))
+        self.hidden.iter().any(|(member, hidden)| {
+            member.target().iter().any(|partition| hidden.contains(&partition.topic))
+        })
     }
 
     fn assign(&self, assignor: Assignor, group: &Group, relevant: &Topics) -> Assignment {
-        let prior = prior(group);
-        let open = |(name, shape): (&TopicName, &TopicShape)| {
+        let prior = prior_owners(group);
+        let unclaimed = |(name, shape): (&TopicName, &TopicShape)| {
             let numbers = (0..shape.partitions).map(PartitionId).filter(|number| {
                 self.claimed.is_empty()
                     || !self.claimed.contains_key(&TopicPartition::new(name.clone(), *number))
             });
             (name.clone(), numbers.collect::<Vec<_>>())
         };
-        let topics = relevant.shapes.iter().map(open).collect();
-        let demand = Demand { members: &self.shared, topics: &topics, prior: &prior };
+        let topics = relevant.shapes.iter().map(unclaimed).collect();
+        let demand = AssignorInput { members: &self.subscribed, topics: &topics, prior: &prior };
         let mut assignment = assignor::assign(assignor, demand);
         for (claim, claimants) in &self.claimed {
             // The current owner keeps the partition. Otherwise it goes to the claimant that joined first.
-            let has = |member: &&&Member| prior.get(*claim) == Some(&member.spec().id);
-            let first = || claimants.iter().min_by_key(|it| (it.joined_at_ms(), &it.spec().id));
-            if let Some(member) = claimants.iter().find(has).or_else(first) {
+            let is_owner = |member: &&&Member| prior.get(*claim) == Some(&member.spec().id);
+            let earliest_joined =
+                || claimants.iter().min_by_key(|it| (it.joined_at_ms(), &it.spec().id));
+            if let Some(member) = claimants.iter().find(is_owner).or_else(earliest_joined) {
                 assignment
                     .entry(member.spec().id.clone())
                     .or_default()
@@ -157,7 +161,7 @@ impl<'a> ResolvedSubscriptions<'a> {
 }
 
 /// Returns the current owner of each partition, or else its target owner. Keeping these owners minimizes moves.
-fn prior(group: &Group) -> BTreeMap<TopicPartition, MemberId> {
+fn prior_owners(group: &Group) -> BTreeMap<TopicPartition, MemberId> {
     let mut prior = BTreeMap::new();
     for (id, member) in group.members() {
         for partition in member.target() {

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 /// How long a group without members and offsets stays visible, as with Kafka's default check interval.
 const VACANT_MAX: Duration = Duration::from_mins(10);
 /// The longest time between two checks.
-const CHECK_EVERY_MAX: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 /// The retention settings for unused offsets and groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Default for RetentionPolicy {
 /// The leader's unreplicated state for expiring offsets.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
-    checked: Option<Instant>,
+    last_check: Option<Instant>,
     /// The topics with committed offsets that no member subscribes to, and since when.
     unsubscribed: BTreeMap<GroupName, BTreeMap<TopicName, Instant>>,
 }
@@ -65,34 +65,34 @@ impl Retention {
             self.unsubscribed.clear();
             return due;
         }
-        let every = (policy.offsets / 4).min(CHECK_EVERY_MAX);
-        if let Some(next) = self.checked.map(|last| last + every).filter(|next| now < *next) {
-            due.look_at(next);
+        let interval = (policy.offsets / 4).min(CHECK_INTERVAL_MAX);
+        if let Some(next) = self.last_check.map(|last| last + interval).filter(|next| now < *next) {
+            due.schedule_check(next);
             return due;
         }
-        self.checked = Some(now);
-        due.look_at(now + every);
+        self.last_check = Some(now);
+        due.schedule_check(now + interval);
 
         let retention_ms = milliseconds(policy.offsets);
         due.commands = groups.abandoned(ms, retention_ms);
-        let only_vacant = milliseconds(VACANT_MAX)..retention_ms;
+        let early_removal_ms = milliseconds(VACANT_MAX)..retention_ms;
         for (idle_since_ms, group) in groups.vacant() {
-            if only_vacant.contains(&ms.saturating_sub(idle_since_ms)) {
+            if early_removal_ms.contains(&ms.saturating_sub(idle_since_ms)) {
                 due.commands.push(Command::Abandon { group: group.clone(), idle_since_ms });
             }
         }
 
-        self.note_unsubscribed(groups, topics, now);
+        self.track_unsubscribed(groups, topics, now);
         let committed_by_ms = ms.saturating_sub(retention_ms);
         for (name, unsubscribed) in self.unsubscribed.iter().filter(|_| policy.expires_unsubscribed)
         {
-            let rows = groups.offsets(name).into_iter().flat_map(Offsets::iter);
-            let expired = rows.filter(|(at, stored)| {
+            let offsets = groups.offsets(name).into_iter().flat_map(Offsets::iter);
+            let expired = offsets.filter(|(partition, stored)| {
                 let is_old = |since: &Instant| now.duration_since(*since) >= policy.offsets;
                 stored.committed_at_ms <= committed_by_ms
-                    && unsubscribed.get(&at.topic).is_some_and(is_old)
+                    && unsubscribed.get(&partition.topic).is_some_and(is_old)
             });
-            let partitions: Partitions = expired.map(|(at, _)| at.clone()).collect();
+            let partitions: Partitions = expired.map(|(partition, _)| partition.clone()).collect();
             if !partitions.is_empty() {
                 let group = name.clone();
                 due.commands.push(Command::ExpireOffsets { group, partitions, committed_by_ms });
@@ -101,18 +101,18 @@ impl Retention {
         due
     }
 
-    fn note_unsubscribed(&mut self, groups: &Groups, topics: &Topics, now: Instant) {
-        let mut before = std::mem::take(&mut self.unsubscribed);
+    fn track_unsubscribed(&mut self, groups: &Groups, topics: &Topics, now: Instant) {
+        let mut previous = std::mem::take(&mut self.unsubscribed);
         for (name, group, offsets) in groups.iter().filter(|(.., offsets)| !offsets.is_empty()) {
             let in_use = match groups.classic(name) {
                 Ok(classic) if !classic.members.is_empty() => classic.topics_in_use(),
                 Ok(_) | Err(_) => topics_in_use(group, topics),
             };
             let Some(in_use) = in_use else { continue };
-            let before = before.remove(name).unwrap_or_default();
-            let unused = offsets.iter().map(|(at, _)| &at.topic);
+            let previous = previous.remove(name).unwrap_or_default();
+            let unused = offsets.iter().map(|(partition, _)| &partition.topic);
             let unused = unused.filter(|topic| !in_use.contains(topic.as_str()));
-            let since = |topic: &TopicName| (topic.clone(), *before.get(topic).unwrap_or(&now));
+            let since = |topic: &TopicName| (topic.clone(), *previous.get(topic).unwrap_or(&now));
             self.unsubscribed.insert(name.clone(), unused.map(since).collect());
         }
     }
@@ -124,17 +124,17 @@ fn topics_in_use(group: &Group, topics: &Topics) -> Option<BTreeSet<String>> {
     let mut in_use = BTreeSet::new();
     for (_, member) in group.members() {
         let subscription = &member.spec().subscription;
-        in_use.extend(resolver.shared(subscription));
-        in_use.extend(member.owned().iter().map(|at| at.topic.clone()));
+        in_use.extend(resolver.resolve(subscription));
+        in_use.extend(member.owned().iter().map(|partition| partition.topic.clone()));
         if let Subscription::Manual(claims) = subscription {
-            in_use.extend(claims.iter().map(|at| at.topic.clone()));
+            in_use.extend(claims.iter().map(|partition| partition.topic.clone()));
         }
     }
     (group.members().len() > 0).then(|| in_use.iter().map(ToString::to_string).collect())
 }
 
-fn milliseconds(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+fn milliseconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -163,7 +163,7 @@ mod tests {
         }
 
         fn commit(&mut self, topic: &str, at: Duration) {
-            let row = OffsetCommit {
+            let offset_commit = OffsetCommit {
                 partition: tp(topic, 0),
                 topic_id: uuid::Uuid::nil(),
                 offset: Offset::new(1),
@@ -173,7 +173,7 @@ mod tests {
             let commit = Command::Commit {
                 group: group("g"),
                 by: Committer::Nobody,
-                offsets: vec![row],
+                offsets: vec![offset_commit],
                 rule: CommitRule::Explicit,
                 metadata_revision: 1,
                 at_ms: milliseconds(at),
@@ -192,7 +192,7 @@ mod tests {
         }
 
         /// Applies the pending expiry commands and returns the topics that still have offsets.
-        fn kept(&mut self, at: Duration) -> Vec<String> {
+        fn retained_topics(&mut self, at: Duration) -> Vec<String> {
             for command in self.due(at, POLICY) {
                 self.groups.apply(command).unwrap();
             }
@@ -206,13 +206,13 @@ mod tests {
         let mut coordinator = Coordinator::new();
         coordinator.commit("t", Duration::ZERO);
         coordinator.commit("u", Duration::ZERO);
-        assert_eq!(coordinator.kept(10 * DAY), ["t", "u"]);
+        assert_eq!(coordinator.retained_topics(10 * DAY), ["t", "u"]);
         coordinator.subscribe(&["t"]);
-        assert_eq!(coordinator.kept(11 * DAY), ["t", "u"]);
-        assert_eq!(coordinator.kept(17 * DAY), ["t", "u"]);
+        assert_eq!(coordinator.retained_topics(11 * DAY), ["t", "u"]);
+        assert_eq!(coordinator.retained_topics(17 * DAY), ["t", "u"]);
         let level_1 = RetentionPolicy { expires_unsubscribed: false, ..POLICY };
         assert_eq!(coordinator.due(18 * DAY, level_1), []);
-        assert_eq!(coordinator.kept(19 * DAY), ["t"]);
+        assert_eq!(coordinator.retained_topics(19 * DAY), ["t"]);
     }
 
     #[test]
@@ -220,12 +220,12 @@ mod tests {
         let mut coordinator = Coordinator::new();
         coordinator.subscribe(&["t"]);
         coordinator.commit("u", Duration::ZERO);
-        coordinator.kept(Duration::ZERO);
+        coordinator.retained_topics(Duration::ZERO);
         let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, POLICY)).unwrap();
         coordinator.commit("u", 7 * DAY);
         coordinator.groups.apply(expire).unwrap();
-        assert_eq!(coordinator.kept(13 * DAY), ["u"]);
-        assert!(coordinator.kept(14 * DAY).is_empty());
+        assert_eq!(coordinator.retained_topics(13 * DAY), ["u"]);
+        assert!(coordinator.retained_topics(14 * DAY).is_empty());
     }
 
     #[test]
@@ -237,7 +237,7 @@ mod tests {
             }
             let leave = Command::Leave { group: group("g"), member: member("m"), at_ms: 0 };
             coordinator.groups.apply(leave).unwrap();
-            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_EVERY_MAX), POLICY), []);
+            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_INTERVAL_MAX), POLICY), []);
             let abandon = Command::Abandon { group: group("g"), idle_since_ms: 0 };
             assert_eq!(coordinator.due(lifetime, POLICY), [abandon]);
         }

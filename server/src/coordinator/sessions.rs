@@ -35,7 +35,7 @@ pub struct Sessions {
 struct GroupSessions {
     generation: u32,
     /// The time at which this leader first saw `generation`.
-    generation_seen: Instant,
+    generation_seen_at: Instant,
     members: BTreeMap<MemberId, LastContact>,
 }
 
@@ -60,8 +60,17 @@ pub struct Due {
 
 impl Due {
     /// Schedules the next check for no later than `time`.
-    pub fn look_at(&mut self, time: Instant) {
+    pub fn schedule_check(&mut self, time: Instant) {
         self.next = Some(self.next.map_or(time, |next| next.min(time)));
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Due {
+    #[deprecated(note = "renamed to `schedule_check`")]
+    pub fn look_at(&mut self, time: Instant) {
+        self.schedule_check(time);
     }
 }
 
@@ -71,16 +80,16 @@ enum SessionAction {
     Expel,
     Revoke,
     /// No action is needed before this time.
-    Stay(Instant),
+    WaitUntil(Instant),
 }
 
 impl Sessions {
     /// Renews a member's session after a heartbeat, poll, commit or join.
-    pub fn heard(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
-        if let Some(heard) =
-            self.groups.get_mut(group).and_then(|roll| roll.members.get_mut(member))
+    pub fn renew(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
+        if let Some(contact) =
+            self.groups.get_mut(group).and_then(|sessions| sessions.members.get_mut(member))
         {
-            heard.at = heard.at.max(now);
+            contact.at = contact.at.max(now);
         }
         // A member that is not tracked yet is new, and its session starts at the next check.
     }
@@ -100,24 +109,24 @@ impl Sessions {
                 self.groups.remove(name);
                 continue;
             }
-            let roll =
+            let sessions =
                 self.groups.entry(name.clone()).or_insert_with(|| GroupSessions::new(group, now));
-            roll.note(group, now);
+            sessions.update(group, now);
             for (id, member) in group.members() {
-                match roll.fate(id, member, now) {
+                match sessions.action(id, member, now) {
                     SessionAction::Expel => {
-                        let expulsion = expire(name, member, now_ms);
-                        if let Some(heard) = roll.members.get_mut(id) {
-                            heard.expulsion = Some(expulsion.clone());
+                        let expulsion = expire_command(name, member, now_ms);
+                        if let Some(contact) = sessions.members.get_mut(id) {
+                            contact.expulsion = Some(expulsion.clone());
                         }
                         due.commands.push(expulsion);
                     }
                     SessionAction::Revoke => due.commands.push(Command::Revoke {
                         group: name.clone(),
                         member: id.clone(),
-                        generation: roll.generation,
+                        generation: sessions.generation,
                     }),
-                    SessionAction::Stay(until) => due.look_at(until),
+                    SessionAction::WaitUntil(until) => due.schedule_check(until),
                 }
             }
         }
@@ -125,44 +134,54 @@ impl Sessions {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Sessions {
+    #[deprecated(note = "renamed to `renew`")]
+    pub fn heard(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
+        self.renew(group, member, now);
+    }
+}
+
 impl GroupSessions {
     fn new(group: &Group, now: Instant) -> Self {
-        Self { generation: group.generation(), generation_seen: now, members: BTreeMap::new() }
+        Self { generation: group.generation(), generation_seen_at: now, members: BTreeMap::new() }
     }
 
-    fn note(&mut self, group: &Group, now: Instant) {
+    fn update(&mut self, group: &Group, now: Instant) {
         if self.generation != group.generation() {
             self.generation = group.generation();
-            self.generation_seen = now;
+            self.generation_seen_at = now;
         }
         self.members.retain(|id, _| group.member(id).is_ok());
         for (id, member) in group.members() {
             let attempt = member.spec().attempt;
-            let fresh = || LastContact { attempt, at: now, expulsion: None };
-            let heard = self.members.entry(id.clone()).or_insert_with(fresh);
-            if heard.attempt != attempt {
-                *heard = fresh();
+            let new_contact = || LastContact { attempt, at: now, expulsion: None };
+            let contact = self.members.entry(id.clone()).or_insert_with(new_contact);
+            if contact.attempt != attempt {
+                *contact = new_contact();
             }
             // An acknowledgement that overtook the expulsion has made it stale.
-            heard.expulsion.take_if(
+            contact.expulsion.take_if(
                 |expulsion| !matches!(expulsion, Command::Expire { epoch, .. } if *epoch == member.epoch()),
             );
         }
     }
 
-    fn fate(&self, id: &MemberId, member: &Member, now: Instant) -> SessionAction {
+    fn action(&self, id: &MemberId, member: &Member, now: Instant) -> SessionAction {
         let spec = member.spec();
-        let heard = self.members.get(id);
-        let silent = heard.map_or(now, |heard| heard.at) + milliseconds(spec.session_timeout_ms);
-        if now >= silent || heard.is_some_and(|heard| heard.expulsion.is_some()) {
+        let contact = self.members.get(id);
+        let session_deadline =
+            contact.map_or(now, |contact| contact.at) + milliseconds(spec.session_timeout_ms);
+        if now >= session_deadline || contact.is_some_and(|contact| contact.expulsion.is_some()) {
             return SessionAction::Expel;
         }
         if !member.has_to_release() {
-            return SessionAction::Stay(silent);
+            return SessionAction::WaitUntil(session_deadline);
         }
-        let late = self.generation_seen + milliseconds(spec.rebalance_timeout_ms);
-        if now < late {
-            return SessionAction::Stay(silent.min(late));
+        let rebalance_deadline = self.generation_seen_at + milliseconds(spec.rebalance_timeout_ms);
+        if now < rebalance_deadline {
+            return SessionAction::WaitUntil(session_deadline.min(rebalance_deadline));
         }
         match spec.delivery {
             Delivery::Client => SessionAction::Expel,
@@ -175,7 +194,7 @@ fn milliseconds(ms: u32) -> Duration {
     Duration::from_millis(ms.into())
 }
 
-fn expire(group: &GroupName, member: &Member, at_ms: i64) -> Command {
+fn expire_command(group: &GroupName, member: &Member, at_ms: i64) -> Command {
     Command::Expire {
         group: group.clone(),
         member: member.spec().id.clone(),

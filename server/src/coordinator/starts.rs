@@ -35,12 +35,12 @@ pub struct Starts {
 
 /// A member's subscription, resolved to topics and manually claimed partitions.
 struct MemberSubscription<'a> {
-    shared: BTreeSet<TopicName>,
+    topics: BTreeSet<TopicName>,
     claims: Option<&'a Partitions>,
 }
 
 impl<'a> MemberSubscription<'a> {
-    fn of(
+    fn resolve(
         member: &'a Member,
         resolver: &mut Resolver<'a, TopicShape>,
         visibility: &dyn Visibility,
@@ -53,37 +53,39 @@ impl<'a> MemberSubscription<'a> {
             | Subscription::PatternExcept(..)
             | Subscription::TopicsAndPattern(..) => None,
         };
-        let mut shared = resolver.shared(subscription);
-        remove_hidden(visibility, member.spec(), &mut shared);
-        Self { shared, claims }
+        let mut topics = resolver.resolve(subscription);
+        remove_hidden(visibility, member.spec(), &mut topics);
+        Self { topics, claims }
     }
 
-    fn has(&self, at: &TopicPartition) -> bool {
-        self.shared.contains(&at.topic) || self.claims.is_some_and(|claims| claims.contains(at))
+    fn contains(&self, partition: &TopicPartition) -> bool {
+        self.topics.contains(&partition.topic)
+            || self.claims.is_some_and(|claims| claims.contains(partition))
     }
 
     /// Returns the existing partitions that the subscription covers.
     fn partitions(&self, topics: &Topics) -> Partitions {
-        let all = self.shared.iter().filter_map(|name| topics.shapes.get_key_value(name));
-        let all = all.flat_map(|(name, shape)| {
+        let subscribed = self.topics.iter().filter_map(|name| topics.shapes.get_key_value(name));
+        let subscribed = subscribed.flat_map(|(name, shape)| {
             (0..shape.partitions)
                 .map(|number| TopicPartition::new(name.clone(), PartitionId(number)))
         });
-        let claims = self.claims.into_iter().flatten().filter(|at| topics.has(at)).cloned();
-        all.chain(claims).collect()
+        let claims =
+            self.claims.into_iter().flatten().filter(|claim| topics.contains(claim)).cloned();
+        subscribed.chain(claims).collect()
     }
 }
 
-/// Returns the partitions that need a start offset, for a `newcomer` that has just joined or resubscribed, or for all
-/// members if it is `None`. `begins_late` returns whether a member starts at `latest`.
+/// Returns the partitions that need a start offset, for a `joining_member` that has just joined or resubscribed, or for all
+/// members if it is `None`. `starts_at_latest` returns whether a member starts at `latest`.
 pub fn due(
     group: &Group,
     offsets: &Offsets,
     topics: &Topics,
-    newcomer: Option<&MemberId>,
-    begins_late: impl Fn(&MemberSpec) -> bool,
+    joining_member: Option<&MemberId>,
+    starts_at_latest: impl Fn(&MemberSpec) -> bool,
 ) -> Starts {
-    due_within(group, offsets, Catalog::unrestricted(topics), newcomer, begins_late)
+    due_within(group, offsets, Catalog::unrestricted(topics), joining_member, starts_at_latest)
 }
 
 /// Returns the start offsets that are [`due`] when patterns match only the topics that their members may describe.
@@ -91,41 +93,49 @@ pub fn due_within(
     group: &Group,
     offsets: &Offsets,
     Catalog { topics, visibility }: Catalog<'_>,
-    newcomer: Option<&MemberId>,
-    begins_late: impl Fn(&MemberSpec) -> bool,
+    joining_member: Option<&MemberId>,
+    starts_at_latest: impl Fn(&MemberSpec) -> bool,
 ) -> Starts {
     let mut resolver = Resolver::new(&topics.shapes);
-    let mut open = Partitions::new();
+    let mut pending = Partitions::new();
     for (id, member) in group.members() {
-        if newcomer.is_none_or(|newcomer| newcomer == id) && begins_late(member.spec()) {
-            open.extend(
-                MemberSubscription::of(member, &mut resolver, visibility).partitions(topics),
+        if joining_member.is_none_or(|joining_member| joining_member == id)
+            && starts_at_latest(member.spec())
+        {
+            pending.extend(
+                MemberSubscription::resolve(member, &mut resolver, visibility).partitions(topics),
             );
         }
     }
-    open.retain(|at| {
-        let stored = offsets.get(at).map(|stored| stored.topic_id);
-        stored.is_none() || stored != topics.shapes.get(&at.topic).map(|shape| shape.id)
+    pending.retain(|partition| {
+        let stored = offsets.get(partition).map(|stored| stored.topic_id);
+        stored.is_none() || stored != topics.shapes.get(&partition.topic).map(|shape| shape.id)
     });
-    if open.is_empty() {
+    if pending.is_empty() {
         return Starts::default();
     }
-    let mut wanted_before = Partitions::new();
+    let mut already_subscribed = Partitions::new();
     for (id, member) in group.members() {
-        let wish = MemberSubscription::of(member, &mut resolver, visibility);
-        if !begins_late(member.spec()) {
+        let subscription = MemberSubscription::resolve(member, &mut resolver, visibility);
+        if !starts_at_latest(member.spec()) {
             // A subscriber has a different reset policy, so the member that gets the partition decides.
-            open.retain(|at| !wish.has(at));
-        } else if Some(id) != newcomer {
-            wanted_before.extend(open.iter().filter(|at| wish.has(at)).cloned());
+            pending.retain(|partition| !subscription.contains(partition));
+        } else if Some(id) != joining_member {
+            already_subscribed.extend(
+                pending.iter().filter(|partition| subscription.contains(partition)).cloned(),
+            );
         }
     }
-    let (first, end) = open.into_iter().partition(|at| {
+    let (first, end) = pending.into_iter().partition(|partition| {
         let Some(basis) = group.basis() else { return false };
-        let (was, is) = (basis.topics.shapes.get(&at.topic), topics.shapes.get(&at.topic));
-        match was {
-            Some(was) => is.is_some_and(|is| is.id != was.id) || at.partition.0 >= was.partitions,
-            None => wanted_before.contains(at),
+        let (previous, current) =
+            (basis.topics.shapes.get(&partition.topic), topics.shapes.get(&partition.topic));
+        match previous {
+            Some(previous) => {
+                current.is_some_and(|current| current.id != previous.id)
+                    || partition.partition.0 >= previous.partitions
+            }
+            None => already_subscribed.contains(partition),
         }
     });
     Starts { first, end }
@@ -137,19 +147,20 @@ mod tests {
     use crate::coordinator::fixtures::{member, partitions, spec, topics, tp};
     use crate::coordinator::{TopicPattern, planner};
 
-    fn begin(
+    fn start_offsets(
         group: &Group,
         counts: &[(&str, u32)],
-        newcomer: Option<&str>,
+        joining_member: Option<&str>,
     ) -> (Vec<TopicPartition>, Vec<TopicPartition>) {
-        let newcomer = newcomer.map(member);
-        let late = |spec: &MemberSpec| !spec.settings.contains_key("early");
+        let joining_member = joining_member.map(member);
+        let starts_at_latest = |spec: &MemberSpec| !spec.settings.contains_key("early");
         let offsets = Offsets::default();
-        let starts = due(group, &offsets, &topics(9, counts), newcomer.as_ref(), late);
+        let starts =
+            due(group, &offsets, &topics(9, counts), joining_member.as_ref(), starts_at_latest);
         (starts.first.into_iter().collect(), starts.end.into_iter().collect())
     }
 
-    fn pattern(id: &str) -> MemberSpec {
+    fn pattern_spec(id: &str) -> MemberSpec {
         let subscription = Subscription::Pattern(TopicPattern::new("t.*").unwrap());
         MemberSpec { subscription, ..spec(id, &[]) }
     }
@@ -157,7 +168,7 @@ mod tests {
     /// Returns a group whose only member subscribes to `t.*` and is assigned the single partition of `t`.
     fn assigned() -> Group {
         let mut group = Group::default();
-        group.join(pattern("m"), 0).unwrap();
+        group.join(pattern_spec("m"), 0).unwrap();
         let target = planner::due(&group, &topics(1, &[("t", 1)])).unwrap();
         group.assign(target).unwrap();
         group
@@ -166,23 +177,26 @@ mod tests {
     #[test]
     fn the_first_member_starts_at_the_log_end() {
         let mut group = Group::default();
-        group.join(pattern("m"), 0).unwrap();
+        group.join(pattern_spec("m"), 0).unwrap();
         let both: Vec<_> = partitions("t", 0..2).into_iter().collect();
-        for newcomer in [Some("m"), None] {
-            assert_eq!(begin(&group, &[("t", 2)], newcomer), (Vec::new(), both.clone()));
+        for joining_member in [Some("m"), None] {
+            assert_eq!(
+                start_offsets(&group, &[("t", 2)], joining_member),
+                (Vec::new(), both.clone())
+            );
         }
     }
 
     #[test]
     fn partitions_created_later_start_at_their_first_record() {
         let group = assigned();
-        let (first, end) = begin(&group, &[("t", 3), ("tt", 1)], None);
+        let (first, end) = start_offsets(&group, &[("t", 3), ("tt", 1)], None);
         assert_eq!(first, [tp("t", 1), tp("t", 2), tp("tt", 0)]);
         assert_eq!(end, [tp("t", 0)]);
         // A recreated `t` has different records.
-        let mut anew = topics(9, &[("t", 1)]);
-        anew.shapes.get_mut(&tp("t", 0).topic).unwrap().id = uuid::Uuid::from_u128(7);
-        let starts = due(&group, &Offsets::default(), &anew, None, |_| true);
+        let mut recreated = topics(9, &[("t", 1)]);
+        recreated.shapes.get_mut(&tp("t", 0).topic).unwrap().id = uuid::Uuid::from_u128(7);
+        let starts = due(&group, &Offsets::default(), &recreated, None, |_| true);
         assert_eq!(starts, Starts { first: partitions("t", 0..1), end: Partitions::new() });
     }
 
@@ -190,8 +204,8 @@ mod tests {
     fn a_topic_that_only_a_new_member_subscribes_to_starts_at_the_log_end() {
         let mut group = assigned();
         group.join(spec("n", &["tt", "u"]), 0).unwrap();
-        let there = [("t", 1), ("tt", 1), ("u", 1)];
-        let (first, end) = begin(&group, &there, Some("n"));
+        let existing = [("t", 1), ("tt", 1), ("u", 1)];
+        let (first, end) = start_offsets(&group, &existing, Some("n"));
         assert_eq!((first, end), (vec![tp("tt", 0)], vec![tp("u", 0)]));
     }
 
@@ -201,7 +215,10 @@ mod tests {
         let mut early = spec("n", &["t"]);
         early.settings.insert("early".into(), String::new());
         group.join(early, 0).unwrap();
-        assert_eq!(begin(&group, &[("t", 2), ("tt", 1)], None), (vec![tp("tt", 0)], vec![]));
+        assert_eq!(
+            start_offsets(&group, &[("t", 2), ("tt", 1)], None),
+            (vec![tp("tt", 0)], vec![])
+        );
     }
 
     #[test]
@@ -209,6 +226,6 @@ mod tests {
         let mut group = Group::default();
         let subscription = Subscription::Manual([tp("t", 1), tp("gone", 0)].into());
         group.join(MemberSpec { subscription, ..spec("m", &[]) }, 0).unwrap();
-        assert_eq!(begin(&group, &[("t", 3)], Some("m")), (vec![], vec![tp("t", 1)]));
+        assert_eq!(start_offsets(&group, &[("t", 3)], Some("m")), (vec![], vec![tp("t", 1)]));
     }
 }

@@ -35,7 +35,7 @@ pub struct TopicPattern(String);
 impl TopicPattern {
     /// Validates a pattern. It uses the syntax of the `regex-lite` crate and is anchored at both ends.
     pub fn new(pattern: &str) -> Result<Self, Error> {
-        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         if pattern.is_empty() || pattern.len() > PATTERN_BYTES_MAX {
             let bytes = pattern.len();
             return invalid(format!(
@@ -62,7 +62,7 @@ fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
 
 impl Subscription {
     /// Returns the empty subscription of a member that has not subscribed yet.
-    pub const fn nothing() -> Self {
+    pub const fn empty() -> Self {
         Self::Topics(BTreeSet::new())
     }
 
@@ -86,7 +86,7 @@ impl Subscription {
 
     /// Validates the subscription before it is proposed.
     pub fn check(&self) -> Result<(), Error> {
-        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         if let Some(pattern) = self.pattern() {
             TopicPattern::new(pattern.as_str())?;
         }
@@ -110,13 +110,13 @@ impl Subscription {
 
     /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
-        let names = |topics: &BTreeSet<TopicName>| -> usize {
+        let names_bytes = |topics: &BTreeSet<TopicName>| -> usize {
             topics.iter().map(|topic| topic.as_str().len() + LENGTH_BYTES_MAX).sum()
         };
         let bytes = match self {
-            Self::Topics(topics) => names(topics),
+            Self::Topics(topics) => names_bytes(topics),
             Self::TopicsAndPattern(topics, pattern) => {
-                names(topics) + pattern.0.len() + LENGTH_BYTES_MAX
+                names_bytes(topics) + pattern.0.len() + LENGTH_BYTES_MAX
             }
             Self::Pattern(pattern) => pattern.0.len(),
             Self::PatternExcept(pattern, except) => {
@@ -125,6 +125,15 @@ impl Subscription {
             Self::Manual(partitions) => encoded_bytes_max(partitions),
         };
         bytes + 2 * LENGTH_BYTES_MAX
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Subscription {
+    #[deprecated(note = "renamed to `empty`")]
+    pub const fn nothing() -> Self {
+        Self::empty()
     }
 }
 
@@ -141,16 +150,16 @@ impl<'a, T> Resolver<'a, T> {
     }
 
     /// Returns the existing topics whose partitions the assignor may give to a member. Manual assignments have none.
-    pub(super) fn shared(&mut self, subscription: &'a Subscription) -> BTreeSet<TopicName> {
+    pub(super) fn resolve(&mut self, subscription: &'a Subscription) -> BTreeSet<TopicName> {
         match subscription {
-            Subscription::Topics(wanted) => self.existing(wanted),
-            Subscription::TopicsAndPattern(wanted, pattern) => {
-                &self.existing(wanted) | self.matching(pattern)
+            Subscription::Topics(names) => self.existing(names),
+            Subscription::TopicsAndPattern(names, pattern) => {
+                &self.existing(names) | self.matching(pattern)
             }
             Subscription::Pattern(pattern) => self.matching(pattern).clone(),
             Subscription::PatternExcept(pattern, except) => {
-                let wanted = self.matching(pattern).clone();
-                &wanted - self.matching(except)
+                let included = self.matching(pattern).clone();
+                &included - self.matching(except)
             }
             Subscription::Manual(_) => BTreeSet::new(),
         }
@@ -181,9 +190,9 @@ mod tests {
         names.iter().map(|name| TopicName::new(name).unwrap()).collect()
     }
 
-    fn shared(subscription: &Subscription) -> BTreeSet<TopicName> {
+    fn resolve(subscription: &Subscription) -> BTreeSet<TopicName> {
         let topics = names(&["a", "ab", "abc", "b"]).into_iter().map(|name| (name, ())).collect();
-        Resolver::new(&topics).shared(subscription)
+        Resolver::new(&topics).resolve(subscription)
     }
 
     fn pattern(pattern: &str) -> Subscription {
@@ -192,37 +201,37 @@ mod tests {
 
     #[test]
     fn a_nonexistent_topic_is_not_assigned() {
-        assert_eq!(shared(&Subscription::Topics(names(&["a", "none"]))), names(&["a"]));
+        assert_eq!(resolve(&Subscription::Topics(names(&["a", "none"]))), names(&["a"]));
     }
 
     #[test]
     fn a_pattern_matches_whole_names() {
-        assert_eq!(shared(&pattern("ab?")), names(&["a", "ab"]));
-        assert_eq!(shared(&pattern("b|a")), names(&["a", "b"]));
-        assert_eq!(shared(&pattern(".*")), names(&["a", "ab", "abc", "b"]));
-        assert_eq!(shared(&pattern("c")), names(&[]));
+        assert_eq!(resolve(&pattern("ab?")), names(&["a", "ab"]));
+        assert_eq!(resolve(&pattern("b|a")), names(&["a", "b"]));
+        assert_eq!(resolve(&pattern(".*")), names(&["a", "ab", "abc", "b"]));
+        assert_eq!(resolve(&pattern("c")), names(&[]));
     }
 
     #[test]
     fn topics_matching_the_exclusion_pattern_are_omitted() {
-        let except = |wanted: &str, except: &str| {
+        let except = |include: &str, except: &str| {
             let pattern = |text| TopicPattern::new(text).unwrap();
-            Subscription::PatternExcept(pattern(wanted), pattern(except))
+            Subscription::PatternExcept(pattern(include), pattern(except))
         };
-        assert_eq!(shared(&except("a.*", "abc")), names(&["a", "ab"]));
-        assert_eq!(shared(&except(".*", "a.+")), names(&["a", "b"]));
-        assert_eq!(shared(&except("a", ".*")), names(&[]));
-        let wrong = Subscription::PatternExcept(
+        assert_eq!(resolve(&except("a.*", "abc")), names(&["a", "ab"]));
+        assert_eq!(resolve(&except(".*", "a.+")), names(&["a", "b"]));
+        assert_eq!(resolve(&except("a", ".*")), names(&[]));
+        let invalid = Subscription::PatternExcept(
             TopicPattern::new("a").unwrap(),
             TopicPattern("(".to_owned()),
         );
-        assert_eq!(wrong.check().unwrap_err().kind, ErrorKind::InvalidRequest);
+        assert_eq!(invalid.check().unwrap_err().kind, ErrorKind::InvalidRequest);
     }
 
     #[test]
     fn the_encoding_of_subscriptions_does_not_change() {
         let pattern = |text| TopicPattern::new(text).unwrap();
-        for (wanted, golden) in [
+        for (subscription, golden) in [
             (Subscription::Topics(names(&["a"])), &b"\x01\0\x01\x01a"[..]),
             (Subscription::Pattern(pattern("a")), b"\x01\x01\x01a"),
             (Subscription::Manual(Partitions::new()), b"\x01\x02\0"),
@@ -232,21 +241,21 @@ mod tests {
                 b"\x01\x04\x01\x01a\x01b",
             ),
         ] {
-            let bytes = storage::codec::encode(&wanted);
+            let bytes = storage::codec::encode(&subscription);
             assert_eq!(bytes.escape_ascii().to_string(), golden.escape_ascii().to_string());
         }
     }
 
     #[test]
     fn a_manual_subscription_adds_no_topics_to_automatic_assignment() {
-        assert_eq!(shared(&Subscription::Manual(Partitions::new())), names(&[]));
+        assert_eq!(resolve(&Subscription::Manual(Partitions::new())), names(&[]));
     }
 
     #[test]
     fn an_invalid_topic_pattern_is_rejected() {
         let long = "x".repeat(PATTERN_BYTES_MAX + 1);
-        for bad in ["", "(", "a)|(b", "((a{100}){100}){100}", &long] {
-            let error = TopicPattern::new(bad).unwrap_err();
+        for invalid in ["", "(", "a)|(b", "((a{100}){100}){100}", &long] {
+            let error = TopicPattern::new(invalid).unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidRequest);
             assert!(error.message.contains("topic pattern"), "{error}");
         }
@@ -256,7 +265,7 @@ mod tests {
     fn names_and_a_pattern_select_the_topics_of_both() {
         let pattern = TopicPattern::new("ab.*").unwrap();
         let both = Subscription::TopicsAndPattern(names(&["b", "none"]), pattern);
-        assert_eq!(shared(&both), names(&["ab", "abc", "b"]));
+        assert_eq!(resolve(&both), names(&["ab", "abc", "b"]));
     }
 
     #[test]

@@ -42,13 +42,13 @@ pub struct Target {
     /// The subscribed topics at the time of the computation.
     pub topics: Topics,
     /// The partitions of each member. A member without an entry gets none.
-    pub members: BTreeMap<MemberId, Share>,
+    pub members: BTreeMap<MemberId, TargetPartitions>,
 }
 
 /// The target partitions of one member. The newtype selects the encoding that groups them by topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Share(#[serde(with = "super::partitions::by_topic")] pub super::Partitions);
+pub struct TargetPartitions(#[serde(with = "super::partitions::by_topic")] pub super::Partitions);
 
 impl Topics {
     /// Returns the topics of a metadata image.
@@ -64,9 +64,13 @@ impl Topics {
         self.shapes.keys().map(|name| name.as_str().len() + SHAPE_BYTES_MAX).sum()
     }
 
-    pub(super) fn has(&self, partition: &TopicPartition) -> bool {
+    pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
         self.shapes
             .get(&partition.topic)
             .is_some_and(|shape| partition.partition.0 < shape.partitions)
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::TargetPartitions as Share;

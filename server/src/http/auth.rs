@@ -23,9 +23,9 @@ pub(super) const CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
 /// The `WWW-Authenticate` challenge for clients that can send a bearer token.
 pub(super) const TOKEN_CHALLENGE: &str = "Bearer realm=\"Ottla\"";
 /// The prefix of Basic credentials in `Authorization`.
-const BASIC: &str = "basic ";
+const BASIC_PREFIX: &str = "basic ";
 /// The prefix of a bearer token in `Authorization` (RFC 6750).
-const BEARER: &str = "bearer ";
+const BEARER_PREFIX: &str = "bearer ";
 
 /// The authenticated principal of a request. The broker's [`Principal`] makes the authorization decisions.
 #[derive(Debug, Clone)]
@@ -50,7 +50,7 @@ impl RequestPrincipal {
     }
 
     /// Describes a topic. Its settings are included only if the client has `DescribeConfigs` on it.
-    pub(super) async fn topic(
+    pub(super) async fn describe_topic(
         &self,
         state: &HttpState,
         name: &TopicName,
@@ -59,7 +59,7 @@ impl RequestPrincipal {
     }
 
     /// Describes a consumer group, without the topics that the caller may not describe.
-    pub(super) async fn group(
+    pub(super) async fn describe_group(
         &self,
         state: &HttpState,
         name: &GroupName,
@@ -68,12 +68,12 @@ impl RequestPrincipal {
     }
 
     /// Records the caller as the user who adds a member.
-    pub(super) fn joining(&self, join: JoinGroup) -> JoinGroup {
+    pub(super) fn attach_origin(&self, join: JoinGroup) -> JoinGroup {
         join.with_origin(&self.identity, self.ip)
     }
 
     /// Checks that the caller may read the topics that a subscription names.
-    pub(super) fn check_reads(
+    pub(super) fn authorize_subscription(
         &self,
         state: &HttpState,
         subscription: &Subscription,
@@ -84,9 +84,9 @@ impl RequestPrincipal {
     /// Checks against the current ACLs that the caller may read all topics of a polled member. The check at join time
     /// is not enough: ACLs change, a pattern can match denied topics, and other users may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
-        let read = polled.partitions.iter().map(|partition| &partition.at);
-        let partitions = read.chain(&polled.assignment.assigned);
-        self.refreshed(state).check_assigned(partitions.map(|at| at.topic.as_str()))
+        let fetched = polled.partitions.iter().map(|partition| &partition.at);
+        let partitions = fetched.chain(&polled.assignment.assigned);
+        self.refreshed(state).check_assigned(partitions.map(|partition| partition.topic.as_str()))
     }
 
     /// Checks that the caller may read all topics assigned to a member.
@@ -100,28 +100,28 @@ impl RequestPrincipal {
             return Ok(());
         }
         let assigned = state.broker.groups().member(group, member).await?.assigned;
-        self.check_assigned(assigned.iter().map(|at| at.topic.as_str()))
+        self.check_assigned(assigned.iter().map(|partition| partition.topic.as_str()))
     }
 
     /// Checks the permission that a route requires.
     pub(super) fn check(
         &self,
-        need: RequiredPermission,
-        named: &NamedPathParams,
+        required: RequiredPermission,
+        params: &NamedPathParams,
     ) -> Result<(), Error> {
-        match need {
-            RequiredPermission::Nothing | RequiredPermission::Login => Ok(()),
+        match required {
+            RequiredPermission::Public | RequiredPermission::Authenticated => Ok(()),
             RequiredPermission::Topic(operation) => {
-                self.check_topic(operation, named.get("topic")?)
+                self.check_topic(operation, params.get("topic")?)
             }
-            RequiredPermission::Copy => self.check_topic(Operation::Alter, named.get("topic")?),
+            RequiredPermission::Copy => self.check_topic(Operation::Alter, params.get("topic")?),
             RequiredPermission::Group(operation) => {
-                self.check_group(operation, named.get("group")?)
+                self.check_group(operation, params.get("group")?)
             }
-            RequiredPermission::NewTopic => self.check_create(named.get("topic")?),
+            RequiredPermission::CreateTopic => self.check_create(params.get("topic")?),
             RequiredPermission::Cluster(operation) => self.check_cluster(operation),
-            RequiredPermission::Producer => self.check_any_topic(Operation::Write),
-            RequiredPermission::Copier => self.check_any_topic(Operation::Alter),
+            RequiredPermission::WriteAnyTopic => self.check_any_topic(Operation::Write),
+            RequiredPermission::AlterAnyTopic => self.check_any_topic(Operation::Alter),
         }
     }
 }
@@ -137,25 +137,25 @@ impl FromRequestParts<HttpState> for RequestPrincipal {
 }
 
 /// Authenticates a request. `Authorization` takes precedence over the client certificate, which may identify only a host.
-pub(super) async fn identify(
+pub(super) async fn authenticate(
     state: &HttpState,
     headers: &HeaderMap,
-    connected: &ConnectionInfo,
+    connection: &ConnectionInfo,
 ) -> Result<Identity, Error> {
     let access = state.broker.access();
     if access.policy() == LoginPolicy::Open {
         return Ok(Identity::of_connection(None));
     }
-    let named = match headers.get(header::AUTHORIZATION).map(|value| value.to_str()) {
-        Some(Ok(value)) => Some(match (basic(value), after(value, BEARER)) {
-            (Some((name, password)), _) => access.log_in(&name, password, connected.ip).await?,
-            (None, Some(token)) => access.bearer(token, connected.ip).await?,
-            (None, None) => return Err(unreadable()),
+    let header_identity = match headers.get(header::AUTHORIZATION).map(|value| value.to_str()) {
+        Some(Ok(value)) => Some(match (parse_basic(value), strip_scheme(value, BEARER_PREFIX)) {
+            (Some((name, password)), _) => access.log_in(&name, password, connection.ip).await?,
+            (None, Some(token)) => access.authenticate_token(token, connection.ip).await?,
+            (None, None) => return Err(malformed_authorization()),
         }),
-        Some(Err(_not_text)) => return Err(unreadable()),
+        Some(Err(_not_text)) => return Err(malformed_authorization()),
         None => None,
     };
-    match (named, &connected.certified) {
+    match (header_identity, &connection.certificate_identity) {
         (Some(identity), _) => Ok(identity),
         (None, Some(certified)) if certified.is_revoked(&access.table()) => {
             let user = &certified.user;
@@ -173,21 +173,21 @@ pub(super) async fn identify(
     }
 }
 
-fn unreadable() -> Error {
+fn malformed_authorization() -> Error {
     let message =
         "Authorization: expected Basic with a name and a password, or Bearer with a token";
     Error::new(ErrorKind::Unauthenticated, message)
 }
 
 /// Returns the credentials that follow `scheme`, which is matched case-insensitively.
-fn after<'a>(value: &'a str, scheme: &str) -> Option<&'a str> {
-    let (begin, rest) = value.split_at_checked(scheme.len())?;
-    begin.eq_ignore_ascii_case(scheme).then(|| rest.trim())
+fn strip_scheme<'a>(value: &'a str, scheme: &str) -> Option<&'a str> {
+    let (prefix, rest) = value.split_at_checked(scheme.len())?;
+    prefix.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }
 
 /// Parses `Basic BASE64(name:password)` into the name and the password.
-fn basic(value: &str) -> Option<(String, String)> {
-    let decoded = BASE64.decode(after(value, BASIC)?).ok()?;
+fn parse_basic(value: &str) -> Option<(String, String)> {
+    let decoded = BASE64.decode(strip_scheme(value, BASIC_PREFIX)?).ok()?;
     let text = String::from_utf8(decoded).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
@@ -200,10 +200,10 @@ mod tests {
     #[test]
     fn a_password_may_have_colons() {
         let value = format!("Basic {}", BASE64.encode("alice:a:b"));
-        assert_eq!(basic(&value), Some(("alice".to_owned(), "a:b".to_owned())));
-        assert_eq!(basic(&value.replace("Basic", "BASIC")), basic(&value));
-        for wrong in ["", "Basic", "Bearer abc", "Basic !!", "Basic YQ=="] {
-            assert_eq!(basic(wrong), None, "{wrong}");
+        assert_eq!(parse_basic(&value), Some(("alice".to_owned(), "a:b".to_owned())));
+        assert_eq!(parse_basic(&value.replace("Basic", "BASIC")), parse_basic(&value));
+        for invalid in ["", "Basic", "Bearer abc", "Basic !!", "Basic YQ=="] {
+            assert_eq!(parse_basic(invalid), None, "{invalid}");
         }
     }
 }

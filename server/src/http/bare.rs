@@ -16,13 +16,13 @@ use tokio::task::JoinSet;
 /// Serves HTTP/1.1, responding to each `POST` with the request body and to each `GET` with `page`. Runs until the
 /// future is dropped or accepting a connection fails.
 pub fn serve(listener: TcpListener, page: Bytes) -> BoxFuture<'static, io::Error> {
-    let answers = post(async |body: Bytes| body).get(async move || page.clone());
-    let router = Router::new().fallback(answers).layer(DefaultBodyLimit::disable());
+    let handlers = post(async |body: Bytes| body).get(async move || page.clone());
+    let router = Router::new().fallback(handlers).layer(DefaultBodyLimit::disable());
     Box::pin(async move {
         let mut connections = JoinSet::new();
         loop {
             let socket = match listener.accept().await {
-                Ok((socket, _from)) => TokioIo::new(socket),
+                Ok((socket, _peer)) => TokioIo::new(socket),
                 Err(error) => return error,
             };
             let service = TowerToHyperService::new(router.clone());

@@ -1,6 +1,6 @@
 //! Entry points for the fuzzer (`fuzz`): parsing of produce bodies and scanning of request headers.
 
-use super::codec::record::{IncomingRecord, JsonRecordFormat, Reader};
+use super::codec::record::{IncomingRecord, JsonRecordFormat, RecordParser};
 use super::connection::line_endings::{HeaderScanFindings, RequestHeaderScanner};
 use crate::http::Limits;
 use std::sync::Arc;
@@ -41,27 +41,27 @@ pub struct ReadRecord {
 pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
-    let take = |record: IncomingRecord<'_>| {
+    let on_record = |record: IncomingRecord<'_>| {
         let IncomingRecord { partition, timestamp, key, value, headers } = record;
         let headers = headers.iter().map(|(name, value)| (name.to_owned(), value.map(owned)));
         let (key, value, headers) = (key.map(owned), value.map(owned), headers.collect());
         records.push(ReadRecord { partition, timestamp, key, value, headers });
         Ok(())
     };
-    let form = match body {
+    let format = match body {
         Body::Native | Body::Lines => JsonRecordFormat::Native,
         Body::V2Json => JsonRecordFormat::V2Json,
         Body::V2Binary => JsonRecordFormat::V2Binary,
         Body::V2Text => JsonRecordFormat::V2Text,
     };
-    let reader = Reader::new(form, Limits::default().json_depth_max, take);
-    let read = match body {
-        Body::Lines => reader.lines(text.as_bytes()),
+    let reader = RecordParser::new(format, Limits::default().json_depth_max, on_record);
+    let result = match body {
+        Body::Lines => reader.parse_lines(text.as_bytes()),
         Body::Native | Body::V2Json | Body::V2Binary | Body::V2Text => {
-            reader.document(text.as_bytes())
+            reader.parse_document(text.as_bytes())
         }
     };
-    let count = read.map_err(|error| error.message)?;
+    let count = result.map_err(|error| error.message)?;
     assert_eq!(count, records.len(), "the reader's count must match the records it emitted");
     Ok(records)
 }
@@ -69,8 +69,8 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
 /// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the first request whose
 /// headers contain a bare line feed, if any, and whether the last request is incomplete.
 pub fn heads(bytes: &[u8], step: usize) -> (Option<u64>, bool) {
-    let told = Arc::new(HeaderScanFindings::default());
-    let mut lines = RequestHeaderScanner::new(Arc::clone(&told));
-    bytes.chunks(step).for_each(|piece| lines.see(piece));
-    ((1..100).find(|number| told.is_bad(*number)), told.is_open())
+    let findings = Arc::new(HeaderScanFindings::default());
+    let mut scanner = RequestHeaderScanner::new(Arc::clone(&findings));
+    bytes.chunks(step).for_each(|chunk| scanner.scan(chunk));
+    ((1..100).find(|number| findings.is_malformed(*number)), findings.has_partial_request())
 }

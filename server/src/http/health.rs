@@ -2,10 +2,10 @@
 //! probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and `/ready` (Strimzi).
 
 use super::boxed::routes;
-use super::response::{json, typed};
+use super::response::{json, with_content_type};
 use super::state::HttpState;
 use crate::error::{Error, ErrorKind};
-use crate::metrics::partitions;
+use crate::metrics::encode_partitions;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -119,9 +119,9 @@ async fn ready(state: State<HttpState>) -> Response {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
-    let text = state.metrics.text();
+    let text = state.metrics.encode();
     let text = text.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-    Ok(typed(OPENMETRICS, text))
+    Ok(with_content_type(OPENMETRICS, text))
 }
 
 /// Returns metrics for each partition that this node leads, in the `OpenMetrics` text format.
@@ -130,9 +130,9 @@ async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
 )]
 async fn metrics_of_partitions(State(state): State<HttpState>) -> Result<Response, Error> {
-    let text = partitions(state.broker.cluster().led_here().await);
+    let text = encode_partitions(state.broker.cluster().led_partitions().await);
     let text = text.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-    Ok(typed(OPENMETRICS, text))
+    Ok(with_content_type(OPENMETRICS, text))
 }
 
 /// Returns the OpenAPI description of this API.

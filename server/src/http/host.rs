@@ -19,20 +19,21 @@ use std::net::{IpAddr, Ipv6Addr};
 /// The host names that a node's HTTP interface accepts, and the web origins that may use it. By default it accepts IP
 /// addresses and `localhost`, and allows no cross-origin requests.
 #[derive(Debug, Clone, Default)]
-pub struct Access {
+pub struct HostPolicy {
     /// Additional host names that the node accepts.
     pub hosts: Vec<HostName>,
     /// Allowed origins in addition to the node's own.
     pub origins: Vec<WebOrigin>,
 }
 
-impl Access {
+impl HostPolicy {
     /// Builds the rules from a node's configuration. The accepted hosts are the listen address, the advertised address,
     /// the machine's host name and the names given with `--http-host`.
     pub fn of(config: &Config) -> Self {
         let addresses = [Some(config.http.as_str()), config.advertise_http.as_deref()];
-        let named = addresses.into_iter().flatten().filter_map(HostName::of_address);
-        let hosts = named.chain(HostName::of_machine()).chain(config.http_hosts.iter().cloned());
+        let from_addresses = addresses.into_iter().flatten().filter_map(HostName::of_address);
+        let hosts =
+            from_addresses.chain(HostName::of_machine()).chain(config.http_hosts.iter().cloned());
         let hosts = hosts.collect();
         Self { hosts, origins: config.cors_origins.clone() }
     }
@@ -44,30 +45,30 @@ impl Access {
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Result<(), Error> {
-        let refuse = |message: &str| Err(Error::new(ErrorKind::InvalidRequest, message));
+        let invalid = |message: &str| Err(Error::new(ErrorKind::InvalidRequest, message));
         let mut fields = headers.get_all(header::HOST).iter();
         let field = fields.next();
         if fields.next().is_some() {
-            return refuse("more than one Host field");
+            return invalid("more than one Host field");
         }
-        let field = field.map(|value| read(value.as_bytes())).transpose()?;
+        let field = field.map(|value| parse_host(value.as_bytes())).transpose()?;
         let target = uri.authority();
         match (target, &field) {
             (None, None) if version >= Version::HTTP_11 => {
-                return refuse("no Host field; HTTP/1.1 requires one");
+                return invalid("no Host field; HTTP/1.1 requires one");
             }
             (Some(target), Some(field)) if version >= Version::HTTP_2 && target != field => {
-                return refuse("the authority of the request and its Host field differ");
+                return invalid("the authority of the request and its Host field differ");
             }
             _ => {}
         }
         for authority in target.into_iter().chain(&field) {
-            self.serves(authority)?;
+            self.check_authority(authority)?;
         }
         Ok(())
     }
 
-    fn serves(&self, authority: &Authority) -> Result<(), Error> {
+    fn check_authority(&self, authority: &Authority) -> Result<(), Error> {
         if authority.as_str().contains('@') {
             return Err(Error::new(
                 ErrorKind::InvalidRequest,
@@ -76,10 +77,10 @@ impl Access {
         }
         let host = authority.host();
         let name = host.trim_end_matches('.').to_ascii_lowercase();
-        if is_address(host)
+        if is_ip_address(host)
             || name == "localhost"
             || name.ends_with(".localhost")
-            || self.hosts.iter().any(|own| own.covers(&name))
+            || self.hosts.iter().any(|allowed| allowed.matches(&name))
         {
             return Ok(());
         }
@@ -92,22 +93,22 @@ impl Access {
 }
 
 /// Parses a `Host` field: a host with an optional port.
-pub(super) fn read(value: &[u8]) -> Result<Authority, Error> {
-    let refuse = || {
+pub(super) fn parse_host(value: &[u8]) -> Result<Authority, Error> {
+    let invalid_host = || {
         let message = format!("Host {:?} is not a valid host", String::from_utf8_lossy(value));
         Error::new(ErrorKind::InvalidRequest, message)
     };
-    let authority = Authority::try_from(value).map_err(|_invalid| refuse())?;
+    let authority = Authority::try_from(value).map_err(|_invalid| invalid_host())?;
     // `host:` has an empty port, which is allowed.
     let port = authority.as_str().rsplit_once(':').map(|(_, port)| port);
     let port = port.filter(|port| !port.ends_with(']') && !port.is_empty());
     if authority.host().is_empty() || port.is_some_and(|port| port.parse::<u16>().is_err()) {
-        return Err(refuse());
+        return Err(invalid_host());
     }
     Ok(authority)
 }
 
-fn is_address(host: &str) -> bool {
+fn is_ip_address(host: &str) -> bool {
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(inner) => inner.parse::<Ipv6Addr>().is_ok(),
         None => host.parse::<IpAddr>().is_ok(),
@@ -118,7 +119,7 @@ fn is_address(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn checked(version: Version, uri: &str, hosts: &[&'static str]) -> Result<(), ErrorKind> {
+    fn check_host(version: Version, uri: &str, hosts: &[&'static str]) -> Result<(), ErrorKind> {
         let config = Config {
             http: "0.0.0.0:8080".into(),
             advertise_http: Some("Node1.ottla.example:80".into()),
@@ -130,13 +131,13 @@ mod tests {
             headers.append(header::HOST, host.parse().unwrap());
         }
         let uri = uri.parse().unwrap();
-        Access::of(&config).check(version, &uri, &headers).map_err(|error| error.kind)
+        HostPolicy::of(&config).check(version, &uri, &headers).map_err(|error| error.kind)
     }
 
     #[test]
     fn the_host_header_must_name_this_node() {
         use ErrorKind::{InvalidRequest, WrongHost};
-        let rows: &[(&'static str, Result<(), ErrorKind>)] = &[
+        let cases: &[(&'static str, Result<(), ErrorKind>)] = &[
             ("127.0.0.1:8080", Ok(())),
             ("10.1.2.3", Ok(())),
             ("[::1]:8080", Ok(())),
@@ -162,8 +163,8 @@ mod tests {
             ("http://localhost", Err(InvalidRequest)),
             ("", Err(InvalidRequest)),
         ];
-        for (host, expected) in rows {
-            assert_eq!(checked(Version::HTTP_11, "/x", &[host]), *expected, "{host}");
+        for (host, expected) in cases {
+            assert_eq!(check_host(Version::HTTP_11, "/x", &[host]), *expected, "{host}");
         }
     }
 
@@ -172,31 +173,31 @@ mod tests {
         let Some(_name) = HostName::of_machine() else { return };
         let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
         let host = name.trim().to_owned().leak();
-        assert_eq!(checked(Version::HTTP_11, "/x", &[host]), Ok(()), "{host}");
+        assert_eq!(check_host(Version::HTTP_11, "/x", &[host]), Ok(()), "{host}");
     }
 
     /// A test case: HTTP version, request target, `Host` fields and expected result.
-    type Row<'a> = (Version, &'a str, &'a [&'static str], Result<(), ErrorKind>);
+    type Case<'a> = (Version, &'a str, &'a [&'static str], Result<(), ErrorKind>);
 
     #[test]
     fn the_host_header_must_be_unique_and_match_the_request_uri() {
         use ErrorKind::{InvalidRequest, WrongHost};
-        let (one, two) = (Version::HTTP_11, Version::HTTP_2);
-        let rows: &[Row<'_>] = &[
-            (one, "/x", &[], Err(InvalidRequest)),
+        let (v11, h2) = (Version::HTTP_11, Version::HTTP_2);
+        let cases: &[Case<'_>] = &[
+            (v11, "/x", &[], Err(InvalidRequest)),
             (Version::HTTP_10, "/x", &[], Ok(())),
             (Version::HTTP_10, "/x", &["evil.example"], Err(WrongHost)),
-            (one, "/x", &["localhost", "localhost"], Err(InvalidRequest)),
-            (one, "http://localhost/x", &["localhost"], Ok(())),
-            (one, "http://evil.example/x", &["localhost"], Err(WrongHost)),
-            (one, "http://localhost/x", &["evil.example"], Err(WrongHost)),
-            (two, "http://localhost/x", &[], Ok(())),
-            (two, "http://evil.example/x", &[], Err(WrongHost)),
-            (two, "http://localhost/x", &["127.0.0.1"], Err(InvalidRequest)),
-            (two, "/x", &[], Err(InvalidRequest)),
+            (v11, "/x", &["localhost", "localhost"], Err(InvalidRequest)),
+            (v11, "http://localhost/x", &["localhost"], Ok(())),
+            (v11, "http://evil.example/x", &["localhost"], Err(WrongHost)),
+            (v11, "http://localhost/x", &["evil.example"], Err(WrongHost)),
+            (h2, "http://localhost/x", &[], Ok(())),
+            (h2, "http://evil.example/x", &[], Err(WrongHost)),
+            (h2, "http://localhost/x", &["127.0.0.1"], Err(InvalidRequest)),
+            (h2, "/x", &[], Err(InvalidRequest)),
         ];
-        for (version, uri, hosts, expected) in rows {
-            assert_eq!(checked(*version, uri, hosts), *expected, "{version:?} {uri} {hosts:?}");
+        for (version, uri, hosts, expected) in cases {
+            assert_eq!(check_host(*version, uri, hosts), *expected, "{version:?} {uri} {hosts:?}");
         }
     }
 }

@@ -130,16 +130,16 @@ impl Limits {
     };
 
     /// Returns the limits that apply to a single client.
-    pub(crate) fn of_caller(&self) -> CallerLimits {
+    pub(crate) fn caller_limits(&self) -> CallerLimits {
         CallerLimits {
             connections: self.connections_per_address_max,
-            bodies_bytes: self.bodies_bytes_per_address_max,
-            bodies_bytes_per_connection: self.bodies_bytes_per_connection_max,
-            answers_bytes: self.answers_bytes_per_address_max,
-            answers_bytes_per_connection: self.answers_bytes_per_connection_max,
+            request_bytes: self.bodies_bytes_per_address_max,
+            request_bytes_per_connection: self.bodies_bytes_per_connection_max,
+            response_bytes: self.answers_bytes_per_address_max,
+            response_bytes_per_connection: self.answers_bytes_per_connection_max,
             requests: self.requests_per_address_max,
             reads: self.reads_per_address_max,
-            follows: self.follows_per_address_max,
+            streams: self.follows_per_address_max,
         }
     }
 }

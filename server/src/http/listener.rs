@@ -32,54 +32,55 @@ use tokio::task::JoinSet;
 use tower::ServiceExt;
 
 /// The delay before retrying after `accept` fails, for example because no file descriptors are left.
-const BREATH: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How long connections stay open after shutdown begins, so that an active client receives a response that announces
 /// the close. If the connection closed during a request, the client would not know the request's outcome.
-const LAST_ANSWERS: Duration = Duration::from_millis(250);
+const DRAIN_PERIOD: Duration = Duration::from_millis(250);
 /// The timeout of a TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum delay before closing a connection that exceeds the connection rate quota. It slows the client's retries.
-const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
+const REJECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The response body for a plaintext request to a TLS-only port.
-const PLAIN_REFUSED: &str = "this port requires HTTPS\n";
+const PLAINTEXT_REJECTION: &str = "this port requires HTTPS\n";
 /// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams get a 429.
-const STREAMS_BEYOND: usize = 32;
+const EXTRA_STREAMS: usize = 32;
 /// The factor by which hyper's header limits exceed ours. A request between the two limits gets our error response. A
 /// request above hyper's limit gets hyper's response, which has no body.
-const HEAD_SLACK: usize = 4;
+const HEADER_LIMIT_FACTOR: usize = 4;
 
 /// Serves until the node starts to shut down, then until all requests have completed or the grace period ends.
 pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router) -> io::Result<()> {
     let graceful = GracefulShutdown::new();
-    let places = Arc::new(Semaphore::new(state.limits.connections_max));
+    let permits = Arc::new(Semaphore::new(state.limits.connections_max));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             () = state.stopping.cancelled() => break,
             Some(_ended) = connections.join_next() => continue,
-            accepted = accept(&listener, &places, &state) => accepted,
+            accepted = accept(&listener, &permits, &state) => accepted,
         };
-        let (stream, from, place) = match accepted {
+        let (stream, peer, permit) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections");
-                tokio::time::sleep(BREATH).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
-        let serving = serve_one(stream, from, state.clone(), router.clone(), graceful.watcher());
+        let serving =
+            serve_connection(stream, peer, state.clone(), router.clone(), graceful.watcher());
         connections.spawn(async move {
             serving.await;
-            drop(place);
+            drop(permit);
         });
     }
     drop(listener);
-    let ended = async { while connections.join_next().await.is_some() {} };
+    let drained = async { while connections.join_next().await.is_some() {} };
     // The remaining connections are idle or have long-running requests.
-    drop(tokio::time::timeout(LAST_ANSWERS, ended).await);
-    let left = connections.len();
+    drop(tokio::time::timeout(DRAIN_PERIOD, drained).await);
+    let remaining = connections.len();
     if tokio::time::timeout(state.limits.shutdown_grace, graceful.shutdown()).await.is_err() {
-        tracing::warn!(of = left, open = connections.len(), "closing connections in use");
+        tracing::warn!(of = remaining, open = connections.len(), "closing connections in use");
     }
     connections.shutdown().await;
     Ok(())
@@ -87,50 +88,50 @@ pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router)
 
 async fn accept(
     listener: &Endpoint,
-    places: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     state: &HttpState,
 ) -> io::Result<(Connection, SocketAddr, impl Sized + use<>)> {
-    let place = state.callers.place(places).await;
-    let (stream, from) = listener.accept().await?;
-    Ok((stream, from, place))
+    let permit = state.callers.acquire_connection(permits).await;
+    let (stream, peer) = listener.accept().await?;
+    Ok((stream, peer, permit))
 }
 
-async fn serve_one(
+async fn serve_connection(
     stream: Connection,
     from: SocketAddr,
     state: HttpState,
     router: Router,
     watcher: Watcher,
 ) {
-    let _counted = state.metrics.connection();
-    if let Err(error) = stream.send_at_once() {
+    let _gauge = state.metrics.track_connection();
+    if let Err(error) = stream.set_nodelay() {
         tracing::debug!(%error, "no TCP_NODELAY");
     }
     let limits = &state.limits;
-    let Some(caller) = state.callers.enter(from.ip()) else {
-        let most = limits.connections_per_address_max;
-        if state.callers.may_tell() {
-            tracing::warn!(%from, most, "refused a connection: the client address has too many connections");
+    let Some(caller) = state.callers.register(from.ip()) else {
+        let limit = limits.connections_per_address_max;
+        if state.callers.should_log() {
+            tracing::warn!(%from, most = limit, "refused a connection: the client address has too many connections");
         }
         return;
     };
-    if let Err(owed) = state.broker.access().count_connection(from.ip()) {
-        if state.callers.may_tell() {
+    if let Err(throttle) = state.broker.access().count_connection(from.ip()) {
+        if state.callers.should_log() {
             tracing::warn!(%from, "refused a connection: the client address exceeded its connection rate quota");
         }
-        tokio::time::sleep(owed.min(REFUSAL_DELAY_MAX)).await;
+        tokio::time::sleep(throttle.min(REJECTION_DELAY_MAX)).await;
         return;
     }
     if state.broker.access().policy() != LoginPolicy::Required {
         caller.admit();
     }
     let evicted = caller.evicted();
-    let securing = tokio::time::timeout(limits.head_time_max, secured(stream, &state));
-    let (wire, stream) = match evicted.run_until_cancelled(Box::pin(securing)).await {
+    let handshake = tokio::time::timeout(limits.head_time_max, negotiate_tls(stream, &state));
+    let (tracker, stream) = match evicted.run_until_cancelled(Box::pin(handshake)).await {
         Some(Ok(Ok(secured))) => secured,
         // The client sees only a TLS alert, so the operator needs the reason.
         Some(Ok(Err(error)))
-            if error.to_string().contains("certificate") && state.callers.may_tell() =>
+            if error.to_string().contains("certificate") && state.callers.should_log() =>
         {
             tracing::warn!(%from, "a TLS handshake failed: {error}");
             return;
@@ -141,60 +142,61 @@ async fn serve_one(
         }
         Some(Err(_)) | None => return,
     };
-    let invalid = Box::pin(until_invalid(state.tls.as_deref(), stream.chain().to_vec()));
+    let invalidated = Box::pin(until_invalid(state.tls.as_deref(), stream.chain().to_vec()));
     tokio::select! {
         biased;
-        why = invalid => tracing::info!(%from, "closed a connection: {why}"),
+        reason = invalidated => tracing::info!(%from, "closed a connection: {reason}"),
         () = evicted.cancelled() => tracing::debug!(%from, "evicted an unauthenticated connection"),
-        () = serve_requests(wire, stream, from, caller, &state, router, watcher) => {}
+        () = serve_requests(tracker, stream, from, caller, &state, router, watcher) => {}
     }
 }
 
 /// Serves the requests of a connection until it closes.
 async fn serve_requests(
-    wire: DeliveryTracker,
+    tracker: DeliveryTracker,
     stream: Secured<TrackedSocket>,
-    from: SocketAddr,
+    peer: SocketAddr,
     caller: Caller,
     state: &HttpState,
     router: Router,
     watcher: Watcher,
 ) {
     let limits = &state.limits;
-    let certified = stream.certificate().zip(state.tls.as_ref());
-    let certified =
-        certified.and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
-    let is_tls = stream.is_private();
-    let connected = ConnectionInfo { ip: from.ip().to_canonical(), certified, is_tls };
-    let told = Arc::new(HeaderScanFindings::default());
-    let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&told));
-    let lanes =
+    let certificate_identity = stream.certificate().zip(state.tls.as_ref());
+    let certificate_identity = certificate_identity
+        .and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
+    let is_tls = stream.is_encrypted();
+    let connection_info =
+        ConnectionInfo { ip: peer.ip().to_canonical(), certificate_identity, is_tls };
+    let findings = Arc::new(HeaderScanFindings::default());
+    let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&findings));
+    let request_limit =
         ConnectionRequestLimit(Arc::new(Semaphore::new(limits.requests_per_connection_max)));
     let (requests, stopping) = (AtomicU64::new(0), state.stopping.clone());
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         let number = requests.fetch_add(1, Ordering::Relaxed) + 1;
-        if request.version() < Version::HTTP_2 && told.is_bad(number) {
+        if request.version() < Version::HTTP_2 && findings.is_malformed(number) {
             request.extensions_mut().insert(BareLineFeedMarker);
         }
-        request.extensions_mut().insert(lanes.clone());
+        request.extensions_mut().insert(request_limit.clone());
         request.extensions_mut().insert(caller.clone());
-        request.extensions_mut().insert(connected.clone());
-        without_last_slash(request.uri_mut());
-        request.extensions_mut().insert(wire.clone());
-        wire.asked(request.version());
-        let (wire, method) = (wire.clone(), request.method().clone());
-        let ends = (request.version() < Version::HTTP_2).then(|| stopping.clone());
+        request.extensions_mut().insert(connection_info.clone());
+        strip_trailing_slash(request.uri_mut());
+        request.extensions_mut().insert(tracker.clone());
+        tracker.on_request(request.version());
+        let (tracker, method) = (tracker.clone(), request.method().clone());
+        let shutdown = (request.version() < Version::HTTP_2).then(|| stopping.clone());
         let request: Request = request.map(axum::body::Body::new);
-        let answered = router.clone().oneshot(request);
+        let responding = router.clone().oneshot(request);
         async move {
-            let mut response = wire.follow(answered.await?, &method);
-            if ends.is_some_and(|stopping| stopping.is_cancelled()) {
+            let mut response = tracker.track(responding.await?, &method);
+            if shutdown.is_some_and(|stopping| stopping.is_cancelled()) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
         }
     });
-    let builder = protocols(limits);
+    let builder = connection_builder(limits);
     let connection = builder.serve_connection(TokioIo::new(socket), service).into_owned();
     if let Err(error) = watcher.watch(connection).await {
         tracing::debug!(%error, "a connection ended early");
@@ -202,22 +204,22 @@ async fn serve_requests(
 }
 
 /// Returns a connection builder for HTTP/1.1 and HTTP/2 that enforces `limits`.
-fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
+fn connection_builder(limits: &Limits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    let head_bytes = limits.header_bytes_max.saturating_mul(HEAD_SLACK);
+    let header_bytes = limits.header_bytes_max.saturating_mul(HEADER_LIMIT_FACTOR);
     builder
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(limits.head_time_max)
-        .max_headers(limits.headers_max.saturating_mul(HEAD_SLACK))
+        .max_headers(limits.headers_max.saturating_mul(HEADER_LIMIT_FACTOR))
         // This also bounds how much of a response hyper buffers. (`pipeline_flush` would remove that bound, so a stream
         // that the client does not read would grow until memory runs out.)
-        .max_buf_size(head_bytes.max(64 * 1024));
-    let streams = limits.requests_per_connection_max.saturating_add(STREAMS_BEYOND);
+        .max_buf_size(header_bytes.max(64 * 1024));
+    let streams = limits.requests_per_connection_max.saturating_add(EXTRA_STREAMS);
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
+        .max_header_list_size(u32::try_from(header_bytes).unwrap_or(u32::MAX))
         .max_concurrent_streams(u32::try_from(streams).unwrap_or(u32::MAX))
         .keep_alive_interval(Duration::from_secs(30))
         .adaptive_window(true);
@@ -225,7 +227,7 @@ fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
 }
 
 /// Performs the TLS handshake if the node has TLS configured and the client starts one.
-async fn secured(
+async fn negotiate_tls(
     mut stream: Connection,
     state: &HttpState,
 ) -> io::Result<(DeliveryTracker, Secured<TrackedSocket>)> {
@@ -235,42 +237,42 @@ async fn secured(
     };
     match &state.tls {
         Some(tls) if is_tls => {
-            let (wire, stream) = DeliveryTracker::of(stream);
+            let (tracker, stream) = DeliveryTracker::wrap(stream);
             let handshake = tls.accept(tls.http(), stream);
-            Ok((wire, tokio::time::timeout(HANDSHAKE_MAX, handshake).await??))
+            Ok((tracker, tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await??))
         }
-        Some(tls) if !tls.takes_plain() => {
-            let length = PLAIN_REFUSED.len();
-            let answer = format!(
+        Some(tls) if !tls.allows_plaintext() => {
+            let length = PLAINTEXT_REJECTION.len();
+            let response = format!(
                 "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\
-                 connection: close\r\n\r\n{PLAIN_REFUSED}"
+                 connection: close\r\n\r\n{PLAINTEXT_REJECTION}"
             );
-            stream.write_all(answer.as_bytes()).await?;
+            stream.write_all(response.as_bytes()).await?;
             Err(io::Error::new(io::ErrorKind::PermissionDenied, "the client does not use TLS"))
         }
         Some(_) | None => {
-            let (wire, stream) = DeliveryTracker::of(stream);
-            Ok((wire, Secured::Plain(stream)))
+            let (tracker, stream) = DeliveryTracker::wrap(stream);
+            Ok((tracker, Secured::Plain(stream)))
         }
     }
 }
 
 /// Removes a trailing slash from a REST Proxy path, because some REST Proxy clients add one.
-fn without_last_slash(uri: &mut Uri) {
+fn strip_trailing_slash(uri: &mut Uri) {
     let path = uri.path();
-    let of_proxy = ["/topics/", "/consumers/", "/brokers/", "/v3/"]
+    let is_rest_proxy = ["/topics/", "/consumers/", "/brokers/", "/v3/"]
         .iter()
-        .any(|state| path.starts_with(state));
-    let Some(shorter) = path.strip_suffix('/').filter(|_| of_proxy) else { return };
+        .any(|prefix| path.starts_with(prefix));
+    let Some(stripped) = path.strip_suffix('/').filter(|_| is_rest_proxy) else { return };
     let path = match uri.query() {
-        Some(query) => format!("{shorter}?{query}"),
-        None => shorter.to_owned(),
+        Some(query) => format!("{stripped}?{query}"),
+        None => stripped.to_owned(),
     };
     let mut parts = uri.clone().into_parts();
     if let Ok(path) = path.parse() {
         parts.path_and_query = Some(path);
-        if let Ok(shorter) = Uri::from_parts(parts) {
-            *uri = shorter;
+        if let Ok(stripped) = Uri::from_parts(parts) {
+            *uri = stripped;
         }
     }
 }
@@ -297,7 +299,7 @@ mod tests {
             ("/topics", "/topics"),
         ] {
             let mut uri: Uri = uri.parse().unwrap();
-            without_last_slash(&mut uri);
+            strip_trailing_slash(&mut uri);
             assert_eq!(uri.to_string(), expected);
         }
     }

@@ -63,8 +63,8 @@ impl HttpMetrics {
     /// Creates the registry with all counters at zero. Broker metrics and budget usage are read at each scrape.
     pub(super) fn new(
         broker: &Broker,
-        bodies: &Budget,
-        answers: &Budget,
+        request_budget: &Budget,
+        response_budget: &Budget,
         others: Option<OtherMetrics>,
         tls: Option<Arc<Tls>>,
     ) -> Self {
@@ -77,9 +77,10 @@ impl HttpMetrics {
         let (fetched_records, fetched_bytes) = (Counter::default(), Counter::default());
         let (register_others, other_memory) =
             others.map(|others| (others.metrics, others.memory)).unzip();
-        let (bodies, answers) = (bodies.clone(), answers.clone());
-        let own_memory: MemoryReporter =
-            Box::new(move || vec![bodies.memory("http_bodies"), answers.memory("http_answers")]);
+        let (request_budget, response_budget) = (request_budget.clone(), response_budget.clone());
+        let own_memory: MemoryReporter = Box::new(move || {
+            vec![request_budget.memory("http_bodies"), response_budget.memory("http_answers")]
+        });
         let reporters = std::iter::once(own_memory).chain(other_memory).collect();
         let registry = metrics::registry(broker, tls, reporters, |registry| {
             registry.register_with_unit(
@@ -131,47 +132,47 @@ impl HttpMetrics {
     }
 
     /// Records the duration of a completed request.
-    pub(super) fn answered(&self, route: &str, method: &Method, status: u16, took: Duration) {
-        let answered = RequestDurationLabels {
+    pub(super) fn answered(&self, route: &str, method: &Method, status: u16, elapsed: Duration) {
+        let labels = RequestDurationLabels {
             route: route.to_owned(),
-            method: known(method),
+            method: method_label(method),
             status: format!("{}xx", status / 100),
         };
-        self.requests.get_or_create(&answered).observe(took.as_secs_f64());
+        self.requests.get_or_create(&labels).observe(elapsed.as_secs_f64());
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(super) fn request(&self) -> GaugeGuard {
+    pub(super) fn track_request(&self) -> GaugeGuard {
         GaugeGuard::new(&self.in_flight)
     }
 
     /// Counts a connection as open until the returned guard is dropped.
-    pub(super) fn connection(&self) -> GaugeGuard {
+    pub(super) fn track_connection(&self) -> GaugeGuard {
         GaugeGuard::new(&self.connections)
     }
 
     /// Counts produced records and their batch bytes.
-    pub(super) fn produced(&self, records: usize, bytes: usize) {
+    pub(super) fn record_produce(&self, records: usize, bytes: usize) {
         self.produced_records.inc_by(u64::try_from(records).unwrap_or(u64::MAX));
         self.produced_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
     /// Counts fetched records and their batch bytes.
-    pub(super) fn fetched(&self, records: u64, bytes: usize) {
+    pub(super) fn record_fetch(&self, records: u64, bytes: usize) {
         self.fetched_records.inc_by(records);
         self.fetched_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
     /// Encodes all metrics as text.
-    pub(super) fn text(&self) -> Result<String, fmt::Error> {
-        let mut to = String::new();
-        text::encode(&mut to, &self.registry)?;
-        Ok(to)
+    pub(super) fn encode(&self) -> Result<String, fmt::Error> {
+        let mut output = String::new();
+        text::encode(&mut output, &self.registry)?;
+        Ok(output)
     }
 }
 
 /// Returns the method's name if a route can use it, otherwise `other`.
-fn known(method: &Method) -> &'static str {
+fn method_label(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",
         Method::HEAD => "HEAD",

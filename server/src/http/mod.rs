@@ -67,12 +67,12 @@ use utoipa_axum::router::OpenApiRouter;
 
 pub use codec::strict_json as objects;
 pub use console::Console;
-pub use host::Access;
+pub use host::HostPolicy;
 pub use limits::Limits;
 pub use options::{HttpOptions, OtherMetrics};
 
 /// How long shutdown waits for background tasks to finish.
-const TASKS_PATIENCE: Duration = Duration::from_secs(5);
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves HTTP until `shutdown` is cancelled, then until the requests in flight complete or the grace period ends.
 pub async fn serve(
@@ -81,17 +81,17 @@ pub async fn serve(
     options: HttpOptions,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
-    let (table, description) = all_routes();
-    let described = serde_json::to_vec(&description).map_err(io::Error::other)?;
-    let state = HttpState::new(broker, options, shutdown, described.into());
-    let router = table
+    let (api, description) = all_routes();
+    let openapi_json = serde_json::to_vec(&description).map_err(io::Error::other)?;
+    let state = HttpState::new(broker, options, shutdown, openapi_json.into());
+    let router = api
         .merge(console::routes())
-        .method_not_allowed_fallback(middleware::guard::no_such_method)
-        .fallback(middleware::guard::no_such_route)
+        .method_not_allowed_fallback(middleware::guard::method_not_allowed)
+        .fallback(middleware::guard::not_found)
         .layer(from_fn_with_state(state.clone(), middleware::guard::guard))
         .with_state(state.clone());
     let served = listener::listen(listener.into(), state.clone(), router).await;
-    state.tasks.close(TASKS_PATIENCE).await;
+    state.tasks.close(TASK_SHUTDOWN_TIMEOUT).await;
     served
 }
 
@@ -101,11 +101,15 @@ pub fn description() -> utoipa::openapi::OpenApi {
 }
 
 fn all_routes() -> (Router<HttpState>, utoipa::openapi::OpenApi) {
-    let (table, api) = OpenApiRouter::with_openapi(openapi::base())
+    let (router, api) = OpenApiRouter::with_openapi(openapi::base())
         .merge(native::routes())
         .merge(rest2::routes())
         .merge(rest3::routes())
         .merge(health::routes())
         .split_for_parts();
-    (table, openapi::finished(api))
+    (router, openapi::finalize(api))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::HostPolicy as Access;

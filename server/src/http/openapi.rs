@@ -36,11 +36,11 @@ pub(super) fn base() -> OpenApi {
 }
 
 /// Gives every operation a unique id, and adds the standard error responses that it does not already describe.
-pub(super) fn finished(mut api: OpenApi) -> OpenApi {
-    let mut rows: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+pub(super) fn finalize(mut api: OpenApi) -> OpenApi {
+    let mut errors_by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for kind in ErrorKind::ALL {
         let row = kind.row();
-        rows.entry(row.status).or_default().push(format!("{} ({kind:?})", row.code));
+        errors_by_status.entry(row.status).or_default().push(format!("{} ({kind:?})", row.code));
     }
     for (path, item) in &mut api.paths.paths {
         let operations = [
@@ -53,8 +53,8 @@ pub(super) fn finished(mut api: OpenApi) -> OpenApi {
         ];
         for (method, operation) in operations {
             if let Some(operation) = operation {
-                operation.operation_id = Some(name(method, path));
-                describe_errors(operation, &rows);
+                operation.operation_id = Some(operation_id(method, path));
+                describe_errors(operation, &errors_by_status);
             }
         }
     }
@@ -62,13 +62,14 @@ pub(super) fn finished(mut api: OpenApi) -> OpenApi {
 }
 
 /// Returns an operation id, such as `get_v1_topics_topic_records` for `GET /v1/topics/{topic}/records`.
-fn name(method: &str, path: &str) -> String {
-    let words = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    std::iter::once(method).chain(words).collect::<Vec<_>>().join("_")
+fn operation_id(method: &str, path: &str) -> String {
+    let segments =
+        path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|segment| !segment.is_empty());
+    std::iter::once(method).chain(segments).collect::<Vec<_>>().join("_")
 }
 
-fn describe_errors(operation: &mut Operation, rows: &BTreeMap<u16, Vec<String>>) {
-    for (status, kinds) in rows {
+fn describe_errors(operation: &mut Operation, errors_by_status: &BTreeMap<u16, Vec<String>>) {
+    for (status, kinds) in errors_by_status {
         let content = ContentBuilder::new()
             .schema(Some(RefOr::<utoipa::openapi::Schema>::Ref(Ref::from_schema_name("Error"))))
             .build();

@@ -1,7 +1,7 @@
 //! The options of the HTTP server.
 
 use super::console::Console;
-use super::host::Access;
+use super::host::HostPolicy;
 use super::limits::Limits;
 use crate::metrics::MemoryReporter;
 use crate::security::Tls;
@@ -25,7 +25,7 @@ pub struct HttpOptions {
     /// The resource limits for clients.
     pub limits: Limits,
     /// The accepted host names and the allowed web origins.
-    pub access: Access,
+    pub access: HostPolicy,
     /// The web console.
     pub console: Console,
     /// The metrics that another component of the node contributes to `/metrics`.

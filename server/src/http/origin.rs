@@ -22,77 +22,83 @@ use axum::http::{HeaderMap, Uri, header};
 const PREFIX_BYTES_MAX: usize = 256;
 
 /// The base URL as the client sees it, `http://host:port/prefix`, without a trailing slash.
-pub(super) struct Origin(pub(super) String);
+pub(super) struct BaseUrl(pub(super) String);
 
-impl Origin {
-    fn of(uri: &Uri, headers: &HeaderMap, is_tls: bool) -> Self {
-        let (said_host, said_scheme) = forwarded(headers);
-        let host = said_host
-            .or_else(|| first(headers, "x-forwarded-host").and_then(host))
-            .or_else(|| own_host(uri, headers))
+impl BaseUrl {
+    fn from_headers(uri: &Uri, headers: &HeaderMap, is_tls: bool) -> Self {
+        let (forwarded_host, forwarded_scheme) = parse_forwarded(headers);
+        let host = forwarded_host
+            .or_else(|| first_element(headers, "x-forwarded-host").and_then(parse_host))
+            .or_else(|| request_host(uri, headers))
             .unwrap_or_else(|| "localhost".to_owned());
-        let scheme = said_scheme
-            .or_else(|| first(headers, "x-forwarded-proto").and_then(scheme))
+        let scheme = forwarded_scheme
+            .or_else(|| first_element(headers, "x-forwarded-proto").and_then(parse_scheme))
             .unwrap_or(if is_tls { "https" } else { "http" });
-        let host = match first(headers, "x-forwarded-port").and_then(port) {
-            Some(port) if !has_port(&host) && !is_usual(scheme, port) => format!("{host}:{port}"),
+        let host = match first_element(headers, "x-forwarded-port").and_then(parse_port) {
+            Some(port) if !has_port(&host) && !is_default_port(scheme, port) => {
+                format!("{host}:{port}")
+            }
             _ => host,
         };
         let prefix = ["x-forwarded-prefix", "x-forwarded-path"]
             .into_iter()
-            .find_map(|name| first(headers, name).and_then(prefix))
+            .find_map(|name| first_element(headers, name).and_then(parse_prefix))
             .unwrap_or("");
         Self(format!("{scheme}://{host}{prefix}"))
     }
 
     /// Returns the hosts, with their ports, under which the client may know this node.
-    pub(super) fn places(uri: &Uri, headers: &HeaderMap) -> impl Iterator<Item = String> {
-        let said = first(headers, "x-forwarded-host").and_then(host);
-        [own_host(uri, headers), said, forwarded(headers).0].into_iter().flatten()
+    pub(super) fn authorities(uri: &Uri, headers: &HeaderMap) -> impl Iterator<Item = String> {
+        let x_forwarded_host = first_element(headers, "x-forwarded-host").and_then(parse_host);
+        [request_host(uri, headers), x_forwarded_host, parse_forwarded(headers).0]
+            .into_iter()
+            .flatten()
     }
 }
 
 /// Returns the host of the request target, or else of the `Host` header.
-fn own_host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
-    let field = || headers.get(header::HOST)?.to_str().ok().and_then(host);
+fn request_host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
+    let field = || headers.get(header::HOST)?.to_str().ok().and_then(parse_host);
     uri.authority().map(ToString::to_string).or_else(field)
 }
 
 /// Returns the first element of a header's list. With several proxies, it comes from the one that the client connected
 /// to.
-fn first<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+fn first_element<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let value = headers.get(name)?.to_str().ok()?;
     Some(value.split(',').next()?.trim())
 }
 
 /// Returns the host and scheme of the first element of `Forwarded`.
-fn forwarded(headers: &HeaderMap) -> (Option<String>, Option<&'static str>) {
-    let Some(element) = first(headers, header::FORWARDED.as_str()) else { return (None, None) };
-    let (mut said_host, mut said_scheme) = (None, None);
+fn parse_forwarded(headers: &HeaderMap) -> (Option<String>, Option<&'static str>) {
+    let Some(element) = first_element(headers, header::FORWARDED.as_str()) else {
+        return (None, None);
+    };
+    let (mut forwarded_host, mut forwarded_scheme) = (None, None);
     for pair in element.split(';') {
         let Some((name, value)) = pair.split_once('=') else { continue };
         let value = value.trim();
         let value = value.strip_prefix('"').and_then(|v| v.strip_suffix('"')).unwrap_or(value);
         match name.trim().to_ascii_lowercase().as_str() {
-            "host" => said_host = host(value),
-            "proto" => said_scheme = scheme(value),
+            "host" => forwarded_host = parse_host(value),
+            "proto" => forwarded_scheme = parse_scheme(value),
             _ => {}
         }
     }
-    (said_host, said_scheme)
+    (forwarded_host, forwarded_scheme)
 }
 
-fn host(text: &str) -> Option<String> {
-    let authority: Authority = host::read(text.as_bytes()).ok()?;
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    authority.as_str().bytes().all(plain).then(|| authority.to_string())
+fn parse_host(text: &str) -> Option<String> {
+    let authority: Authority = host::parse_host(text.as_bytes()).ok()?;
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    authority.as_str().bytes().all(is_safe).then(|| authority.to_string())
 }
 
-fn scheme(text: &str) -> Option<&'static str> {
+fn parse_scheme(text: &str) -> Option<&'static str> {
     ["http", "https"].into_iter().find(|scheme| text.eq_ignore_ascii_case(scheme))
 }
 
-fn port(text: &str) -> Option<u16> {
+fn parse_port(text: &str) -> Option<u16> {
     text.parse().ok().filter(|port| *port > 0)
 }
 
@@ -101,27 +107,27 @@ fn has_port(host: &str) -> bool {
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok() && !host.ends_with(']'))
 }
 
-fn is_usual(scheme: &str, port: u16) -> bool {
+fn is_default_port(scheme: &str, port: u16) -> bool {
     matches!((scheme, port), ("http", 80) | ("https", 443))
 }
 
 /// Returns the path without its trailing slash, if it consists only of plain segments.
-fn prefix(text: &str) -> Option<&str> {
+fn parse_prefix(text: &str) -> Option<&str> {
     let path = text.trim_end_matches('/');
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/%".contains(&byte);
-    let is_plain = path.len() <= PREFIX_BYTES_MAX
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/%".contains(&byte);
+    let is_valid = path.len() <= PREFIX_BYTES_MAX
         && path.starts_with('/')
-        && path.bytes().all(plain)
+        && path.bytes().all(is_safe)
         && path.split('/').skip(1).all(|segment| !["", ".", ".."].contains(&segment));
-    is_plain.then_some(path)
+    is_valid.then_some(path)
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Origin {
+impl<S: Send + Sync> FromRequestParts<S> for BaseUrl {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
         let is_tls = parts.extensions.get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
-        Ok(Self::of(&parts.uri, &parts.headers, is_tls))
+        Ok(Self::from_headers(&parts.uri, &parts.headers, is_tls))
     }
 }
 
@@ -130,18 +136,18 @@ mod tests {
     use super::*;
     use axum::http::Request;
 
-    fn seen(headers: &[(&str, &str)]) -> String {
+    fn base_url(headers: &[(&str, &str)]) -> String {
         let mut request = Request::builder().uri("/x");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let request = request.body(()).unwrap();
-        Origin::of(request.uri(), request.headers(), false).0
+        BaseUrl::from_headers(request.uri(), request.headers(), false).0
     }
 
     #[test]
     fn the_base_url_is_derived_from_forwarding_headers() {
-        let rows: &[(&[(&str, &str)], &str)] = &[
+        let cases: &[(&[(&str, &str)], &str)] = &[
             (&[], "http://localhost"),
             (&[("host", "a:8080")], "http://a:8080"),
             (&[("host", "a"), ("x-forwarded-host", "b, c")], "http://b"),
@@ -165,8 +171,8 @@ mod tests {
             (&[("host", "a"), ("x-forwarded-path", "/kafka/rest")], "http://a/kafka/rest"),
             (&[("host", "a"), ("x-forwarded-prefix", "/")], "http://a"),
         ];
-        for (headers, expected) in rows {
-            assert_eq!(seen(headers), *expected, "{headers:?}");
+        for (headers, expected) in cases {
+            assert_eq!(base_url(headers), *expected, "{headers:?}");
         }
     }
 
@@ -192,7 +198,7 @@ mod tests {
             ("forwarded", "host=\"b"),
             ("forwarded", "host=b/c;proto=ftp"),
         ] {
-            assert_eq!(seen(&[("host", "a"), (name, value)]), "http://a", "{name}: {value}");
+            assert_eq!(base_url(&[("host", "a"), (name, value)]), "http://a", "{name}: {value}");
         }
     }
 }

@@ -1,69 +1,69 @@
 //! The permission that each route requires of its caller. A route without a row is rejected. `docs/reference/permissions.md` repeats
 //! this table.
 
-use super::cors::CONSOLE;
+use super::cors::CONSOLE_PREFIX;
 use crate::error::{Error, ErrorKind};
 use crate::security::Operation::{
     self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
-use crate::security::quota::Measured;
+use crate::security::quota::QuotaKind;
 use axum::http::{Method, Uri};
 
 /// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequiredPermission {
     /// No permission and no authentication.
-    Nothing,
+    Public,
     /// Authentication only. The handler omits resources that the user may not see, and authorizes those named in the
     /// body.
-    Login,
+    Authenticated,
     /// This operation on the topic in the path.
     Topic(Operation),
     /// `Alter` on the topic in the path, for each request of a copy. These requests are too frequent to audit.
     Copy,
     /// Permission to create the topic in the path.
-    NewTopic,
+    CreateTopic,
     /// This operation on the consumer group in the path.
     Group(Operation),
     /// This operation on the cluster.
     Cluster(Operation),
     /// `Write` on at least one topic.
-    Producer,
+    WriteAnyTopic,
     /// `Alter` on at least one topic.
-    Copier,
+    AlterAnyTopic,
 }
 
 impl RequiredPermission {
     /// Returns the byte-rate quota that the request is charged to, if any.
-    pub(super) fn measured(self, method: &Method) -> Option<Measured> {
+    pub(super) fn quota_kind(self, method: &Method) -> Option<QuotaKind> {
         match self {
-            Self::Topic(Write) | Self::Copy => Some(Measured::Produced),
+            Self::Topic(Write) | Self::Copy => Some(QuotaKind::Produced),
             Self::Topic(Read) | Self::Group(Read) if method == Method::GET => {
-                Some(Measured::Fetched)
+                Some(QuotaKind::Fetched)
             }
-            Self::Nothing
-            | Self::Login
+            Self::Public
+            | Self::Authenticated
             | Self::Topic(_)
-            | Self::NewTopic
+            | Self::CreateTopic
             | Self::Group(_)
             | Self::Cluster(_)
-            | Self::Producer
-            | Self::Copier => None,
+            | Self::WriteAnyTopic
+            | Self::AlterAnyTopic => None,
         }
     }
 
     /// Returns whether the request only reads the state of the cluster.
-    pub(super) fn is_diagnosis(self, method: &Method) -> bool {
-        method == Method::GET && matches!(self, Self::Login | Self::Cluster(Describe))
+    pub(super) fn is_diagnostic(self, method: &Method) -> bool {
+        method == Method::GET && matches!(self, Self::Authenticated | Self::Cluster(Describe))
     }
 
     /// Returns whether the request is recorded in the audit log.
     pub(super) fn is_audited(self, method: &Method) -> bool {
         // Such a request can create the topic named in its body.
-        (self == Self::Login && method == Method::POST)
+        (self == Self::Authenticated && method == Method::POST)
             || matches!(
                 self,
-                Self::NewTopic
+                Self::CreateTopic
                     | Self::Topic(Alter | AlterConfigs | Delete)
                     | Self::Group(Delete)
                     | Self::Cluster(Alter | AlterConfigs)
@@ -72,47 +72,47 @@ impl RequiredPermission {
 }
 
 /// Returns the error for a method that a path does not support.
-pub(super) fn not_taken(path: &Uri, method: &Method) -> Error {
-    let message = format!("{} does not support {method}", path.path());
+pub(super) fn unsupported_method(uri: &Uri, method: &Method) -> Error {
+    let message = format!("{} does not support {method}", uri.path());
     Error::new(ErrorKind::MethodNotAllowed, message)
 }
 
 /// Returns the permission that a method and route require, or `None` if the table has no row for them.
-pub(super) fn of(method: &Method, route: &str) -> Option<RequiredPermission> {
+pub(super) fn for_route(method: &Method, route: &str) -> Option<RequiredPermission> {
     // HEAD and OPTIONS require the same permission as GET.
     let method = match method.as_str() {
         "HEAD" | "OPTIONS" => "GET",
         method => method,
     };
-    if route.starts_with(CONSOLE) || route == "/docs" || route == "/docs/" {
-        return Some(RequiredPermission::Nothing);
+    if route.starts_with(CONSOLE_PREFIX) || route == "/docs" || route == "/docs/" {
+        return Some(RequiredPermission::Public);
     }
-    let row = ROWS.iter().find(|(methods, path, _)| {
-        (*path == route || path.strip_suffix('*').is_some_and(|start| route.starts_with(start)))
-            && methods.split(' ').any(|each| each == method)
+    let row = ROUTE_PERMISSIONS.iter().find(|(methods, path, _)| {
+        (*path == route || path.strip_suffix('*').is_some_and(|prefix| route.starts_with(prefix)))
+            && methods.split(' ').any(|allowed| allowed == method)
     });
-    row.map(|(.., need)| *need)
+    row.map(|(.., permission)| *permission)
 }
 
 /// The permission table: methods, a route or a prefix ending in `*`, and the permission. The first matching row
 /// applies.
-const ROWS: &[(&str, &str, RequiredPermission)] = &[
-    ("GET POST", "/", RequiredPermission::Nothing),
-    ("GET", "/livez", RequiredPermission::Nothing),
-    ("GET", "/readyz", RequiredPermission::Nothing),
-    ("GET", "/healthz", RequiredPermission::Nothing),
-    ("GET", "/status/ready", RequiredPermission::Nothing),
-    ("GET", "/healthy", RequiredPermission::Nothing),
-    ("GET", "/ready", RequiredPermission::Nothing),
-    ("GET", "/openapi.json", RequiredPermission::Nothing),
+const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
+    ("GET POST", "/", RequiredPermission::Public),
+    ("GET", "/livez", RequiredPermission::Public),
+    ("GET", "/readyz", RequiredPermission::Public),
+    ("GET", "/healthz", RequiredPermission::Public),
+    ("GET", "/status/ready", RequiredPermission::Public),
+    ("GET", "/healthy", RequiredPermission::Public),
+    ("GET", "/ready", RequiredPermission::Public),
+    ("GET", "/openapi.json", RequiredPermission::Public),
     ("GET", "/metrics*", RequiredPermission::Cluster(Describe)),
     // The native interface.
-    ("GET", "/v1/cluster", RequiredPermission::Login),
+    ("GET", "/v1/cluster", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/health", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/cluster/config", RequiredPermission::Cluster(DescribeConfigs)),
     ("PATCH", "/v1/cluster/config", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/cluster/*", RequiredPermission::Cluster(Alter)),
-    ("GET", "/v1/brokers", RequiredPermission::Login),
+    ("GET", "/v1/brokers", RequiredPermission::Authenticated),
     ("GET", "/v1/brokers/*", RequiredPermission::Cluster(Describe)),
     ("PATCH DELETE", "/v1/brokers/*", RequiredPermission::Cluster(Alter)),
     ("GET", "/v1/events", RequiredPermission::Cluster(Describe)),
@@ -127,18 +127,18 @@ const ROWS: &[(&str, &str, RequiredPermission)] = &[
     ("POST", "/v1/acls", RequiredPermission::Cluster(Alter)),
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
-    ("POST", "/v1/producers", RequiredPermission::Producer),
+    ("POST", "/v1/producers", RequiredPermission::WriteAnyTopic),
     ("GET", "/v1/credentials", RequiredPermission::Cluster(Alter)),
     ("PUT", "/v1/credentials/{user}", RequiredPermission::Cluster(Alter)),
-    ("GET", "/v1/inventory", RequiredPermission::Login),
-    ("GET PUT", "/v1/offsets", RequiredPermission::Login),
-    ("GET", "/v1/mirrors", RequiredPermission::Login),
-    ("POST", "/v1/mirrors/promote", RequiredPermission::Login),
-    ("PUT DELETE", "/v1/copy-sessions/{session}", RequiredPermission::Copier),
+    ("GET", "/v1/inventory", RequiredPermission::Authenticated),
+    ("GET PUT", "/v1/offsets", RequiredPermission::Authenticated),
+    ("GET", "/v1/mirrors", RequiredPermission::Authenticated),
+    ("POST", "/v1/mirrors/promote", RequiredPermission::Authenticated),
+    ("PUT DELETE", "/v1/copy-sessions/{session}", RequiredPermission::AlterAnyTopic),
     ("PUT", "/v1/topics/{topic}/origin", RequiredPermission::Topic(Alter)),
     ("PATCH", "/v1/topics/{topic}/origin", RequiredPermission::Copy),
-    ("GET", "/v1/topics", RequiredPermission::Login),
-    ("PUT", "/v1/topics/{topic}", RequiredPermission::NewTopic),
+    ("GET", "/v1/topics", RequiredPermission::Authenticated),
+    ("PUT", "/v1/topics/{topic}", RequiredPermission::CreateTopic),
     ("GET", "/v1/topics/{topic}", RequiredPermission::Topic(Describe)),
     ("PATCH", "/v1/topics/{topic}", RequiredPermission::Topic(Alter)),
     ("DELETE", "/v1/topics/{topic}", RequiredPermission::Topic(Delete)),
@@ -149,7 +149,7 @@ const ROWS: &[(&str, &str, RequiredPermission)] = &[
     ("POST", "/v1/topics/{topic}/partitions/{partition}/copy", RequiredPermission::Copy),
     ("GET", "/v1/topics/*", RequiredPermission::Topic(Read)),
     ("POST", "/v1/topics/*", RequiredPermission::Topic(Write)),
-    ("GET", "/v1/groups", RequiredPermission::Login),
+    ("GET", "/v1/groups", RequiredPermission::Authenticated),
     ("GET", "/v1/groups/{group}/records", RequiredPermission::Group(Read)),
     ("GET", "/v1/groups/{group}/members/{member}/records", RequiredPermission::Group(Read)),
     ("GET", "/v1/groups/*", RequiredPermission::Group(Describe)),
@@ -157,19 +157,19 @@ const ROWS: &[(&str, &str, RequiredPermission)] = &[
     ("DELETE", "/v1/groups/{group}/offsets", RequiredPermission::Group(Delete)),
     ("POST PUT PATCH DELETE", "/v1/groups/*", RequiredPermission::Group(Read)),
     // REST Proxy v2.
-    ("GET", "/brokers", RequiredPermission::Login),
-    ("GET", "/topics", RequiredPermission::Login),
+    ("GET", "/brokers", RequiredPermission::Authenticated),
+    ("GET", "/topics", RequiredPermission::Authenticated),
     ("GET", "/topics/{topic}/partitions/{partition}/records", RequiredPermission::Topic(Read)),
     ("GET", "/topics/*", RequiredPermission::Topic(Describe)),
     ("POST", "/topics/*", RequiredPermission::Topic(Write)),
     ("GET POST DELETE", "/consumers/*", RequiredPermission::Group(Read)),
     // REST Proxy v3.
-    ("GET", "/v3/clusters", RequiredPermission::Login),
-    ("GET", "/v3/clusters/{cluster}", RequiredPermission::Login),
-    ("GET", "/v3/clusters/{cluster}/brokers*", RequiredPermission::Login),
+    ("GET", "/v3/clusters", RequiredPermission::Authenticated),
+    ("GET", "/v3/clusters/{cluster}", RequiredPermission::Authenticated),
+    ("GET", "/v3/clusters/{cluster}/brokers*", RequiredPermission::Authenticated),
     ("GET", "/v3/clusters/{cluster}/acls", RequiredPermission::Cluster(Describe)),
     ("POST DELETE", "/v3/clusters/{cluster}/acls*", RequiredPermission::Cluster(Alter)),
-    ("GET POST", "/v3/clusters/{cluster}/topics", RequiredPermission::Login),
+    ("GET POST", "/v3/clusters/{cluster}/topics", RequiredPermission::Authenticated),
     (
         "GET",
         "/v3/clusters/{cluster}/topics/-/partitions/-/reassignment",
@@ -189,7 +189,7 @@ const ROWS: &[(&str, &str, RequiredPermission)] = &[
     ("PATCH", "/v3/clusters/{cluster}/topics/{topic}", RequiredPermission::Topic(Alter)),
     ("DELETE", "/v3/clusters/{cluster}/topics/{topic}", RequiredPermission::Topic(Delete)),
     ("GET", "/v3/clusters/{cluster}/topics/{topic}*", RequiredPermission::Topic(Describe)),
-    ("GET", "/v3/clusters/{cluster}/consumer-groups", RequiredPermission::Login),
+    ("GET", "/v3/clusters/{cluster}/consumer-groups", RequiredPermission::Authenticated),
     ("GET", "/v3/clusters/{cluster}/consumer-groups/*", RequiredPermission::Group(Describe)),
 ];
 
@@ -201,36 +201,38 @@ mod tests {
     /// Renders the table as it appears in the documentation.
     fn table() -> String {
         let mut text = "| requests | required permission |\n|---|---|\n".to_owned();
-        for (methods, route, need) in ROWS {
+        for (methods, route, permission) in ROUTE_PERMISSIONS {
             let verb = |operation: &Operation| format!("{operation:?}");
-            let need = match need {
-                RequiredPermission::Nothing => "nothing".to_owned(),
-                RequiredPermission::Login => {
+            let permission = match permission {
+                RequiredPermission::Public => "nothing".to_owned(),
+                RequiredPermission::Authenticated => {
                     "authentication; results are filtered by permission".to_owned()
                 }
                 RequiredPermission::Topic(operation) => format!("{} on the topic", verb(operation)),
                 RequiredPermission::Copy => "Alter on the topic".to_owned(),
-                RequiredPermission::NewTopic => "Create on the topic or on the cluster".to_owned(),
+                RequiredPermission::CreateTopic => {
+                    "Create on the topic or on the cluster".to_owned()
+                }
                 RequiredPermission::Group(operation) => format!("{} on the group", verb(operation)),
                 RequiredPermission::Cluster(operation) => {
                     format!("{} on the cluster", verb(operation))
                 }
-                RequiredPermission::Producer => "Write on at least one topic".to_owned(),
-                RequiredPermission::Copier => "Alter on at least one topic".to_owned(),
+                RequiredPermission::WriteAnyTopic => "Write on at least one topic".to_owned(),
+                RequiredPermission::AlterAnyTopic => "Alter on at least one topic".to_owned(),
             };
-            writeln!(text, "| {} `{route}` | {need} |", methods.replace(' ', ", ")).unwrap();
+            writeln!(text, "| {} `{route}` | {permission} |", methods.replace(' ', ", ")).unwrap();
         }
         text
     }
 
     #[test]
     fn every_route_declares_and_documents_its_required_permission() {
-        let described = serde_json::to_value(crate::http::description()).unwrap();
-        for (route, item) in described["paths"].as_object().unwrap() {
+        let description = serde_json::to_value(crate::http::description()).unwrap();
+        for (route, item) in description["paths"].as_object().unwrap() {
             for method in item.as_object().unwrap().keys() {
                 let Ok(method) = method.to_uppercase().parse::<Method>() else { continue };
                 if ["GET", "PUT", "POST", "DELETE", "PATCH", "HEAD"].contains(&method.as_str()) {
-                    assert!(of(&method, route).is_some(), "{method} {route}");
+                    assert!(for_route(&method, route).is_some(), "{method} {route}");
                 }
             }
         }
@@ -246,10 +248,16 @@ mod tests {
 
     #[test]
     fn an_unknown_route_is_denied() {
-        assert_eq!(of(&Method::GET, "/v2/secrets"), None);
-        assert_eq!(of(&Method::DELETE, "/v1/topics"), None);
+        assert_eq!(for_route(&Method::GET, "/v2/secrets"), None);
+        assert_eq!(for_route(&Method::DELETE, "/v1/topics"), None);
         let records = "/v1/topics/{topic}/records";
-        assert_eq!(of(&Method::HEAD, records), Some(RequiredPermission::Topic(Operation::Read)));
-        assert_eq!(of(&Method::POST, records), Some(RequiredPermission::Topic(Operation::Write)));
+        assert_eq!(
+            for_route(&Method::HEAD, records),
+            Some(RequiredPermission::Topic(Operation::Read))
+        );
+        assert_eq!(
+            for_route(&Method::POST, records),
+            Some(RequiredPermission::Topic(Operation::Write))
+        );
     }
 }

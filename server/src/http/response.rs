@@ -3,7 +3,7 @@
 //! that.
 
 use super::codec::media;
-use crate::error::{Due, Error, ErrorKind, Row, WriteOutcome};
+use crate::error::{Error, ErrorKind, ErrorProperties, ExpectedProducerState, WriteOutcome};
 use axum::body::Body;
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
@@ -26,9 +26,9 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
 const JSON: &str = "application/json";
-const PROBLEM: &str = "application/problem+json";
+const PROBLEM_JSON: &str = "application/problem+json";
 /// The default `Retry-After` for a retriable error that specifies no delay.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The body of an error response.
 #[derive(Debug, Serialize, ToSchema)]
@@ -78,8 +78,8 @@ pub(super) struct RecordError<'a> {
 
 impl<'a> RecordError<'a> {
     /// Creates the error entry for a record sent to `partition`.
-    pub(super) fn of(partition: u32, error: &'a Error) -> Self {
-        let Row { code: error_code, retriable, outcome, .. } = error.row();
+    pub(super) fn new(partition: u32, error: &'a Error) -> Self {
+        let ErrorProperties { code: error_code, retriable, outcome, .. } = error.row();
         Self { partition, offset: None, error_code, message: &error.message, retriable, outcome }
     }
 }
@@ -110,18 +110,22 @@ impl IntoResponse for Error {
 pub(super) struct ErrorRenderContext {
     method: Method,
     version: Version,
-    error_type: &'static str,
+    content_type: &'static str,
     /// The request id that the client sent, or a generated one.
     pub(super) id: HeaderValue,
 }
 
 impl ErrorRenderContext {
     /// Extracts the properties from a request.
-    pub(super) fn of(method: &Method, version: Version, headers: &HeaderMap) -> Self {
+    pub(super) fn new(method: &Method, version: Version, headers: &HeaderMap) -> Self {
         Self {
             method: method.clone(),
             version,
-            error_type: if media::asks_for(headers, PROBLEM) { PROBLEM } else { JSON },
+            content_type: if media::accepts_explicitly(headers, PROBLEM_JSON) {
+                PROBLEM_JSON
+            } else {
+                JSON
+            },
             id: request_id(headers),
         }
     }
@@ -137,8 +141,8 @@ impl ErrorRenderContext {
     fn render_error(&self, error: &Error, response: &mut axum::response::Response) {
         let row = error.row();
         let (expected_seq, producer_epoch) = match error.due {
-            Some(Due::Sequence(sequence)) => (Some(sequence), None),
-            Some(Due::Epoch(epoch)) => (None, Some(epoch)),
+            Some(ExpectedProducerState::Sequence(sequence)) => (Some(sequence), None),
+            Some(ExpectedProducerState::Epoch(epoch)) => (None, Some(epoch)),
             None => (None, None),
         };
         let body = ErrorBody {
@@ -157,7 +161,7 @@ impl ErrorRenderContext {
             expected_seq,
             producer_epoch,
         };
-        let rendered = if self.error_type == PROBLEM {
+        let rendered = if self.content_type == PROBLEM_JSON {
             let title = StatusCode::from_u16(row.status).ok();
             let title = title.and_then(|status| status.canonical_reason()).unwrap_or("Error");
             let (detail, status) = (body.message, row.status);
@@ -168,7 +172,7 @@ impl ErrorRenderContext {
         };
         let rendered = rendered.expect("an error body serializes to JSON");
         let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.error_type));
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if let Some((start, end)) = error.range {
             headers.insert(LOG_START_OFFSET, start.into());
@@ -181,10 +185,10 @@ impl ErrorRenderContext {
             headers.insert(PRODUCER_EPOCH, epoch.into());
         }
         if row.retriable {
-            let after = error.retry_after.unwrap_or(RETRY_AFTER);
-            headers.insert(header::RETRY_AFTER, after.as_secs().max(1).into());
+            let delay = error.retry_after.unwrap_or(DEFAULT_RETRY_AFTER);
+            headers.insert(header::RETRY_AFTER, delay.as_secs().max(1).into());
         }
-        if self.version <= Version::HTTP_11 && stops_reading(error.kind) {
+        if self.version <= Version::HTTP_11 && leaves_body_unread(error.kind) {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         *response.body_mut() = Body::from(rendered);
@@ -192,7 +196,7 @@ impl ErrorRenderContext {
 }
 
 /// Returns whether this error leaves the request body unread, so that the connection cannot be reused.
-const fn stops_reading(kind: ErrorKind) -> bool {
+const fn leaves_body_unread(kind: ErrorKind) -> bool {
     matches!(
         kind,
         ErrorKind::BodyTooLarge
@@ -204,11 +208,11 @@ const fn stops_reading(kind: ErrorKind) -> bool {
 
 /// Returns the client's request id if it is valid (1 to 128 visible ASCII characters), otherwise a new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
-    const LONGEST: usize = 128;
-    let own = headers.get(REQUEST_ID).or_else(|| headers.get("x-request-id")).filter(|id| {
-        (1..=LONGEST).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
+    const ID_BYTES_MAX: usize = 128;
+    let supplied = headers.get(REQUEST_ID).or_else(|| headers.get("x-request-id")).filter(|id| {
+        (1..=ID_BYTES_MAX).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     });
-    own.cloned().unwrap_or_else(|| {
+    supplied.cloned().unwrap_or_else(|| {
         // `Uuid::new_v4` makes a system call.
         let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
         HeaderValue::from_str(&id).expect("a UUID is visible ASCII")
@@ -217,7 +221,7 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
 
 /// Reports an unknown setting in the request body as invalid settings, because 404 is reserved for resources in the
 /// path.
-pub(super) fn in_body(error: Error) -> Error {
+pub(super) fn as_body_error(error: Error) -> Error {
     if error.kind == ErrorKind::UnknownSetting {
         return Error { kind: ErrorKind::InvalidSettings, ..error };
     }
@@ -226,13 +230,16 @@ pub(super) fn in_body(error: Error) -> Error {
 
 /// Builds a response from JSON that is already serialized.
 pub(super) fn json(body: impl Into<Body>) -> axum::response::Response {
-    typed(JSON, body)
+    with_content_type(JSON, body)
 }
 
 /// Builds a response with the given content type.
-pub(super) fn typed(media: &'static str, body: impl Into<Body>) -> axum::response::Response {
+pub(super) fn with_content_type(
+    content_type: &'static str,
+    body: impl Into<Body>,
+) -> axum::response::Response {
     let mut response = Response::new(body.into());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
@@ -241,12 +248,16 @@ mod tests {
     use super::*;
     use crate::error::ErrorKind;
 
-    async fn rendered(method: Method, accept: &'static str, error: Error) -> (HeaderMap, String) {
+    async fn render_error(
+        method: Method,
+        accept: &'static str,
+        error: Error,
+    ) -> (HeaderMap, String) {
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         headers.insert(REQUEST_ID, HeaderValue::from_static("r1"));
         let mut response = error.into_response();
-        ErrorRenderContext::of(&method, Version::HTTP_11, &headers).render(&mut response);
+        ErrorRenderContext::new(&method, Version::HTTP_11, &headers).render(&mut response);
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, 10_000).await.unwrap();
         (parts.headers, String::from_utf8(body.to_vec()).unwrap())
@@ -255,7 +266,7 @@ mod tests {
     #[tokio::test]
     async fn errors_include_the_outcome_for_writes_and_the_offset_range_for_reads() {
         let error = Error::new(ErrorKind::OutcomeUnknown, "leader lost");
-        let (headers, body) = rendered(Method::POST, "*/*", error).await;
+        let (headers, body) = render_error(Method::POST, "*/*", error).await;
         assert_eq!(
             body,
             r#"{"error_code":50401,"message":"leader lost","retriable":true,"outcome":"unknown","kafka_error":"REQUEST_TIMED_OUT","request_id":"r1"}"#
@@ -264,7 +275,7 @@ mod tests {
         assert_eq!(headers[REQUEST_ID], "r1");
 
         let error = Error::new(ErrorKind::OffsetOutOfRange, "offset 9: 2..5").with_range(2, 5);
-        let (headers, body) = rendered(Method::GET, "*/*", error).await;
+        let (headers, body) = render_error(Method::GET, "*/*", error).await;
         assert_eq!(
             body,
             r#"{"error_code":41601,"message":"offset 9: 2..5","retriable":false,"kafka_error":"OFFSET_OUT_OF_RANGE","request_id":"r1","log_start_offset":2,"high_watermark":5}"#
@@ -278,8 +289,8 @@ mod tests {
     #[tokio::test]
     async fn errors_use_problem_json_when_the_client_accepts_it() {
         let error = Error::new(ErrorKind::BodyTooLarge, "70 bytes");
-        let (headers, body) = rendered(Method::POST, "application/problem+json", error).await;
-        assert_eq!(headers[header::CONTENT_TYPE], PROBLEM);
+        let (headers, body) = render_error(Method::POST, "application/problem+json", error).await;
+        assert_eq!(headers[header::CONTENT_TYPE], PROBLEM_JSON);
         assert_eq!(headers[header::CONNECTION], "close");
         let body: serde_json::Value = serde_json::from_str(&body).unwrap();
         assert_eq!(body["title"], "Payload Too Large");
@@ -287,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sane_request_id_is_echoed() {
+    fn only_a_valid_request_id_is_echoed() {
         let mut headers = HeaderMap::new();
         assert_eq!(request_id(&headers).len(), 36);
         headers.insert("x-request-id", HeaderValue::from_static("abc"));

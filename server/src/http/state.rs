@@ -1,7 +1,7 @@
 //! The state that all handlers share: the broker, the limits, and the counters that enforce them.
 
 use super::console::Console;
-use super::host::Access;
+use super::host::HostPolicy;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
 use super::options::HttpOptions;
@@ -30,7 +30,7 @@ const LEADER: HeaderName = HeaderName::from_static("leader");
 const LEADER_EPOCH: HeaderName = HeaderName::from_static("leader-epoch");
 
 /// The timeout of a request that specifies none.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to the shared state of the HTTP interface.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ pub(super) struct Inner {
     /// The configured resource limits.
     pub(super) limits: Limits,
     /// The accepted host names and the allowed web origins.
-    pub(super) access: Access,
+    pub(super) host_policy: HostPolicy,
     /// The web console.
     pub(super) console: Console,
     /// The TLS configuration, if client connections are encrypted.
@@ -61,10 +61,10 @@ pub(super) struct Inner {
     /// The rate limiter for the chunks of follow streams.
     pub(super) stream_pace: StreamPace,
     pub(super) shared_chunks: SharedChunks,
-    requests: ConcurrencyLimit,
-    reads: ConcurrencyLimit,
-    bodies: Budget,
-    answers: Budget,
+    request_limit: ConcurrencyLimit,
+    read_limit: ConcurrencyLimit,
+    request_budget: Budget,
+    response_budget: Budget,
 }
 
 /// An extractor for the memory budget of a request's response.
@@ -85,23 +85,30 @@ impl HttpState {
         stopping: CancellationToken,
         openapi: bytes::Bytes,
     ) -> Self {
-        let turns = DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
-        let turns = Arc::new(turns);
-        let budget =
-            |most, what| Budget::new(vec![MemoryPool::new(most, what)], Arc::clone(&turns));
+        let limiter = DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
+        let limiter = Arc::new(limiter);
+        let budget = |bytes_max, description| {
+            Budget::new(vec![MemoryPool::new(bytes_max, description)], Arc::clone(&limiter))
+        };
         let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
-        let bodies = budget(limits.bodies_bytes_max, "request body bytes");
-        let answers = budget(limits.answers_bytes_max, "response bytes");
-        let metrics = HttpMetrics::new(&broker, &bodies, &answers, other_metrics, tls.clone());
+        let request_budget = budget(limits.bodies_bytes_max, "request body bytes");
+        let response_budget = budget(limits.answers_bytes_max, "response bytes");
+        let metrics = HttpMetrics::new(
+            &broker,
+            &request_budget,
+            &response_budget,
+            other_metrics,
+            tls.clone(),
+        );
         Self(Arc::new(Inner {
-            requests: ConcurrencyLimit::new(limits.requests_max, "requests in flight"),
-            reads: ConcurrencyLimit::new(limits.reads_max, "read requests in flight"),
-            bodies,
-            answers: answers.with_follows(&follows),
+            request_limit: ConcurrencyLimit::new(limits.requests_max, "requests in flight"),
+            read_limit: ConcurrencyLimit::new(limits.reads_max, "read requests in flight"),
+            request_budget,
+            response_budget: response_budget.with_stream_limit(&follows),
             stream_pace: StreamPace::new(),
             shared_chunks: SharedChunks::default(),
-            callers: Arc::new(Callers::new(limits.of_caller())),
-            access,
+            callers: Arc::new(Callers::new(limits.caller_limits())),
+            host_policy: access,
             console,
             tls,
             metrics,
@@ -116,28 +123,35 @@ impl HttpState {
     /// Acquires a permit for a request in flight. Reads and heartbeats, which may long-poll, have a separate pool so
     /// that they cannot starve other requests. Each client address may use only part of a pool.
     pub(super) fn admit(&self, request: &Request) -> Result<ConcurrencyPermit, Error> {
-        let reads = matches!(*request.method(), Method::GET | Method::HEAD)
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD)
             || request.uri().path().ends_with("/heartbeat");
-        let of_all = if reads { &self.reads } else { &self.requests };
-        let of_address = request.extensions().get::<Caller>().map(|caller| caller.seats(reads));
-        ConcurrencyPermit::take(of_address.into_iter().chain([of_all]))
+        let node_limit = if is_read { &self.read_limit } else { &self.request_limit };
+        let address_limit =
+            request.extensions().get::<Caller>().map(|caller| caller.request_limit(is_read));
+        ConcurrencyPermit::try_acquire(address_limit.into_iter().chain([node_limit]))
     }
 
     /// Returns the memory budget for a request's body.
-    pub(super) fn bodies(&self, of: &Extensions) -> Budget {
-        of.get::<Caller>().map_or_else(|| self.bodies.clone(), |who| who.bodies(&self.bodies))
+    pub(super) fn request_budget(&self, extensions: &Extensions) -> Budget {
+        extensions.get::<Caller>().map_or_else(
+            || self.request_budget.clone(),
+            |caller| caller.body_budget(&self.request_budget),
+        )
     }
 
     /// Returns the memory budget for a request's response.
-    pub(super) fn answers(&self, of: &Extensions) -> Budget {
-        of.get::<Caller>().map_or_else(|| self.answers.clone(), |who| who.answers(&self.answers))
+    pub(super) fn response_budget(&self, extensions: &Extensions) -> Budget {
+        extensions.get::<Caller>().map_or_else(
+            || self.response_budget.clone(),
+            |caller| caller.response_budget(&self.response_budget),
+        )
     }
 
     /// Validates `wait_ms` against the limit and converts it to a duration.
     pub(super) fn wait(&self, wait_ms: u64) -> Result<Duration, Error> {
-        let (wait, most) = (Duration::from_millis(wait_ms), self.limits.wait_max);
-        if wait > most {
-            let message = format!("wait_ms {wait_ms}: must be at most {}", most.as_millis());
+        let (wait, limit) = (Duration::from_millis(wait_ms), self.limits.wait_max);
+        if wait > limit {
+            let message = format!("wait_ms {wait_ms}: must be at most {}", limit.as_millis());
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(wait)
@@ -145,7 +159,7 @@ impl HttpState {
 
     /// Validates `timeout_ms` against the limit and returns the request's deadline.
     pub(super) fn deadline(&self, timeout_ms: Option<u64>) -> Result<Instant, Error> {
-        let timeout = timeout_ms.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
+        let timeout = timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis);
         if timeout > self.limits.timeout_max {
             let message = format!(
                 "timeout_ms {}: must be at most {}",
@@ -158,13 +172,17 @@ impl HttpState {
     }
 
     /// Returns the error for a request that arrives or is waiting while the node shuts down.
-    pub(super) fn closing() -> Error {
+    pub(super) fn shutting_down_error() -> Error {
         Error::new(ErrorKind::ShuttingDown, "this node is shutting down; retry on another node")
     }
 
     /// Returns the URL scheme for links to the nodes of this cluster.
     pub(super) fn scheme(&self) -> &'static str {
-        if self.0.tls.as_ref().is_some_and(|tls| !tls.takes_plain()) { "https" } else { "http" }
+        if self.0.tls.as_ref().is_some_and(|tls| !tls.allows_plaintext()) {
+            "https"
+        } else {
+            "http"
+        }
     }
 
     /// Rejects changes to users and ACLs on an unsecured node, which does not enforce them.
@@ -177,7 +195,7 @@ impl HttpState {
     }
 
     /// Adds the `Leader` and `Leader-Epoch` headers, so that the client can contact the leader directly next time.
-    pub(super) fn name_leader(&self, headers: &mut HeaderMap, leader: NodeId, epoch: u64) {
+    pub(super) fn add_leader_headers(&self, headers: &mut HeaderMap, leader: NodeId, epoch: u64) {
         let text = match self.broker.cluster().http_address(leader) {
             Some(address) => format!("{leader}; url=\"{}://{address}\"", self.scheme()),
             None => leader.to_string(),
@@ -189,7 +207,7 @@ impl HttpState {
     }
 
     /// Keeps a TLS client on TLS when it follows the `Leader` header of a node that also accepts plain connections.
-    pub(super) fn link_leader_by_tls(&self, headers: &mut HeaderMap) {
+    pub(super) fn upgrade_leader_url(&self, headers: &mut HeaderMap) {
         if self.scheme() == "http"
             && let Some(leader) = headers.get_mut(LEADER)
             && let Ok(text) = leader.to_str()
@@ -200,10 +218,10 @@ impl HttpState {
     }
 
     /// Adds the headers for a partition's log start offset, high watermark and leader.
-    pub(super) fn name_tail(&self, headers: &mut HeaderMap, tail: &LogEnds) {
+    pub(super) fn add_partition_headers(&self, headers: &mut HeaderMap, tail: &LogEnds) {
         headers.insert(super::response::LOG_START_OFFSET, tail.log_start.into());
         headers.insert(super::response::HIGH_WATERMARK, tail.high_watermark.into());
-        self.name_leader(headers, tail.leader, tail.leader_epoch);
+        self.add_leader_headers(headers, tail.leader, tail.leader_epoch);
     }
 }
 
@@ -211,6 +229,6 @@ impl FromRequestParts<HttpState> for ResponseBudget {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
-        Ok(Self(state.answers(&parts.extensions)))
+        Ok(Self(state.response_budget(&parts.extensions)))
     }
 }

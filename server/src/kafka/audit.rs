@@ -7,7 +7,7 @@ use protocol::kafka::{self as api, Request};
 use std::sync::atomic::Ordering;
 
 /// The administrative APIs, which are audited even when they are allowed.
-const ADMINISTER: [i16; 15] = [
+const ADMIN_APIS: [i16; 15] = [
     api::create_topics::Request::KEY,
     api::delete_topics::Request::KEY,
     api::delete_records::Request::KEY,
@@ -27,20 +27,20 @@ const ADMINISTER: [i16; 15] = [
 
 impl Client {
     /// Audits an authorization decision for the current request if necessary, and returns the decision.
-    pub(super) fn decided(
+    pub(super) fn audit_decision(
         &self,
         operation: Operation,
         kind: ResourceKind,
         name: &str,
-        may: bool,
+        is_allowed: bool,
     ) -> bool {
-        let key = self.answering.load(Ordering::Relaxed);
-        if !may || ADMINISTER.contains(&key) {
+        let key = self.current_api.load(Ordering::Relaxed);
+        if !is_allowed || ADMIN_APIS.contains(&key) {
             let request = api::find_api(key).map_or("unknown", |api| api.name);
-            let outcome = if may { AuditOutcome::Allowed } else { AuditOutcome::Denied };
+            let outcome = if is_allowed { AuditOutcome::Allowed } else { AuditOutcome::Denied };
             self.audit(format!("{request}: {operation:?} on {kind:?} {name}"), outcome);
         }
-        may
+        is_allowed
     }
 
     /// Audits one step of a SASL exchange.
@@ -51,6 +51,6 @@ impl Client {
     }
 
     fn audit(&self, action: String, outcome: AuditOutcome) {
-        self.broker().access().note((&self.login.user(), self.ip), "kafka", action, outcome);
+        self.broker().access().audit((&self.login.user(), self.ip), "kafka", action, outcome);
     }
 }

@@ -6,7 +6,7 @@ use crate::broker::LoginPolicy;
 use crate::coordinator::GroupName;
 use crate::metadata::Image;
 use crate::security::rule::CLUSTER;
-use crate::security::{Operation, ResourceKind, Rights, UserName};
+use crate::security::{Operation, Permissions, ResourceKind, UserName};
 use protocol::TopicName;
 use protocol::kafka::ErrorCode;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use uuid::Uuid;
 
 impl Client {
     /// Returns the client's current permissions.
-    pub(super) fn rights(&self) -> Arc<Rights> {
+    pub(super) fn permissions(&self) -> Arc<Permissions> {
         let access = self.broker().access();
-        let rights = self.login.with_identity(|identity| access.rights_of(identity, self.ip));
-        rights.unwrap_or_else(|| access.rights(&UserName::anonymous(), self.ip))
+        let permissions =
+            self.login.with_identity(|identity| access.identity_permissions(identity, self.ip));
+        permissions.unwrap_or_else(|| access.permissions(&UserName::anonymous(), self.ip))
     }
 
     /// Waits until the ACLs differ from those in `image` and no longer let the client read all of `topics`.
@@ -25,33 +26,33 @@ impl Client {
         let access = self.broker().access();
         let mut table = Arc::clone(image.access());
         while access.policy() != LoginPolicy::Open
-            && let Some(changed) = access.changed(&table).await
+            && let Some(updated) = access.changed(&table).await
         {
-            let rights = self.rights();
+            let permissions = self.permissions();
             if !topics
                 .iter()
-                .all(|it| rights.may(Operation::Read, ResourceKind::Topic, it.as_str()))
+                .all(|it| permissions.may(Operation::Read, ResourceKind::Topic, it.as_str()))
             {
                 return;
             }
-            table = changed;
+            table = updated;
         }
         std::future::pending::<()>().await;
     }
 
     /// Returns whether the client may describe a topic or group, and therefore sees it in listings.
-    pub(super) fn sees(&self, kind: ResourceKind, name: &str) -> bool {
-        self.rights().may(Operation::Describe, kind, name)
+    pub(super) fn may_describe(&self, kind: ResourceKind, name: &str) -> bool {
+        self.permissions().may(Operation::Describe, kind, name)
     }
 
     fn may(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        self.decided(operation, kind, name, self.rights().may(operation, kind, name))
+        self.audit_decision(operation, kind, name, self.permissions().may(operation, kind, name))
     }
 
     /// Checks that the client may perform `operation` on the cluster.
     pub(super) fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        let may = self.may(operation, ResourceKind::Cluster, CLUSTER);
-        if may { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
+        let is_allowed = self.may(operation, ResourceKind::Cluster, CLUSTER);
+        if is_allowed { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
     }
 
     /// Returns whether the client may perform `operation` on the topic `name`, which need not exist.
@@ -60,28 +61,32 @@ impl Client {
     }
 
     /// Resolves a topic by name or id and checks that the client may perform `operation` on it.
-    pub(super) fn topic(
+    pub(super) fn authorize_topic(
         &self,
         image: &Image,
         name: &str,
         id: Uuid,
         operation: Operation,
     ) -> Result<ResolvedTopic, ErrorCode> {
-        let refused = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        let denied = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         let is_by_name = id.is_nil() && !name.is_empty();
         if is_by_name && !self.may_topic(name, operation) {
-            return refused;
+            return denied;
         }
-        let named = lookup::topic(image, name, id)?;
-        if is_by_name || self.may_topic(named.name.as_str(), operation) {
-            Ok(named)
+        let resolved = lookup::topic(image, name, id)?;
+        if is_by_name || self.may_topic(resolved.name.as_str(), operation) {
+            Ok(resolved)
         } else {
-            refused
+            denied
         }
     }
 
     /// Checks that the client may perform `operation` on a group, and returns the validated group name.
-    pub(super) fn group(&self, name: &str, operation: Operation) -> Result<GroupName, ErrorCode> {
+    pub(super) fn authorize_group(
+        &self,
+        name: &str,
+        operation: Operation,
+    ) -> Result<GroupName, ErrorCode> {
         if !self.may(operation, ResourceKind::Group, name) {
             return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         }

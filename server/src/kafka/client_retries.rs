@@ -4,7 +4,7 @@
 //! again, and the application sees no failure. The table lists only codes that describe a temporary condition. It was compiled
 //! from the response handlers of the Java client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
 
-use super::api::versions::SERVED;
+use super::api::versions::SUPPORTED_APIS;
 use super::errors;
 use crate::broker::{ClassicError, NotServed};
 use crate::error::{Error, ErrorKind};
@@ -18,7 +18,7 @@ const NO_BROKER: ErrorCode = ErrorCode::BROKER_NOT_AVAILABLE;
 const LOADING: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
 const NO_COORDINATOR: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
 const NOT_COORDINATOR: ErrorCode = ErrorCode::NOT_COORDINATOR;
-const FEW_REPLICAS: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
+const NOT_ENOUGH_REPLICAS: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
 const STORAGE: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 const FENCED_EPOCH: ErrorCode = ErrorCode::FENCED_LEADER_EPOCH;
 const UNKNOWN_EPOCH: ErrorCode = ErrorCode::UNKNOWN_LEADER_EPOCH;
@@ -27,18 +27,18 @@ const THROTTLED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
 /// The codes whose Java exception extends `RetriableException`. `BROKER_NOT_AVAILABLE` is not among them.
 #[rustfmt::skip]
 const JAVA_RETRIABLE: &[ErrorCode] = &[
-    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS, STORAGE,
+    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, STORAGE,
     FENCED_EPOCH, UNKNOWN_EPOCH, THROTTLED,
 ];
 /// The codes for which librdkafka's default action is a retry or a metadata refresh.
 #[rustfmt::skip]
 const LIBRDKAFKA_DEFAULT: &[ErrorCode] = &[
-    NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS, STORAGE,
+    NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, STORAGE,
 ];
 /// The codes for which franz-go's `kerr.IsRetriable` is true.
 #[rustfmt::skip]
 const FRANZ_RETRIABLE: &[ErrorCode] = &[
-    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS,
+    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS,
     STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH, THROTTLED,
 ];
 /// The codes that mean that the coordinator has moved or is not ready.
@@ -193,28 +193,29 @@ fn temporary_codes(mapping: ErrorCodeMapper) -> Vec<(String, ErrorCode)> {
     let stopped = (!matches!(mapping, ErrorCodeMapper::AutoCreation)).then_some(stopped);
     let code = |error: Error| match mapping {
         ErrorCodeMapper::Produce => errors::of_produce(&error.into()),
-        ErrorCodeMapper::Partition => errors::not_served(&error.into()),
+        ErrorCodeMapper::Partition => errors::of_not_served(&error.into()),
         ErrorCodeMapper::AutoCreation => errors::of_auto_creation(&error),
         ErrorCodeMapper::Group => errors::of_group(&ClassicError::Failed(error)),
         ErrorCodeMapper::Coordinator => errors::of_coordinator(&error),
     };
     let not_leader = NotServed::NotLeader { leader: None, address: None };
-    let moved = match mapping {
+    let leader_change = match mapping {
         ErrorCodeMapper::Produce => Some(errors::of_produce(&not_leader)),
-        ErrorCodeMapper::Partition => Some(errors::not_served(&not_leader)),
+        ErrorCodeMapper::Partition => Some(errors::of_not_served(&not_leader)),
         ErrorCodeMapper::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
         ErrorCodeMapper::AutoCreation | ErrorCodeMapper::Coordinator => None,
     };
     let errors = temporary_errors().chain(stopped);
     let codes = errors.map(|error| (format!("{:?}", error.kind), code(error)));
-    codes.chain(moved.map(|code| ("a leader change".to_owned(), code))).collect()
+    codes.chain(leader_change.map(|code| ("a leader change".to_owned(), code))).collect()
 }
 
 #[test]
 fn every_served_api_is_classified_once() {
     let retried = TABLE.iter().flat_map(|row| row.apis);
     let mut listed: Vec<&str> = retried.chain(CONTROLLER_APIS).chain(LOCAL_APIS).copied().collect();
-    let mut served: Vec<&str> = SERVED.iter().map(|key| find_api(*key).unwrap().name).collect();
+    let mut served: Vec<&str> =
+        SUPPORTED_APIS.iter().map(|key| find_api(*key).unwrap().name).collect();
     listed.sort_unstable();
     served.sort_unstable();
     assert_eq!(listed, served);

@@ -8,18 +8,18 @@ use std::io;
 pub(super) enum CloseReason {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("a request of {length} bytes is outside the limit of {most} bytes")]
-    Length { length: i32, most: usize },
+    #[error("a request of {length} bytes is outside the limit of {limit} bytes")]
+    Length { length: i32, limit: usize },
     #[error("the connection ended in the middle of a request")]
-    Short,
+    Truncated,
     #[error("the client was too slow")]
-    Slow,
+    TimedOut,
     #[error("too many bytes of requests or responses are in flight")]
     Busy,
     #[error("malformed request: {0}")]
     Malformed(#[from] Malformed),
     #[error("version {version} of API {key} is not supported")]
-    Unserved { key: i16, version: i16 },
+    UnsupportedVersion { key: i16, version: i16 },
     #[error("the client has not logged in")]
     NotLoggedIn,
     #[error("the client's credentials have expired or were revoked")]
@@ -31,5 +31,5 @@ pub(super) enum CloseReason {
     #[error("this node has not loaded the users and ACLs yet")]
     Starting,
     #[error("a produce request with acks=0 failed: {0}")]
-    Unacknowledged(String),
+    ProduceFailed(String),
 }

@@ -20,24 +20,24 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The maximum time that a response waits for memory while clients are slow to read earlier responses.
-const BUDGET_PATIENCE: Duration = Duration::from_secs(10);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between attempts to reserve memory for a response.
-const RETRY_EVERY: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An encoded response. It is empty if the client expects none.
 #[derive(Debug, Default)]
 pub(super) struct EncodedResponse {
     bytes: Vec<Bytes>,
     /// The memory reservation, held until the response is written.
-    share: Option<MemoryReservation>,
+    reservation: Option<MemoryReservation>,
     /// The request's timing, which is completed when the response is written.
-    request: Option<RequestTiming>,
+    timing: Option<RequestTiming>,
 }
 
 impl EncodedResponse {
-    pub(super) fn write(self, to: &mut ResponseBuffers) {
-        to.extend(self.bytes, self.share);
-        to.answers(self.request);
+    pub(super) fn write(self, buffers: &mut ResponseBuffers) {
+        buffers.extend(self.bytes, self.reservation);
+        buffers.push_timing(self.timing);
     }
 }
 
@@ -45,13 +45,13 @@ impl EncodedResponse {
 /// because its response lists the supported ones.
 pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), CloseReason> {
     let (header, body) = RequestHeader::decode(frame.clone())?;
-    let is_served = find_api(header.key).is_some_and(|api| {
-        versions::SERVED.contains(&api.key) && (api.min..=api.max).contains(&header.version)
+    let is_supported = find_api(header.key).is_some_and(|api| {
+        versions::SUPPORTED_APIS.contains(&api.key) && (api.min..=api.max).contains(&header.version)
     });
-    if is_served || header.key == api::api_versions::Request::KEY {
+    if is_supported || header.key == api::api_versions::Request::KEY {
         return Ok((header, body));
     }
-    Err(CloseReason::Unserved { key: header.key, version: header.version })
+    Err(CloseReason::UnsupportedVersion { key: header.key, version: header.version })
 }
 
 /// The future of a request handler, which resolves to the response body.
@@ -62,26 +62,26 @@ type HandlerFuture<'a> = BoxFuture<'a, Result<Vec<Bytes>, CloseReason>>;
 /// because a single combined future is slow to compile.
 macro_rules! handlers {
     ($client:ident, $key:ident, $version:ident, $body:ident;
-        uncounted { $($other:ident => $answer_other:path,)* } $($api:ident => $answer:path,)*) => {
+        uncounted { $($other:ident => $uncounted_handler:path,)* } $($api:ident => $handler:path,)*) => {
         match $key {
             $( api::$other::Request::KEY => Box::pin(async move {
                 let request = api::$other::Request::decode($body, $version)?;
-                let response = $answer_other($client, $version, request).await;
+                let response = $uncounted_handler($client, $version, request).await;
                 Ok(encode(&response, $version, $version >= api::$other::Request::FLEXIBLE))
             }), )*
             $( api::$api::Request::KEY => Box::pin(async move {
                 let request = api::$api::Request::decode($body, $version)?;
-                let (mut response, busy) = timed(pin!($answer($client, $version, request))).await;
+                let (mut response, busy) = timed(pin!($handler($client, $version, request))).await;
                 response.throttle_time_ms = response.throttle_time_ms.max($client.charge_time(busy));
                 Ok(encode(&response, $version, $version >= api::$api::Request::FLEXIBLE))
             }), )*
-            key => Box::pin(ready(Err(CloseReason::Unserved { key, version: $version }))),
+            key => Box::pin(ready(Err(CloseReason::UnsupportedVersion { key, version: $version }))),
         }
     };
 }
 
 /// Handles a request and returns its response, recording the time spent in each stage.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     client: &Client,
     header: RequestHeader,
     body: Bytes,
@@ -90,10 +90,13 @@ pub(super) async fn answer(
 ) -> Result<EncodedResponse, CloseReason> {
     let stages = RequestTiming::begin(client, &frame);
     let name = find_api(header.key).map_or("unknown", |api: &ApiRow| api.name);
-    let number = header.correlation_id;
-    client.answering.store(header.key, Ordering::Relaxed);
-    let answer = stages.follow(respond(client, header, name, body, order)).await?;
-    Ok(EncodedResponse { request: Some(RequestTiming::answered(stages, name, number)), ..answer })
+    let correlation_id = header.correlation_id;
+    client.current_api.store(header.key, Ordering::Relaxed);
+    let response = stages.scope(respond(client, header, name, body, order)).await?;
+    Ok(EncodedResponse {
+        timing: Some(RequestTiming::response_ready(stages, name, correlation_id)),
+        ..response
+    })
 }
 
 async fn respond(
@@ -103,14 +106,16 @@ async fn respond(
     body: Bytes,
     order: produce::ProduceOrdering,
 ) -> Result<EncodedResponse, CloseReason> {
-    client.until_heard().await;
-    let (began, received) = (Instant::now(), body.len());
-    client.id_said.get_or_init(|| header.client_id.clone().unwrap_or_default());
+    client.wait_for_throttle().await;
+    let (started, received) = (Instant::now(), body.len());
+    client.first_client_id.get_or_init(|| header.client_id.clone().unwrap_or_default());
     let response = match header.key {
-        api::produce::Request::KEY => match produced(client, header.version, body, order).await? {
-            Some(response) => response,
-            None => return Ok(EncodedResponse::default()),
-        },
+        api::produce::Request::KEY => {
+            match handle_produce(client, header.version, body, order).await? {
+                Some(response) => response,
+                None => return Ok(EncodedResponse::default()),
+            }
+        }
         api::api_versions::Request::KEY => versions::versions(client, &header, body)?,
         key => handle(client, key, header.version, body).await?,
     };
@@ -119,9 +124,9 @@ async fn respond(
     }
     let framed = header.respond(response);
     let sent = framed.iter().map(Bytes::len).sum();
-    client.state.metrics.answered(name, received, sent, began.elapsed());
-    let share = budgeted(client, sent).await?;
-    Ok(EncodedResponse { bytes: framed, share: Some(share), request: None })
+    client.state.metrics.record_request(name, received, sent, started.elapsed());
+    let reservation = reserve_memory(client, sent).await?;
+    Ok(EncodedResponse { bytes: framed, reservation: Some(reservation), timing: None })
 }
 
 /// Returns the handler future for any request except `Produce` and `ApiVersions`.
@@ -130,13 +135,13 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         uncounted {
             sasl_handshake => sasl::handshake,
             sasl_authenticate => sasl::authenticate,
-            describe_quorum => cluster::quorum,
+            describe_quorum => cluster::describe_quorum,
         }
         fetch => fetch::fetch,
         list_offsets => offsets::list_offsets,
-        offset_for_leader_epoch => offsets::epoch_ends,
+        offset_for_leader_epoch => offsets::epoch_end_offsets,
         delete_records => offsets::delete_records,
-        init_producer_id => produce::new_producer,
+        init_producer_id => produce::init_producer,
         describe_producers => produce::describe_producers,
         metadata => metadata::metadata,
         describe_topic_partitions => metadata::describe_partitions,
@@ -149,7 +154,7 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         describe_user_scram_credentials => acls::describe_users,
         alter_user_scram_credentials => acls::alter_users,
         describe_client_quotas => quotas::list,
-        alter_client_quotas => quotas::change,
+        alter_client_quotas => quotas::alter_quotas,
         elect_leaders => cluster::elect_leaders,
         alter_partition_reassignments => reassignments::alter,
         list_partition_reassignments => reassignments::list,
@@ -178,29 +183,29 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
 }
 
 /// Handles a `Produce` request. Returns `None` if the client expects no response.
-async fn produced(
+async fn handle_produce(
     client: &Client,
     version: i16,
     body: Bytes,
     order: produce::ProduceOrdering,
 ) -> Result<Option<Vec<Bytes>>, CloseReason> {
     let request = api::produce::Request::decode(body, version)?;
-    let (produced, busy) = timed(produce::produce(client, version, request, order)).await;
+    let (result, busy) = timed(produce::produce(client, version, request, order)).await;
     let throttle_time_ms = client.charge_time(busy);
-    let Some(mut response) = produced? else { return Ok(None) };
+    let Some(mut response) = result? else { return Ok(None) };
     response.throttle_time_ms = response.throttle_time_ms.max(throttle_time_ms);
     Ok(Some(encode(&response, version, version >= api::produce::Request::FLEXIBLE)))
 }
 
 /// Waits until a response of `bytes` bytes fits into the client's memory budget.
-async fn budgeted(client: &Client, bytes: usize) -> Result<MemoryReservation, CloseReason> {
-    let mut share = client.answers().share();
-    let until = Instant::now() + BUDGET_PATIENCE;
-    while share.cover(bytes).is_err() {
-        if Instant::now() >= until {
+async fn reserve_memory(client: &Client, bytes: usize) -> Result<MemoryReservation, CloseReason> {
+    let mut reservation = client.response_budget().reservation();
+    let deadline = Instant::now() + RESERVE_TIMEOUT;
+    while reservation.grow_to(bytes).is_err() {
+        if Instant::now() >= deadline {
             return Err(CloseReason::Busy);
         }
-        sleep(RETRY_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
-    Ok(share)
+    Ok(reservation)
 }

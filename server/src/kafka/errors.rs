@@ -5,7 +5,7 @@
 //! check these mappings against it.
 
 use crate::broker::{ClassicError, NotServed};
-use crate::coordinator::classic::Refused;
+use crate::coordinator::classic::ClassicRejection;
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::ErrorCode;
 
@@ -16,9 +16,9 @@ pub(super) fn is_temporary(kind: ErrorKind) -> bool {
 }
 
 /// Returns the code of an error of `Produce`.
-pub(super) fn of_produce(why: &NotServed) -> ErrorCode {
+pub(super) fn of_produce(failure: &NotServed) -> ErrorCode {
     use ErrorKind::{Busy, DiskFull, NotEnoughReplicas, OutcomeUnknown};
-    match why {
+    match failure {
         NotServed::Failed(error) if matches!(error.kind, Busy | OutcomeUnknown) => {
             ErrorCode::REQUEST_TIMED_OUT
         }
@@ -26,7 +26,7 @@ pub(super) fn of_produce(why: &NotServed) -> ErrorCode {
             error.kind.into()
         }
         NotServed::Failed(_) | NotServed::Removed(_) | NotServed::NotLeader { .. } => {
-            not_served(why)
+            of_not_served(failure)
         }
     }
 }
@@ -42,8 +42,8 @@ pub(super) fn of_partition(error: &Error) -> ErrorCode {
 }
 
 /// Returns the code of a failed request to a partition's leader, other than `Produce`.
-pub(super) fn not_served(why: &NotServed) -> ErrorCode {
-    match why {
+pub(super) fn of_not_served(failure: &NotServed) -> ErrorCode {
+    match failure {
         NotServed::NotLeader { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         NotServed::Failed(error) | NotServed::Removed(error) => of_partition(error),
     }
@@ -63,7 +63,7 @@ pub(super) fn of_controller(error: &Error) -> ErrorCode {
 pub(super) fn of_group(error: &ClassicError) -> ErrorCode {
     match error {
         ClassicError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
-        ClassicError::Refused(refused) => refusal(*refused),
+        ClassicError::Refused(rejection) => of_rejection(*rejection),
         ClassicError::StaleEpoch => ErrorCode::STALE_MEMBER_EPOCH,
         ClassicError::Failed(error) => of_coordinator(error),
     }
@@ -80,14 +80,14 @@ pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
 }
 
 /// Returns the code of a request that a classic group rejected.
-pub(super) fn refusal(refused: Refused) -> ErrorCode {
-    match refused {
-        Refused::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,
-        Refused::Fenced => ErrorCode::FENCED_INSTANCE_ID,
-        Refused::Generation => ErrorCode::ILLEGAL_GENERATION,
-        Refused::Rebalancing => ErrorCode::REBALANCE_IN_PROGRESS,
-        Refused::Protocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
-        Refused::SessionTimeout => ErrorCode::INVALID_SESSION_TIMEOUT,
-        Refused::Full => ErrorCode::GROUP_MAX_SIZE_REACHED,
+pub(super) fn of_rejection(rejection: ClassicRejection) -> ErrorCode {
+    match rejection {
+        ClassicRejection::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,
+        ClassicRejection::Fenced => ErrorCode::FENCED_INSTANCE_ID,
+        ClassicRejection::Generation => ErrorCode::ILLEGAL_GENERATION,
+        ClassicRejection::Rebalancing => ErrorCode::REBALANCE_IN_PROGRESS,
+        ClassicRejection::Protocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+        ClassicRejection::SessionTimeout => ErrorCode::INVALID_SESSION_TIMEOUT,
+        ClassicRejection::Full => ErrorCode::GROUP_MAX_SIZE_REACHED,
     }
 }

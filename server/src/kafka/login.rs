@@ -1,6 +1,6 @@
 //! The authentication state of a connection.
 
-use crate::broker::{Identity, Proof};
+use crate::broker::{Credential, Identity};
 use crate::security::scram::Exchange;
 use crate::security::{Mechanism, Password, UserName};
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ impl Login {
     }
 
     /// Sets the next step and returns the previous one.
-    pub(super) fn turn(&self, step: SaslStep) -> SaslStep {
+    pub(super) fn replace_step(&self, step: SaslStep) -> SaslStep {
         std::mem::replace(&mut self.0.lock().step, step)
     }
 
@@ -84,10 +84,11 @@ impl Login {
     /// Records a successful SASL exchange, and returns whether it is acceptable.
     ///
     /// SASL replaces the identity of the client certificate, as in Kafka. Re-authentication cannot change the user (KIP-368).
-    pub(super) fn take(&self, identity: &Identity) -> bool {
+    pub(super) fn accept_identity(&self, identity: &Identity) -> bool {
         let mut state = self.0.lock();
-        let is_acceptable = state.identity.as_ref().is_none_or(|before| {
-            before.user == identity.user || matches!(before.proof, Proof::Certificate { .. })
+        let is_acceptable = state.identity.as_ref().is_none_or(|previous| {
+            previous.user == identity.user
+                || matches!(previous.proof, Credential::Certificate { .. })
         });
         if is_acceptable {
             state.identity = Some(identity.clone());

@@ -42,8 +42,8 @@ pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<ResolvedTopic
 }
 
 /// Converts a wire partition index. A negative index maps to an id that no partition has.
-pub(super) fn partition(number: i32) -> PartitionId {
-    PartitionId(u32::try_from(number).unwrap_or(u32::MAX))
+pub(super) fn partition(index: i32) -> PartitionId {
+    PartitionId(u32::try_from(index).unwrap_or(u32::MAX))
 }
 
 /// Converts a node id to its wire type, saturating on overflow.
@@ -78,7 +78,8 @@ impl Client {
     pub(super) fn brokers(&self, image: &Image) -> Vec<Address> {
         let cluster = self.broker().cluster();
         let all: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();
-        let alive: Vec<NodeId> = all.iter().copied().filter(|id| cluster.answers(*id)).collect();
+        let alive: Vec<NodeId> =
+            all.iter().copied().filter(|id| cluster.is_responsive(*id)).collect();
         let listed = if 2 * alive.len() > all.len() { alive } else { all };
         listed.into_iter().filter_map(|id| self.address(image, id)).collect()
     }

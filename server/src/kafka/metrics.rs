@@ -29,7 +29,7 @@ pub struct KafkaMetrics {
     sent: Family<ApiLabels, Counter>,
     connections: Gauge,
     software: Family<SoftwareLabels, Gauge>,
-    names: Arc<Mutex<BTreeSet<String>>>,
+    software_names: Arc<Mutex<BTreeSet<String>>>,
     pub(super) memory: KafkaMemory,
 }
 
@@ -68,7 +68,7 @@ impl Default for KafkaMetrics {
             sent: Family::default(),
             connections: Gauge::default(),
             software: Family::default(),
-            names: Arc::default(),
+            software_names: Arc::default(),
             memory: KafkaMemory::default(),
         }
     }
@@ -77,22 +77,22 @@ impl Default for KafkaMetrics {
 impl KafkaMetrics {
     /// Returns a function that registers the metrics in a registry.
     pub fn registration(self) -> impl FnOnce(&mut Registry) + Send {
-        move |to| {
-            to.register_with_unit(
+        move |registry| {
+            registry.register_with_unit(
                 "kafka_request_duration",
                 "Duration of Kafka requests, by API",
                 Unit::Seconds,
                 self.requests,
             );
-            to.register(
+            registry.register(
                 "kafka_errors",
                 "Errors in responses, by API and Kafka error name",
                 self.errors,
             );
-            to.register("kafka_received_bytes", "Bytes of requests, by API", self.received);
-            to.register("kafka_sent_bytes", "Bytes of responses, by API", self.sent);
-            to.register("kafka_connections", "Open connections", self.connections);
-            to.register(
+            registry.register("kafka_received_bytes", "Bytes of requests, by API", self.received);
+            registry.register("kafka_sent_bytes", "Bytes of responses, by API", self.sent);
+            registry.register("kafka_connections", "Open connections", self.connections);
+            registry.register(
                 "kafka_client_connections",
                 "Open connections, by client software name",
                 self.software,
@@ -106,17 +106,17 @@ impl KafkaMetrics {
     }
 
     /// Counts an open connection until the returned guard is dropped.
-    pub(super) fn connection(&self) -> ConnectionGaugeGuard {
+    pub(super) fn track_connection(&self) -> ConnectionGaugeGuard {
         self.connections.inc();
         ConnectionGaugeGuard(self.connections.clone())
     }
 
     /// Counts a connection under its client software name. Clients choose the names, so their number is capped to bound
     /// the label cardinality.
-    pub(super) fn client(&self, name: &str) -> ConnectionGaugeGuard {
-        let mut names = self.names.lock();
-        let is_counted = names.contains(name) || names.len() < SOFTWARE_MAX;
-        let software = if is_counted { name.to_owned() } else { "other".to_owned() };
+    pub(super) fn track_software(&self, name: &str) -> ConnectionGaugeGuard {
+        let mut names = self.software_names.lock();
+        let has_own_label = names.contains(name) || names.len() < SOFTWARE_MAX;
+        let software = if has_own_label { name.to_owned() } else { "other".to_owned() };
         names.insert(software.clone());
         drop(names);
         let gauge = self.software.get_or_create(&SoftwareLabels { software }).clone();
@@ -125,16 +125,22 @@ impl KafkaMetrics {
     }
 
     /// Records the latency and sizes of a completed request.
-    pub(super) fn answered(&self, api: &'static str, received: usize, sent: usize, took: Duration) {
-        let of_api = ApiLabels { api };
-        let wide = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
-        self.requests.get_or_create(&of_api).observe(took.as_secs_f64());
-        self.received.get_or_create(&of_api).inc_by(wide(received));
-        self.sent.get_or_create(&of_api).inc_by(wide(sent));
+    pub(super) fn record_request(
+        &self,
+        api: &'static str,
+        received: usize,
+        sent: usize,
+        latency: Duration,
+    ) {
+        let labels = ApiLabels { api };
+        let to_u64 = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
+        self.requests.get_or_create(&labels).observe(latency.as_secs_f64());
+        self.received.get_or_create(&labels).inc_by(to_u64(received));
+        self.sent.get_or_create(&labels).inc_by(to_u64(sent));
     }
 
     /// Counts an error code in a response, unless it is `NONE`.
-    pub(super) fn error(&self, api: &'static str, error: ErrorCode) {
+    pub(super) fn record_error(&self, api: &'static str, error: ErrorCode) {
         if error != ErrorCode::NONE {
             let error = error.name().unwrap_or_default();
             self.errors.get_or_create(&ApiErrorLabels { api, error }).inc();

@@ -65,8 +65,8 @@ pub async fn serve(
     stopping: CancellationToken,
 ) {
     let state = KafkaState::new(broker, options, metrics, stopping);
-    let each = listeners
+    let tasks = listeners
         .into_iter()
         .map(|(name, listener)| connection::listener::listen(listener, name.into(), state.clone()));
-    futures::future::join_all(each).await;
+    futures::future::join_all(tasks).await;
 }

@@ -5,7 +5,7 @@ use crate::security::rule::CLUSTER;
 use crate::security::{Operation, ResourceKind};
 
 /// The operations that apply to a topic.
-const ON_TOPIC: &[Operation] = &[
+const TOPIC_OPERATIONS: &[Operation] = &[
     Operation::Read,
     Operation::Write,
     Operation::Create,
@@ -16,10 +16,10 @@ const ON_TOPIC: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 /// The operations that apply to a consumer group.
-const ON_GROUP: &[Operation] =
+const GROUP_OPERATIONS: &[Operation] =
     &[Operation::Read, Operation::Delete, Operation::Describe, Operation::DescribeConfigs];
 /// The operations that apply to the cluster.
-const ON_CLUSTER: &[Operation] = &[
+const CLUSTER_OPERATIONS: &[Operation] = &[
     Operation::Create,
     Operation::Alter,
     Operation::Describe,
@@ -31,21 +31,27 @@ const ON_CLUSTER: &[Operation] = &[
 
 impl Client {
     /// Returns the client's authorized operations on a topic, or `i32::MIN` if they were not requested.
-    pub(super) fn on_topic(&self, is_asked: bool, name: &str) -> i32 {
-        self.operations(is_asked, ResourceKind::Topic, name, ON_TOPIC)
+    pub(super) fn topic_operations(&self, is_requested: bool, name: &str) -> i32 {
+        self.operations(is_requested, ResourceKind::Topic, name, TOPIC_OPERATIONS)
     }
 
     /// Returns the client's authorized operations on a consumer group, or `i32::MIN` if they were not requested.
-    pub(super) fn on_group(&self, is_asked: bool, name: &str) -> i32 {
-        self.operations(is_asked, ResourceKind::Group, name, ON_GROUP)
+    pub(super) fn group_operations(&self, is_requested: bool, name: &str) -> i32 {
+        self.operations(is_requested, ResourceKind::Group, name, GROUP_OPERATIONS)
     }
 
     /// Returns the client's authorized operations on the cluster, or `i32::MIN` if they were not requested.
-    pub(super) fn on_cluster(&self, is_asked: bool) -> i32 {
-        self.operations(is_asked, ResourceKind::Cluster, CLUSTER, ON_CLUSTER)
+    pub(super) fn cluster_operations(&self, is_requested: bool) -> i32 {
+        self.operations(is_requested, ResourceKind::Cluster, CLUSTER, CLUSTER_OPERATIONS)
     }
 
-    fn operations(&self, is_asked: bool, kind: ResourceKind, name: &str, all: &[Operation]) -> i32 {
-        if is_asked { self.rights().operations(kind, name, all) } else { i32::MIN }
+    fn operations(
+        &self,
+        is_requested: bool,
+        kind: ResourceKind,
+        name: &str,
+        applicable: &[Operation],
+    ) -> i32 {
+        if is_requested { self.permissions().operations(kind, name, applicable) } else { i32::MIN }
     }
 }

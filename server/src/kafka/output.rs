@@ -11,7 +11,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
 /// The time within which a client must read `PROGRESS_BYTES` of a response.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of written bytes that resets the write timeout.
 const PROGRESS_BYTES: usize = 64 << 10;
 
@@ -20,26 +20,26 @@ const PROGRESS_BYTES: usize = 64 << 10;
 pub(super) struct ResponseBuffers {
     bytes: VecDeque<Bytes>,
     /// The memory reservations, held until all buffers are written.
-    shares: Vec<MemoryReservation>,
+    reservations: Vec<MemoryReservation>,
     /// The timings of the requests whose responses are queued.
-    requests: Vec<RequestTiming>,
+    timings: Vec<RequestTiming>,
 }
 
 impl ResponseBuffers {
     /// Queues a response with its memory reservation.
-    pub(super) fn extend(&mut self, pieces: Vec<Bytes>, share: Option<MemoryReservation>) {
-        self.bytes.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
-        self.shares.extend(share);
+    pub(super) fn extend(&mut self, chunks: Vec<Bytes>, reservation: Option<MemoryReservation>) {
+        self.bytes.extend(chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+        self.reservations.extend(reservation);
     }
 
     /// Records the request that the queued response belongs to.
-    pub(super) fn answers(&mut self, request: Option<RequestTiming>) {
-        self.requests.extend(request);
+    pub(super) fn push_timing(&mut self, timing: Option<RequestTiming>) {
+        self.timings.extend(timing);
     }
 
     /// Drains the requests whose responses were written since the last call.
-    pub(super) fn answered(&mut self) -> impl Iterator<Item = RequestTiming> {
-        self.requests.drain(..)
+    pub(super) fn drain_timings(&mut self) -> impl Iterator<Item = RequestTiming> {
+        self.timings.drain(..)
     }
 
     /// Writes and flushes all queued responses.
@@ -47,22 +47,22 @@ impl ResponseBuffers {
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), CloseReason> {
-        let mut until = Instant::now() + PAUSE_MAX;
+        let mut deadline = Instant::now() + WRITE_TIMEOUT;
         let mut missing = PROGRESS_BYTES;
         while self.has_remaining() {
-            let written = timeout_at(until, stream.write_buf(self)).await;
-            let written = written.map_err(|_elapsed| CloseReason::Slow)??;
+            let written = timeout_at(deadline, stream.write_buf(self)).await;
+            let written = written.map_err(|_elapsed| CloseReason::TimedOut)??;
             if written == 0 {
-                return Err(CloseReason::Short);
+                return Err(CloseReason::Truncated);
             }
             missing = missing.saturating_sub(written);
             if missing == 0 {
-                (until, missing) = (Instant::now() + PAUSE_MAX, PROGRESS_BYTES);
+                (deadline, missing) = (Instant::now() + WRITE_TIMEOUT, PROGRESS_BYTES);
             }
         }
         // With TLS, the last bytes may still be buffered.
-        timeout_at(until, stream.flush()).await.map_err(|_elapsed| CloseReason::Slow)??;
-        self.shares.clear();
+        timeout_at(deadline, stream.flush()).await.map_err(|_elapsed| CloseReason::TimedOut)??;
+        self.reservations.clear();
         Ok(())
     }
 }
@@ -73,24 +73,24 @@ impl Buf for ResponseBuffers {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.bytes.front().map_or(&[], |piece| piece)
+        self.bytes.front().map_or(&[], |chunk| chunk)
     }
 
     fn advance(&mut self, mut count: usize) {
-        while let Some(piece) = self.bytes.front_mut() {
-            if count < piece.len() {
-                piece.advance(count);
+        while let Some(chunk) = self.bytes.front_mut() {
+            if count < chunk.len() {
+                chunk.advance(count);
                 return;
             }
-            count -= piece.len();
+            count -= chunk.len();
             self.bytes.pop_front();
         }
     }
 
-    fn chunks_vectored<'a>(&'a self, to: &mut [IoSlice<'a>]) -> usize {
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut count = 0;
-        for (slice, piece) in to.iter_mut().zip(&self.bytes) {
-            *slice = IoSlice::new(piece);
+        for (slice, chunk) in slices.iter_mut().zip(&self.bytes) {
+            *slice = IoSlice::new(chunk);
             count += 1;
         }
         count
@@ -102,15 +102,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_pieces_are_written_in_order() {
-        let mut pieces = ResponseBuffers::default();
+    async fn all_chunks_are_written_in_order() {
+        let mut buffers = ResponseBuffers::default();
         let sent = vec![Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"cde")];
-        pieces.extend(sent, None);
-        assert_eq!(pieces.remaining(), 5);
-        pieces.advance(3);
-        assert_eq!(pieces.chunk(), b"de");
+        buffers.extend(sent, None);
+        assert_eq!(buffers.remaining(), 5);
+        buffers.advance(3);
+        assert_eq!(buffers.chunk(), b"de");
         let mut written = Vec::new();
-        pieces.write_to(&mut written).await.unwrap();
-        assert_eq!((written, pieces.remaining()), (b"de".to_vec(), 0));
+        buffers.write_to(&mut written).await.unwrap();
+        assert_eq!((written, buffers.remaining()), (b"de".to_vec(), 0));
     }
 }

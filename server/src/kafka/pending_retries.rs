@@ -7,7 +7,7 @@
 
 use super::errors::is_temporary;
 use crate::broker::NotServed;
-use crate::producers::{Known, REMEMBERED};
+use crate::producers::{ProducerSummary, RETAINED_BATCHES};
 use parking_lot::Mutex;
 use protocol::batch::Sequenced;
 use raft::GroupId;
@@ -25,18 +25,18 @@ struct FailedBatch {
     batch: Sequenced,
     failure: NotServed,
     /// How many more batches fail because of it. The limit ends the block if the client never retries.
-    blocks: usize,
+    blocks_left: usize,
 }
 
 impl PendingRetries {
     /// Records that `batch` failed, if the failure is temporary.
     pub(super) fn record(&self, group: GroupId, batch: &Sequenced, failure: &NotServed) {
-        let is_retried = match failure {
+        let is_retriable = match failure {
             NotServed::NotLeader { .. } => true,
             NotServed::Failed(error) => is_temporary(error.kind),
             NotServed::Removed(_) => false,
         };
-        if !is_retried {
+        if !is_retriable {
             return;
         }
         let mut failed = self.0.lock();
@@ -48,27 +48,27 @@ impl PendingRetries {
             failed.pop_first();
         }
         let failure = failure.clone();
-        failed.insert(key, FailedBatch { batch: *batch, failure, blocks: REMEMBERED });
+        failed.insert(key, FailedBatch { batch: *batch, failure, blocks_left: RETAINED_BATCHES });
     }
 
     /// Returns the failure of an earlier batch that the client has to send again before `batch`.
     ///
     /// `committed` returns the producer's state in the partition. It shows whether the earlier batch has been committed after
     /// all, or has been sent to another leader in the meantime.
-    pub(super) fn blocking(
+    pub(super) fn blocking_failure(
         &self,
         group: GroupId,
         batch: &Sequenced,
-        committed: impl FnOnce() -> Option<Known>,
+        committed: impl FnOnce() -> Option<ProducerSummary>,
     ) -> Option<NotServed> {
         let mut failed = self.0.lock();
         let key = (group, batch.producer_id);
         let earlier = failed.get_mut(&key)?;
         if earlier.precedes(batch)
-            && earlier.blocks > 0
-            && !committed().is_some_and(|known| earlier.is_covered_by(&known))
+            && earlier.blocks_left > 0
+            && !committed().is_some_and(|producer| earlier.is_covered_by(&producer))
         {
-            earlier.blocks -= 1;
+            earlier.blocks_left -= 1;
             return Some(earlier.failure.clone());
         }
         failed.remove(&key);
@@ -81,9 +81,10 @@ impl FailedBatch {
         batch.epoch == self.batch.epoch && batch.is_ahead_of(self.batch.first)
     }
 
-    fn is_covered_by(&self, known: &Known) -> bool {
-        known.epoch > self.batch.epoch
-            || (known.epoch == self.batch.epoch && !self.batch.is_ahead_of(known.last_sequence))
+    fn is_covered_by(&self, producer: &ProducerSummary) -> bool {
+        producer.epoch > self.batch.epoch
+            || (producer.epoch == self.batch.epoch
+                && !self.batch.is_ahead_of(producer.last_sequence))
     }
 }
 
@@ -100,7 +101,7 @@ mod tests {
     }
 
     /// Returns the state of a connection on which batch 4 failed with `kind`.
-    fn after(kind: ErrorKind) -> PendingRetries {
+    fn after_failure(kind: ErrorKind) -> PendingRetries {
         let retries = PendingRetries::default();
         retries.record(GROUP, &batch(4), &Error::new(kind, "failed").into());
         retries
@@ -108,13 +109,13 @@ mod tests {
 
     fn is_blocked(retries: &PendingRetries, batch: Sequenced, last_committed: i32) -> bool {
         let id = ProducerId::new(7).unwrap();
-        let known = Known { id, epoch: 0, last_sequence: last_committed };
-        retries.blocking(GROUP, &batch, || Some(known)).is_some()
+        let producer = ProducerSummary { id, epoch: 0, last_sequence: last_committed };
+        retries.blocking_failure(GROUP, &batch, || Some(producer)).is_some()
     }
 
     #[test]
     fn later_batches_fail_until_the_first_one_is_retried() {
-        let retries = after(ErrorKind::DiskFull);
+        let retries = after_failure(ErrorKind::DiskFull);
         assert!(is_blocked(&retries, batch(5), 3) && is_blocked(&retries, batch(6), 3));
         assert!(!is_blocked(&retries, batch(4), 3));
         assert!(!is_blocked(&retries, batch(5), 3));
@@ -122,22 +123,26 @@ mod tests {
 
     #[test]
     fn a_permanent_error_blocks_nothing() {
-        assert!(!is_blocked(&after(ErrorKind::RecordTooLarge), batch(5), 3));
+        assert!(!is_blocked(&after_failure(ErrorKind::RecordTooLarge), batch(5), 3));
     }
 
     #[test]
     fn the_block_ends_with_a_commit_a_new_epoch_or_its_limit() {
-        assert!(!is_blocked(&after(ErrorKind::OutcomeUnknown), batch(5), 4));
-        assert!(!is_blocked(&after(ErrorKind::Busy), Sequenced { epoch: 1, ..batch(5) }, 3));
-        let retries = after(ErrorKind::Busy);
+        assert!(!is_blocked(&after_failure(ErrorKind::OutcomeUnknown), batch(5), 4));
+        assert!(!is_blocked(
+            &after_failure(ErrorKind::Busy),
+            Sequenced { epoch: 1, ..batch(5) },
+            3
+        ));
+        let retries = after_failure(ErrorKind::Busy);
         let blocked = (5..20).take_while(|sequence| is_blocked(&retries, batch(*sequence), 3));
-        assert_eq!(blocked.count(), REMEMBERED);
+        assert_eq!(blocked.count(), RETAINED_BATCHES);
     }
 
     #[test]
     fn other_producers_and_partitions_are_not_blocked() {
-        let retries = after(ErrorKind::Busy);
+        let retries = after_failure(ErrorKind::Busy);
         assert!(!is_blocked(&retries, Sequenced { producer_id: 8, ..batch(5) }, 3));
-        assert!(retries.blocking(GroupId::new(4), &batch(5), || None).is_none());
+        assert!(retries.blocking_failure(GroupId::new(4), &batch(5), || None).is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::KafkaOptions;
 use super::login::Login;
-use super::memory::{ANSWERS_BYTES_MAX, REQUESTS_BYTES_MAX};
+use super::memory::{REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
 use crate::broker::Broker;
@@ -30,7 +30,7 @@ pub(super) struct Inner {
     /// The metrics exported at `/metrics`.
     pub(super) metrics: KafkaMetrics,
     /// The permits that limit the number of connections.
-    pub(super) places: Arc<Semaphore>,
+    pub(super) connection_permits: Arc<Semaphore>,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
 }
@@ -49,22 +49,22 @@ impl KafkaState {
         metrics: KafkaMetrics,
         stopping: CancellationToken,
     ) -> Self {
-        let of_caller = CallerLimits {
+        let caller_limits = CallerLimits {
             connections: options.connections_max - options.connections_max / 4,
-            bodies_bytes: REQUESTS_BYTES_MAX / 2,
+            request_bytes: REQUESTS_BYTES_MAX / 2,
             // Allow for one request being read while earlier ones are processed.
-            bodies_bytes_per_connection: 2 * options.request_bytes_max,
-            answers_bytes: ANSWERS_BYTES_MAX / 2,
-            answers_bytes_per_connection: ANSWERS_BYTES_MAX / 4,
+            request_bytes_per_connection: 2 * options.request_bytes_max,
+            response_bytes: RESPONSES_BYTES_MAX / 2,
+            response_bytes_per_connection: RESPONSES_BYTES_MAX / 4,
             requests: 0,
             reads: 0,
-            follows: 0,
+            streams: 0,
         };
         Self(Arc::new(Inner {
             metrics,
             broker,
-            callers: Arc::new(Callers::new(of_caller)),
-            places: Arc::new(Semaphore::new(options.connections_max)),
+            callers: Arc::new(Callers::new(caller_limits)),
+            connection_permits: Arc::new(Semaphore::new(options.connections_max)),
             options,
             stopping,
         }))
@@ -86,12 +86,12 @@ pub(super) struct Client {
     /// The time until which the client's requests are throttled because it exceeded a quota.
     pub(super) muted_until: Mutex<Option<tokio::time::Instant>>,
     /// The API key of the request being handled. Only produce requests run concurrently.
-    pub(super) answering: AtomicI16,
+    pub(super) current_api: AtomicI16,
     pub(super) caller: Caller,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
     /// The client id from the connection's first request.
-    pub(super) id_said: OnceLock<String>,
+    pub(super) first_client_id: OnceLock<String>,
     /// The client software, once `ApiVersions` has reported it.
     pub(super) software: OnceLock<Software>,
 }
@@ -101,26 +101,26 @@ pub(super) struct Client {
 pub(super) struct Software {
     pub(super) name: String,
     pub(super) version: String,
-    _counted: ConnectionGaugeGuard,
+    _gauge_guard: ConnectionGaugeGuard,
 }
 
 impl Client {
     /// Returns the memory budget for this client's requests.
-    pub(super) fn requests(&self) -> Budget {
-        self.caller.bodies(&self.state.metrics.memory.requests)
+    pub(super) fn request_budget(&self) -> Budget {
+        self.caller.body_budget(&self.state.metrics.memory.requests)
     }
 
     /// Returns the memory budget for this client's responses.
-    pub(super) fn answers(&self) -> Budget {
-        self.caller.answers(&self.state.metrics.memory.answers)
+    pub(super) fn response_budget(&self) -> Budget {
+        self.caller.response_budget(&self.state.metrics.memory.responses)
     }
 
     /// Records the client's software name and version.
-    pub(super) fn introduce(&self, name: &str, version: &str) {
+    pub(super) fn set_software(&self, name: &str, version: &str) {
         self.software.get_or_init(|| Software {
             name: name.to_owned(),
             version: version.to_owned(),
-            _counted: self.state.metrics.client(name),
+            _gauge_guard: self.state.metrics.track_software(name),
         });
     }
 
@@ -128,10 +128,10 @@ impl Client {
     ///
     /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its caller's timeout, and the
     /// caller never sees the reason. Other clients get `UNSUPPORTED_VERSION` and display the accompanying message.
-    pub(super) fn no_transactions(&self) -> ErrorCode {
-        let calls_itself =
+    pub(super) fn no_transactions_code(&self) -> ErrorCode {
+        let is_librdkafka =
             |it: &Software| it.name.contains("rdkafka") || it.version.contains("rdkafka");
-        if self.software.get().is_some_and(calls_itself) {
+        if self.software.get().is_some_and(is_librdkafka) {
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         } else {
             ErrorCode::UNSUPPORTED_VERSION

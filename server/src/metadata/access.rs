@@ -153,10 +153,10 @@ impl AccessTable {
         if !self.users.contains_key(&token.user) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {}", token.user)));
         }
-        let is_taken = |(other, it): (&TokenHash, &Token)| {
+        let has_same_name = |(other, it): (&TokenHash, &Token)| {
             *other != hash && (&it.user, &it.name) == (&token.user, &token.name)
         };
-        if self.tokens().any(is_taken) {
+        if self.tokens().any(has_same_name) {
             let message = format!("user {} already has a token {:?}", token.user, token.name);
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
@@ -208,7 +208,7 @@ impl AccessTable {
     }
 
     /// Returns an upper bound on the encoded size of the table.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn bytes_max(&self) -> usize {
         let users: usize = self.users.iter().map(|(name, user)| user_bytes(name, user)).sum();
         let quotas: usize = self.quotas.keys().map(QuotaOwner::bytes).sum();
         let tokens: usize = self.tokens.values().map(Token::bytes).sum();
@@ -219,14 +219,15 @@ impl AccessTable {
     /// Sets or removes a user, and returns whether the table changed. Rejects removing or demoting the last
     /// administrator.
     pub(super) fn set_user(&mut self, name: UserName, user: Option<User>) -> Result<bool, Error> {
-        let before = self.users.get(&name);
-        if before == user.as_ref() {
+        let previous = self.users.get(&name);
+        if previous == user.as_ref() {
             return Ok(false);
         }
-        let was_admin = before.is_some_and(|user| user.is_admin);
-        let stays = user.as_ref().is_some_and(|user| user.is_admin);
-        let others = self.users.iter().any(|(other, user)| *other != name && user.is_admin);
-        if was_admin && !stays && !others {
+        let was_admin = previous.is_some_and(|user| user.is_admin);
+        let remains_admin = user.as_ref().is_some_and(|user| user.is_admin);
+        let has_other_admin =
+            self.users.iter().any(|(other, user)| *other != name && user.is_admin);
+        if was_admin && !remains_admin && !has_other_admin {
             let message =
                 format!("user {name} is the last administrator: create another one first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
@@ -242,10 +243,10 @@ impl AccessTable {
 
     /// Adds and removes ACLs, and returns whether the table changed.
     pub(super) fn change_rules(&mut self, add: Vec<Rule>, remove: &[Rule]) -> bool {
-        let before = self.rules.clone();
+        let previous = self.rules.clone();
         self.rules.retain(|rule| !remove.contains(rule));
         self.rules.extend(add);
-        self.rules != before
+        self.rules != previous
     }
 }
 
@@ -319,19 +320,19 @@ mod tests {
     fn deleting_a_user_deletes_its_tokens() {
         let name = |name: &str| UserName::new(name).unwrap();
         let mut table = AccessTable::default();
-        let token = |called: &str| {
-            let (_, hash) = TokenHash::make();
-            (hash, Some(Token { user: name("a"), name: called.to_owned(), expires: None }))
+        let token = |token_name: &str| {
+            let (_, hash) = TokenHash::generate();
+            (hash, Some(Token { user: name("a"), name: token_name.to_owned(), expires: None }))
         };
-        let (hash, one) = token("one");
-        assert!(table.set_token(hash, one.clone()).is_err(), "there is no such user");
+        let (hash, first) = token("one");
+        assert!(table.set_token(hash, first.clone()).is_err(), "there is no such user");
         let roles = BTreeSet::from(["support".to_owned()]);
         table.set_user(name("a"), Some(User { roles, ..User::default() })).unwrap();
         assert_eq!(table.principals(&name("a")), ["User:a", "Role:support"]);
-        assert_eq!(table.set_token(hash, one.clone()), Ok(true));
-        assert_eq!(table.set_token(hash, one), Ok(false));
-        let (other, again) = token("one");
-        assert!(table.set_token(other, again).is_err(), "the name is taken");
+        assert_eq!(table.set_token(hash, first.clone()), Ok(true));
+        assert_eq!(table.set_token(hash, first), Ok(false));
+        let (other_hash, duplicate) = token("one");
+        assert!(table.set_token(other_hash, duplicate).is_err(), "the name is taken");
         table.set_user(name("a"), None).unwrap();
         assert_eq!(table.token(&hash), None);
     }

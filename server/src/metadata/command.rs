@@ -231,7 +231,11 @@ pub enum Refusal {
 }
 
 /// The result of a command: the revision of the image that includes it.
-pub type Answer = Result<u64, Refusal>;
+pub type CommandResult = Result<u64, Refusal>;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::CommandResult as Answer;
 
 #[cfg(test)]
 mod tests {

@@ -9,9 +9,9 @@ use std::io;
 use storage::{State, Table};
 use uuid::Uuid;
 
-const IDENTITY: &[u8] = b"identity";
-const PEER: &[u8] = b"peer/";
-const ARRIVAL: &[u8] = b"arrival/";
+const IDENTITY_KEY: &[u8] = b"identity";
+const PEER_PREFIX: &[u8] = b"peer/";
+const ARRIVAL_PREFIX: &[u8] = b"arrival/";
 
 /// The identity stored in a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,12 +50,12 @@ impl Identity {
 
     /// Reads the identity, or returns `None` for a new directory.
     pub fn read(state: &State) -> io::Result<Option<Self>> {
-        state.get(Table::Node, IDENTITY)?.map(|row| storage::codec::decode(&row)).transpose()
+        state.get(Table::Node, IDENTITY_KEY)?.map(|row| storage::codec::decode(&row)).transpose()
     }
 
     /// Writes the identity and flushes it to disk.
     pub fn write(&self, state: &State) -> io::Result<()> {
-        state.put(Table::Node, IDENTITY, &storage::codec::encode(self))?;
+        state.put(Table::Node, IDENTITY_KEY, &storage::codec::encode(self))?;
         state.durable_flush()
     }
 }
@@ -63,13 +63,13 @@ impl Identity {
 /// Returns the last known peer registrations, which suffice to find the cluster again and to verify the peers' disk
 /// ids.
 pub fn peers(state: &State) -> io::Result<Vec<Registration>> {
-    let rows = state.scan(Table::Node, PEER)?;
+    let rows = state.scan(Table::Node, PEER_PREFIX)?;
     rows.iter().map(|(_, row)| storage::codec::decode(row)).collect()
 }
 
 /// Saves a peer registration. It becomes durable with the next flush, and is learned again if a crash loses it.
-pub fn note_peer(state: &State, peer: &Registration) -> io::Result<()> {
-    let key = [PEER, &peer.id.0.to_be_bytes()].concat();
+pub fn save_peer(state: &State, peer: &Registration) -> io::Result<()> {
+    let key = [PEER_PREFIX, &peer.id.0.to_be_bytes()].concat();
     state.put(Table::Node, &key, &storage::codec::encode(peer))
 }
 
@@ -84,30 +84,37 @@ pub struct Arrival {
 
 /// Returns the replicas that were added to this node by a move.
 pub fn arrivals(state: &State) -> io::Result<BTreeMap<GroupId, Arrival>> {
-    let row = |(key, row): &(Vec<u8>, Vec<u8>)| {
-        let group =
-            key.get(ARRIVAL.len()..).and_then(|id| Some(u64::from_be_bytes(id.try_into().ok()?)));
+    let decode_row = |(key, decode_row): &(Vec<u8>, Vec<u8>)| {
+        let group = key
+            .get(ARRIVAL_PREFIX.len()..)
+            .and_then(|id| Some(u64::from_be_bytes(id.try_into().ok()?)));
         let group = group
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid arrival key"))?;
-        Ok((GroupId::new(group), storage::codec::decode(row)?))
+        Ok((GroupId::new(group), storage::codec::decode(decode_row)?))
     };
-    state.scan(Table::Node, ARRIVAL)?.iter().map(row).collect()
+    state.scan(Table::Node, ARRIVAL_PREFIX)?.iter().map(decode_row).collect()
 }
 
 /// Durably records a replica's arrival. Must be called before the replica's files are created.
-pub fn note_arrival(state: &State, group: GroupId, arrival: Arrival) -> io::Result<()> {
+pub fn save_arrival(state: &State, group: GroupId, arrival: Arrival) -> io::Result<()> {
     state.put(Table::Node, &arrival_key(group), &storage::codec::encode(&arrival))?;
     state.durable_flush()
 }
 
 /// Deletes the arrival record of a replica whose files have been removed.
-pub fn forget_arrival(state: &State, group: GroupId) -> io::Result<()> {
+pub fn delete_arrival(state: &State, group: GroupId) -> io::Result<()> {
     state.delete(Table::Node, &arrival_key(group))
 }
 
 fn arrival_key(group: GroupId) -> Vec<u8> {
-    [ARRIVAL, &group.get().to_be_bytes()].concat()
+    [ARRIVAL_PREFIX, &group.get().to_be_bytes()].concat()
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    delete_arrival as forget_arrival, save_arrival as note_arrival, save_peer as note_peer,
+};
 
 #[cfg(test)]
 mod tests {
@@ -124,8 +131,8 @@ mod tests {
         let (_dir, state) = state();
         let first = Identity::open(&state, NodeId(1), vec![NodeId(1)]).unwrap();
         assert!(!first.disk.is_nil());
-        let again = Identity::open(&state, NodeId(1), Vec::new()).unwrap();
-        assert_eq!(again, first, "the flags of a later start change nothing");
+        let reopened = Identity::open(&state, NodeId(1), Vec::new()).unwrap();
+        assert_eq!(reopened, first, "the flags of a later start change nothing");
     }
 
     #[test]
@@ -142,9 +149,9 @@ mod tests {
         let (first, second) = (GroupId::new(7), GroupId::new(300));
         let arrival = Arrival { incarnation: 2, revision: 99 };
         for group in [first, second] {
-            note_arrival(&state, group, arrival).unwrap();
+            save_arrival(&state, group, arrival).unwrap();
         }
-        forget_arrival(&state, first).unwrap();
+        delete_arrival(&state, first).unwrap();
         assert_eq!(arrivals(&state).unwrap(), BTreeMap::from([(second, arrival)]));
     }
 
@@ -158,8 +165,8 @@ mod tests {
             rack: None,
             disk: Uuid::from_u128(5),
         };
-        note_peer(&state, &Registration { peer: "old:2".into(), ..peer.clone() }).unwrap();
-        note_peer(&state, &peer).unwrap();
+        save_peer(&state, &Registration { peer: "old:2".into(), ..peer.clone() }).unwrap();
+        save_peer(&state, &peer).unwrap();
         assert_eq!(peers(&state).unwrap(), [peer]);
     }
 }

@@ -17,7 +17,7 @@ mod moves;
 pub use moves::Move;
 
 use super::access::AccessTable;
-use super::command::{Answer, Command, Refusal};
+use super::command::{Command, CommandResult, Refusal};
 use super::level::Software;
 use super::origin::Origins;
 use super::registration::{BrokerState, Listeners, Registration};
@@ -121,11 +121,11 @@ pub struct Image {
 }
 
 /// The format version that added `given_up`. The `forms` module decodes earlier versions.
-const FORM: u8 = 7;
-/// [`FORM`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
-const FORM_WITH_DELETED_USERS: u8 = 8;
-/// [`FORM_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
-const FORM_WITH_ORIGINS: u8 = 9;
+const FORMAT: u8 = 7;
+/// [`FORMAT`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
+const FORMAT_WITH_DELETED_USERS: u8 = 8;
+/// [`FORMAT_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
+const FORMAT_WITH_ORIGINS: u8 = 9;
 
 /// The partition or coordinator that a Raft group belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -279,7 +279,7 @@ impl Image {
         partition: PartitionId,
     ) -> Result<(&Arc<Topic>, &Placement), Error> {
         let topic = self.topic(name)?;
-        topic.partition(partition).map(|placed| (topic, placed)).ok_or_else(|| {
+        topic.partition(partition).map(|placement| (topic, placement)).ok_or_else(|| {
             let count = topic.partition_count();
             let message = format!("topic {name} has no partition {partition}; it has {count}");
             Error::new(ErrorKind::UnknownPartition, message)
@@ -299,10 +299,10 @@ impl Image {
     }
 
     /// Returns the placement of a partition's or coordinator's Raft group.
-    pub fn placed(&self, group: GroupId) -> Option<&Placement> {
+    pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         match self.groups.get(&group)? {
-            RaftGroupOwner::Partition(..) => self.group(group).map(|(.., placed)| placed),
-            RaftGroupOwner::Coordinator(at) => self.coordinators.get(*at),
+            RaftGroupOwner::Partition(..) => self.group(group).map(|(.., placement)| placement),
+            RaftGroupOwner::Coordinator(index) => self.coordinators.get(*index),
         }
     }
 
@@ -311,7 +311,7 @@ impl Image {
         match self.groups.get(&group) {
             _ if group == super::METADATA_GROUP => "the metadata".to_owned(),
             Some(RaftGroupOwner::Partition(name, partition)) => format!("{name}-{partition}"),
-            Some(RaftGroupOwner::Coordinator(at)) => coordinator_name(*at),
+            Some(RaftGroupOwner::Coordinator(index)) => coordinator_name(*index),
             None => format!("group {group}"),
         }
     }
@@ -329,9 +329,9 @@ impl Image {
     /// Returns the name and placement of a consumer group's coordinator, or `None` if no coordinators exist yet.
     pub fn coordinator_of(&self, consumer_group: &str) -> Option<(String, &Placement)> {
         let count = u32::try_from(self.coordinators.len()).expect("at most COORDINATORS_MAX");
-        let at = murmur2(consumer_group.as_bytes()).checked_rem(count)?;
-        let at = usize::try_from(at).expect("usize has at least 32 bits");
-        self.coordinators.get(at).map(|placed| (coordinator_name(at), placed))
+        let index = murmur2(consumer_group.as_bytes()).checked_rem(count)?;
+        let index = usize::try_from(index).expect("usize has at least 32 bits");
+        self.coordinators.get(index).map(|placement| (coordinator_name(index), placement))
     }
 
     /// Returns whether the Raft group existed and has been deleted.
@@ -344,22 +344,22 @@ impl Image {
     /// Returns the partitions that have a current or joining replica on `node`.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = (&Topic, &Placement)> {
         self.topics.values().flat_map(move |topic| {
-            let here = topic.partitions.iter().filter(move |p| p.is_on(node));
-            here.map(move |placed| (&**topic, placed))
+            let hosted = topic.partitions.iter().filter(move |p| p.is_on(node));
+            hosted.map(move |placement| (&**topic, placement))
         })
     }
 
     /// Returns the coordinators that have a current or joining replica on `node`.
     pub fn coordinators_on(&self, node: NodeId) -> impl Iterator<Item = &Placement> {
-        self.coordinators.iter().filter(move |placed| placed.is_on(node))
+        self.coordinators.iter().filter(move |placement| placement.is_on(node))
     }
 
     /// Applies one command and returns the resulting revision.
     #[expect(clippy::too_many_lines, reason = "one match lists all commands")]
-    pub fn apply(&mut self, command: Command) -> Answer {
+    pub fn apply(&mut self, command: Command) -> CommandResult {
         self.check_size(&command)?;
         let changed = match command {
-            Command::Found { cluster } => self.found(cluster),
+            Command::Found { cluster } => self.bootstrap(cluster),
             Command::Register(broker) => self.register(broker)?,
             Command::CreateTopic { name, id, placed_at, placement, settings } => {
                 self.check_placement(placed_at, &placement, 0, PARTITIONS_MAX)?;
@@ -376,20 +376,20 @@ impl Image {
                 Arc::make_mut(&mut self.origins).apply(change, exists).map_err(Refusal::Rejected)?
             }
             Command::AddPartitions { name, placed_at, placement } => {
-                let have = self.topic(&name).map_err(Refusal::Rejected)?.partitions.len();
-                self.check_placement(placed_at, &placement, have, PARTITIONS_MAX)?;
+                let existing = self.topic(&name).map_err(Refusal::Rejected)?.partitions.len();
+                self.check_placement(placed_at, &placement, existing, PARTITIONS_MAX)?;
                 self.add_partitions(&name, placement)
             }
             Command::AlterTopic { name, changes } => self.alter_topic(&name, &changes)?,
             Command::DeleteTopic { name, id } => self.delete_topic(&name, id)?,
             Command::ReserveProducerIds => true,
             Command::NoteSoftware { broker, software } => {
-                let before = self.versions.insert(broker, software.clone());
-                before.as_ref() != Some(&software)
+                let previous = self.versions.insert(broker, software.clone());
+                previous.as_ref() != Some(&software)
             }
             Command::NoteListeners { broker, listeners } => {
-                let before = self.listeners.insert(broker, listeners.clone());
-                before.as_ref() != Some(&listeners)
+                let previous = self.listeners.insert(broker, listeners.clone());
+                previous.as_ref() != Some(&listeners)
             }
             Command::Finalize { software } => {
                 let is_raised = software.level > self.software.level;
@@ -440,66 +440,71 @@ impl Image {
     pub fn encode(&self) -> Vec<u8> {
         match self.access.deleted_users() {
             deleted if !self.origins.is_empty() && !planted!(OriginNotStored) => {
-                storage::codec::encode_versioned(FORM_WITH_ORIGINS, &(self, deleted, &self.origins))
+                storage::codec::encode_versioned(
+                    FORMAT_WITH_ORIGINS,
+                    &(self, deleted, &self.origins),
+                )
             }
-            none if none.is_empty() => storage::codec::encode_versioned(FORM, self),
-            deleted => storage::codec::encode_versioned(FORM_WITH_DELETED_USERS, &(self, deleted)),
+            empty if empty.is_empty() => storage::codec::encode_versioned(FORMAT, self),
+            deleted => {
+                storage::codec::encode_versioned(FORMAT_WITH_DELETED_USERS, &(self, deleted))
+            }
         }
     }
 
     /// Decodes an image in the current format or an earlier one.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let form = storage::codec::version_of(bytes);
-        let mut image = match Self::decode_earlier(form, bytes)? {
+        let format = storage::codec::version_of(bytes);
+        let mut image = match Self::decode_earlier(format, bytes)? {
             Some(image) => image,
-            None if form == FORM => storage::codec::decode(bytes)?,
-            None if form == FORM_WITH_DELETED_USERS => {
+            None if format == FORMAT => storage::codec::decode(bytes)?,
+            None if format == FORMAT_WITH_DELETED_USERS => {
                 let (mut image, deleted): (Self, _) = storage::codec::decode(bytes)?;
                 Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
                 image
             }
-            None if form == FORM_WITH_ORIGINS => {
+            None if format == FORMAT_WITH_ORIGINS => {
                 let (mut image, deleted, origins): (Self, _, _) = storage::codec::decode(bytes)?;
                 Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
                 Self { origins, ..image }
             }
             None => {
-                let why = format!(
-                    "the metadata has format {form}; this version supports formats up to {FORM_WITH_ORIGINS}"
+                let message = format!(
+                    "the metadata has format {format}; this version supports formats up to {FORMAT_WITH_ORIGINS}"
                 );
-                return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
         };
         for (name, topic) in &image.topics {
             image.names.insert(topic.id, name.clone());
-            for (number, placed) in (0..).zip(&topic.partitions) {
+            for (number, placement) in (0..).zip(&topic.partitions) {
                 let owner = RaftGroupOwner::Partition(name.clone(), PartitionId(number));
-                image.groups.insert(placed.group, owner);
+                image.groups.insert(placement.group, owner);
             }
         }
-        for (at, placed) in image.coordinators.iter().enumerate() {
-            image.groups.insert(placed.group, RaftGroupOwner::Coordinator(at));
+        for (index, placement) in image.coordinators.iter().enumerate() {
+            image.groups.insert(placement.group, RaftGroupOwner::Coordinator(index));
         }
         image.restore_joining();
         Ok(image)
     }
 
-    fn found(&mut self, cluster: Uuid) -> bool {
-        let new = self.cluster.is_nil();
-        if new {
+    fn bootstrap(&mut self, cluster: Uuid) -> bool {
+        let is_new = self.cluster.is_nil();
+        if is_new {
             self.cluster = cluster;
         }
-        new
+        is_new
     }
 
     fn register(&mut self, broker: Registration) -> Result<bool, Refusal> {
         self.check_not_removed(broker.id).map_err(Refusal::Rejected)?;
-        if let Some(known) = self.brokers.get(&broker.id) {
-            if known.disk != broker.disk && !planted!(ReuseWipedId) {
-                let message = wiped_disk(broker.id, known.disk, broker.disk);
+        if let Some(existing) = self.brokers.get(&broker.id) {
+            if existing.disk != broker.disk && !planted!(ReuseWipedId) {
+                let message = wiped_disk_message(broker.id, existing.disk, broker.disk);
                 return Err(Refusal::Rejected(Error::new(ErrorKind::InvalidRequest, message)));
             }
-            if *known == broker {
+            if *existing == broker {
                 return Ok(false);
             }
         }
@@ -508,18 +513,18 @@ impl Image {
     }
 
     fn set_settings(&mut self, changes: BTreeMap<String, Option<String>>) -> bool {
-        let before = self.settings.clone();
+        let previous = self.settings.clone();
         for (name, value) in changes {
             match value {
                 Some(value) => self.settings.insert(name, value),
                 None => self.settings.remove(&name),
             };
         }
-        before != self.settings
+        previous != self.settings
     }
 
     fn set_state(&mut self, broker: NodeId, state: BrokerState) -> Result<bool, Refusal> {
-        self.check_known(broker)?;
+        self.check_registered(broker)?;
         if self.state_of(broker) == state {
             return Ok(false);
         }
@@ -534,26 +539,27 @@ impl Image {
         if self.removed.contains_key(&broker) {
             return Ok(false);
         }
-        self.check_known(broker)?;
+        self.check_registered(broker)?;
         let replicas = self.hosted_by(broker).count() + self.coordinators_on(broker).count();
         if replicas > 0 {
             let message = format!("broker {broker} still has {replicas} replicas");
             return Err(Refusal::Rejected(Error::new(ErrorKind::PolicyViolation, message)));
         }
-        self.strike_out(broker);
+        self.mark_removed(broker);
         Ok(true)
     }
 
     /// Removes a broker, keeping only its id and disk id in the list of removed brokers.
-    pub(super) fn strike_out(&mut self, broker: NodeId) {
-        let known = self.brokers.remove(&broker);
-        self.removed.insert(broker, known.map(|known| known.disk).unwrap_or_default());
+    pub(super) fn mark_removed(&mut self, broker: NodeId) {
+        let registration = self.brokers.remove(&broker);
+        self.removed
+            .insert(broker, registration.map(|registration| registration.disk).unwrap_or_default());
         self.versions.remove(&broker);
         self.listeners.remove(&broker);
         self.states.remove(&broker);
     }
 
-    pub(super) fn check_known(&self, broker: NodeId) -> Result<(), Refusal> {
+    pub(super) fn check_registered(&self, broker: NodeId) -> Result<(), Refusal> {
         if self.brokers.contains_key(&broker) {
             return Ok(());
         }
@@ -567,8 +573,8 @@ impl Image {
         &self,
         placed_at: u64,
         placement: &[Vec<NodeId>],
-        have: usize,
-        most: u32,
+        existing: usize,
+        limit: u32,
     ) -> Result<(), Refusal> {
         if placed_at != self.revision {
             return Err(Refusal::Stale);
@@ -576,9 +582,9 @@ impl Image {
         let rejected = |message: String| {
             Err(Refusal::Rejected(Error::new(ErrorKind::InvalidSettings, message)))
         };
-        let count = have + placement.len();
-        if placement.is_empty() || u32::try_from(count).is_ok_and(|count| count > most) {
-            return rejected(format!("{count} placements; 1 to {most} are allowed"));
+        let count = existing + placement.len();
+        if placement.is_empty() || u32::try_from(count).is_ok_and(|count| count > limit) {
+            return rejected(format!("{count} placements; 1 to {limit} are allowed"));
         }
         for (number, replicas) in placement.iter().enumerate() {
             let mut distinct = replicas.clone();
@@ -640,11 +646,11 @@ impl Image {
     ) -> Result<bool, Refusal> {
         let settings = self.topic(name).map_err(Refusal::Rejected)?.settings.with(changes);
         let Some(topic) = self.topics.get_mut(name) else { return Ok(false) };
-        let is_news = topic.settings != settings;
-        if is_news {
+        let is_changed = topic.settings != settings;
+        if is_changed {
             Arc::make_mut(topic).settings = settings;
         }
-        Ok(is_news)
+        Ok(is_changed)
     }
 
     fn delete_topic(&mut self, name: &TopicName, id: Uuid) -> Result<bool, Refusal> {
@@ -653,10 +659,10 @@ impl Image {
             let message = format!("topic {name} was recreated in the meantime");
             return Err(Refusal::Rejected(Error::new(ErrorKind::UnknownTopic, message)));
         }
-        for placed in &topic.partitions {
-            self.groups.remove(&placed.group);
-            self.relocations.remove(&placed.group);
-            self.given_up.remove(&placed.group);
+        for placement in &topic.partitions {
+            self.groups.remove(&placement.group);
+            self.relocations.remove(&placement.group);
+            self.given_up.remove(&placement.group);
         }
         if self.origins.get(id).is_some() {
             Arc::make_mut(&mut self.origins).remove(id);
@@ -667,14 +673,23 @@ impl Image {
     }
 }
 
-fn coordinator_name(at: usize) -> String {
-    format!("coordinator {at}")
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Image {
+    #[deprecated(note = "renamed to `placement`")]
+    pub fn placed(&self, group: GroupId) -> Option<&Placement> {
+        self.placement(group)
+    }
+}
+
+fn coordinator_name(index: usize) -> String {
+    format!("coordinator {index}")
 }
 
 /// Returns the error message for a node whose id is registered with a different disk.
-pub fn wiped_disk(id: NodeId, known: Uuid, came: Uuid) -> String {
+pub fn wiped_disk_message(id: NodeId, expected: Uuid, actual: Uuid) -> String {
     format!(
-        "node {id} is registered with disk {known} but started with disk {came}: \
+        "node {id} is registered with disk {expected} but started with disk {actual}: \
          give the wiped node a new id, or restore its original disk"
     )
 }
@@ -696,3 +711,7 @@ impl Image {
 #[cfg(test)]
 #[path = "image_tests.rs"]
 mod tests;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::wiped_disk_message as wiped_disk;

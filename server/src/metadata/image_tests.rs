@@ -35,8 +35,8 @@ fn create(image: &Image, topic: &str, partitions: usize) -> Command {
     }
 }
 
-fn kind(answer: Answer) -> ErrorKind {
-    match answer {
+fn rejection_kind(result: CommandResult) -> ErrorKind {
+    match result {
         Err(Refusal::Rejected(error)) => error.kind,
         other => panic!("{other:?} is not a rejection"),
     }
@@ -101,16 +101,16 @@ fn each_partition_gets_its_own_raft_group() {
 fn a_duplicate_topic_name_is_rejected() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
-    let again = create(&image, "a", 1);
-    assert_eq!(kind(image.apply(again)), ErrorKind::TopicExists);
+    let duplicate = create(&image, "a", 1);
+    assert_eq!(rejection_kind(image.apply(duplicate)), ErrorKind::TopicExists);
 }
 
 #[test]
 fn a_placement_from_an_older_image_is_stale() {
     let mut image = three_brokers();
-    let early = create(&image, "b", 1);
+    let stale = create(&image, "b", 1);
     image.apply(create(&image, "a", 1)).unwrap();
-    assert_eq!(image.apply(early), Err(Refusal::Stale));
+    assert_eq!(image.apply(stale), Err(Refusal::Stale));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_placement_requires_distinct_known_brokers() {
             placement: vec![replicas],
             settings: BTreeMap::new(),
         };
-        assert_eq!(kind(image.apply(command)), ErrorKind::InvalidSettings);
+        assert_eq!(rejection_kind(image.apply(command)), ErrorKind::InvalidSettings);
     }
 }
 
@@ -137,9 +137,9 @@ fn a_topic_has_at_most_a_thousand_partitions() {
         placed_at: image.revision(),
         placement: vec![vec![NodeId(1)]],
     };
-    assert_eq!(kind(image.apply(more)), ErrorKind::InvalidSettings);
-    let none = create(&image, "b", 0);
-    assert_eq!(kind(image.apply(none)), ErrorKind::InvalidSettings);
+    assert_eq!(rejection_kind(image.apply(more)), ErrorKind::InvalidSettings);
+    let empty = create(&image, "b", 0);
+    assert_eq!(rejection_kind(image.apply(empty)), ErrorKind::InvalidSettings);
 }
 
 #[test]
@@ -153,9 +153,9 @@ fn added_partitions_are_numbered_after_the_existing_ones() {
         placement: vec![vec![NodeId(2), NodeId(3), NodeId(1)]],
     };
     image.apply(more).unwrap();
-    let (_, placed) = image.partition(&name("a"), PartitionId(1)).unwrap();
-    assert_eq!(placed.group, GroupId::new(3));
-    assert_eq!(placed.replicas, [NodeId(2), NodeId(3), NodeId(1)]);
+    let (_, placement) = image.partition(&name("a"), PartitionId(1)).unwrap();
+    assert_eq!(placement.group, GroupId::new(3));
+    assert_eq!(placement.replicas, [NodeId(2), NodeId(3), NodeId(1)]);
 }
 
 #[test]
@@ -168,16 +168,16 @@ fn a_deleted_group_is_known_as_deleted_and_never_used_again() {
     assert!(!image.is_deleted(GroupId::new(3)), "not yet allocated");
     assert!(!image.is_deleted(crate::metadata::METADATA_GROUP));
     image.apply(create(&image, "a", 1)).unwrap();
-    let (_, placed) = image.partition(&name("a"), PartitionId(0)).unwrap();
-    assert_eq!(placed.group, GroupId::new(3));
+    let (_, placement) = image.partition(&name("a"), PartitionId(0)).unwrap();
+    assert_eq!(placement.group, GroupId::new(3));
 }
 
 #[test]
 fn a_recreated_topic_is_not_deleted_by_a_stale_request() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
-    let old = Command::DeleteTopic { name: name("a"), id: Uuid::from_u128(1234) };
-    assert_eq!(kind(image.apply(old)), ErrorKind::UnknownTopic);
+    let stale = Command::DeleteTopic { name: name("a"), id: Uuid::from_u128(1234) };
+    assert_eq!(rejection_kind(image.apply(stale)), ErrorKind::UnknownTopic);
     assert!(image.topic(&name("a")).is_ok());
 }
 
@@ -214,7 +214,7 @@ fn a_damaged_checkpoint_is_an_error() {
 fn checkpoints_in_older_formats_are_still_readable() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 3)).unwrap();
-    let first = (
+    let v1 = (
         image.revision,
         image.cluster,
         image.brokers.clone(),
@@ -222,39 +222,42 @@ fn checkpoints_in_older_formats_are_still_readable() {
         image.next_group,
         image.coordinators.clone(),
     );
-    assert_eq!(Image::decode(&storage::codec::encode(&first)).unwrap(), image);
-    let second = (first, &image.software, &image.versions);
-    assert_eq!(Image::decode(&storage::codec::encode_versioned(2, &second)).unwrap(), image);
-    let third = (second, &image.listeners);
-    assert_eq!(Image::decode(&storage::codec::encode_versioned(3, &third)).unwrap(), image);
-    let fourth = (third, &image.relocations, &image.states, &image.removed);
-    let fifth = (fourth, &image.access);
-    assert_eq!(Image::decode(&storage::codec::encode_versioned(5, &fifth)).unwrap(), image);
-    let sixth = (fifth, &image.settings);
-    assert_eq!(Image::decode(&storage::codec::encode_versioned(6, &sixth)).unwrap(), image);
-    let later = storage::codec::encode_versioned(FORM_WITH_ORIGINS + 1, &image);
-    assert_eq!(Image::decode(&later).unwrap_err().kind(), io::ErrorKind::Unsupported);
+    assert_eq!(Image::decode(&storage::codec::encode(&v1)).unwrap(), image);
+    let v2 = (v1, &image.software, &image.versions);
+    assert_eq!(Image::decode(&storage::codec::encode_versioned(2, &v2)).unwrap(), image);
+    let v3 = (v2, &image.listeners);
+    assert_eq!(Image::decode(&storage::codec::encode_versioned(3, &v3)).unwrap(), image);
+    let v4 = (v3, &image.relocations, &image.states, &image.removed);
+    let v5 = (v4, &image.access);
+    assert_eq!(Image::decode(&storage::codec::encode_versioned(5, &v5)).unwrap(), image);
+    let v6 = (v5, &image.settings);
+    assert_eq!(Image::decode(&storage::codec::encode_versioned(6, &v6)).unwrap(), image);
+    let unsupported = storage::codec::encode_versioned(FORMAT_WITH_ORIGINS + 1, &image);
+    assert_eq!(Image::decode(&unsupported).unwrap_err().kind(), io::ErrorKind::Unsupported);
 }
 
 #[test]
 fn a_broker_leaves_once_it_has_no_replica_and_its_id_is_never_used_again() {
     let mut image = three_brokers();
     image.apply(create(&image, "a", 1)).unwrap();
-    let (third, gone) = (NodeId(3), Command::RemoveBroker { broker: NodeId(3) });
+    let (third, remove) = (NodeId(3), Command::RemoveBroker { broker: NodeId(3) });
     let state = Command::SetBrokerState { broker: third, state: BrokerState::Leaving };
     image.apply(state).unwrap();
     assert_eq!(image.state_of(third), BrokerState::Leaving);
-    assert_eq!(kind(image.apply(gone.clone())), ErrorKind::PolicyViolation);
+    assert_eq!(rejection_kind(image.apply(remove.clone())), ErrorKind::PolicyViolation);
     let id = image.topic(&name("a")).unwrap().id;
     image.apply(Command::DeleteTopic { name: name("a"), id }).unwrap();
-    image.apply(gone.clone()).unwrap();
+    image.apply(remove.clone()).unwrap();
     assert_eq!((image.broker(third), image.removed().collect::<Vec<_>>()), (None, vec![third]));
     assert_eq!(image.state_of(third), BrokerState::Active);
     let after = image.clone();
-    image.apply(gone).unwrap();
+    image.apply(remove).unwrap();
     let other_disk = Registration { disk: Uuid::from_u128(77), ..broker(3) };
-    for again in [broker(3), other_disk] {
-        assert_eq!(kind(image.apply(Command::Register(again))), ErrorKind::InvalidRequest);
+    for registration in [broker(3), other_disk] {
+        assert_eq!(
+            rejection_kind(image.apply(Command::Register(registration))),
+            ErrorKind::InvalidRequest
+        );
     }
     assert_eq!(image, after);
     assert_eq!(Image::decode(&image.encode()).unwrap(), image);
@@ -302,7 +305,7 @@ fn a_coordinator_group_has_no_partition_and_is_not_considered_deleted() {
         let coordinator = GroupId::new(3);
         assert!(image.is_coordinator(coordinator) && !image.is_coordinator(GroupId::new(1)));
         assert_eq!(image.group(coordinator), None);
-        assert_eq!(image.placed(coordinator).unwrap().replicas.len(), 3);
+        assert_eq!(image.placement(coordinator).unwrap().replicas.len(), 3);
         assert!(!image.is_deleted(coordinator));
         let names: Vec<String> = (0..5).map(|id| image.name_of(GroupId::new(id))).collect();
         assert_eq!(names, ["the metadata", "t-0", "coordinator 0", "coordinator 1", "group 4"]);
@@ -313,17 +316,18 @@ fn a_coordinator_group_has_no_partition_and_is_not_considered_deleted() {
 fn consumer_groups_are_spread_over_the_coordinators() {
     let mut image = three_brokers();
     image.apply(create_coordinators(&image, 4)).unwrap();
-    let of = |group: u32| image.coordinator_of(&format!("group-{group}")).unwrap().1.group;
-    let used: std::collections::BTreeSet<GroupId> = (0..64).map(of).collect();
+    let coordinator_of =
+        |group: u32| image.coordinator_of(&format!("group-{group}")).unwrap().1.group;
+    let used: std::collections::BTreeSet<GroupId> = (0..64).map(coordinator_of).collect();
     assert_eq!(used.len(), 4);
-    assert_eq!(of(7), of(7));
+    assert_eq!(coordinator_of(7), coordinator_of(7));
 }
 
 #[test]
-fn too_many_coordinators_are_refused() {
+fn too_many_coordinators_are_rejected() {
     let mut image = three_brokers();
-    let answer = image.apply(create_coordinators(&image, 257));
-    assert_eq!(kind(answer), ErrorKind::InvalidSettings);
+    let result = image.apply(create_coordinators(&image, 257));
+    assert_eq!(rejection_kind(result), ErrorKind::InvalidSettings);
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub struct Software {
 
 impl Software {
     /// Returns the version of this build, with `level` as its highest supported feature level.
-    pub fn here(level: u32) -> Self {
+    pub fn current(level: u32) -> Self {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), level }
     }
 
@@ -40,6 +40,15 @@ impl Software {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Software {
+    #[deprecated(note = "renamed to `current`")]
+    pub fn here(level: u32) -> Self {
+        Self::current(level)
+    }
+}
+
 impl fmt::Display for Software {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "this node runs {}, which supports feature level {}", self.version, self.level)
@@ -56,7 +65,10 @@ mod tests {
         let (old, new) = (software("0.1.0", 1), software("0.2.0", 2));
         assert_eq!(new.too_old_for(&old), None);
         assert_eq!(new.too_old_for(&new), None);
-        let why = old.too_old_for(&new).unwrap();
-        assert!(why.contains("install version 0.2.0") && why.contains("runs 0.1.0"), "{why}");
+        let message = old.too_old_for(&new).unwrap();
+        assert!(
+            message.contains("install version 0.2.0") && message.contains("runs 0.1.0"),
+            "{message}"
+        );
     }
 }

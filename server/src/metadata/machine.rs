@@ -1,6 +1,6 @@
 //! The state machine of the metadata group (group 0), which publishes each image to the rest of the process.
 
-use super::command::{Answer, Command};
+use super::command::{Command, CommandResult};
 use super::image::Image;
 use super::level::Software;
 use raft::{Machine, Position};
@@ -26,27 +26,27 @@ impl MetadataMachine {
     /// Rejects metadata of an unsupported feature level, which would make this node's image diverge from the others.
     fn check_level(&self, cluster: &Software) -> io::Result<()> {
         let too_old = self.software.too_old_for(cluster);
-        too_old.map_or(Ok(()), |why| Err(io::Error::new(io::ErrorKind::Unsupported, why)))
+        too_old.map_or(Ok(()), |message| Err(io::Error::new(io::ErrorKind::Unsupported, message)))
     }
 
-    fn fold(&self, command: Command) -> Answer {
+    fn apply_and_publish(&self, command: Command) -> CommandResult {
         let mut image = Image::clone(&self.published.borrow());
-        let before = image.revision();
-        let answer = image.apply(command);
-        if image.revision() != before {
+        let previous = image.revision();
+        let result = image.apply(command);
+        if image.revision() != previous {
             self.published.send_replace(Arc::new(image));
         }
-        answer
+        result
     }
 }
 
 impl Machine for MetadataMachine {
-    fn apply(&mut self, _at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+    fn apply(&mut self, _position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
         let command = storage::codec::decode(command)?;
         if let Command::Finalize { software } = &command {
             self.check_level(software)?;
         }
-        Ok(storage::codec::encode(&self.fold(command)))
+        Ok(storage::codec::encode(&self.apply_and_publish(command)))
     }
 
     fn checkpoint(&self) -> Vec<u8> {
@@ -69,52 +69,53 @@ mod tests {
     use uuid::Uuid;
 
     fn new_machine() -> (MetadataMachine, watch::Receiver<Arc<Image>>) {
-        MetadataMachine::new(Software::here(LEVEL))
+        MetadataMachine::new(Software::current(LEVEL))
     }
 
-    const AT: Position = Position::new(Term::ZERO, Index::ZERO);
+    const POSITION: Position = Position::new(Term::ZERO, Index::ZERO);
 
-    fn found(cluster: u128) -> Vec<u8> {
+    fn bootstrap_command(cluster: u128) -> Vec<u8> {
         storage::codec::encode(&Command::Found { cluster: Uuid::from_u128(cluster) })
     }
 
     #[test]
     fn an_applied_command_is_published() {
         let (mut machine, images) = new_machine();
-        let answer: Answer =
-            storage::codec::decode(&machine.apply(AT, &found(7)).unwrap()).unwrap();
-        assert_eq!(answer, Ok(1));
+        let result: CommandResult =
+            storage::codec::decode(&machine.apply(POSITION, &bootstrap_command(7)).unwrap())
+                .unwrap();
+        assert_eq!(result, Ok(1));
         assert_eq!(images.borrow().cluster(), Uuid::from_u128(7));
     }
 
     #[test]
     fn a_command_without_effect_wakes_no_reader() {
         let (mut machine, mut images) = new_machine();
-        machine.apply(AT, &found(7)).unwrap();
+        machine.apply(POSITION, &bootstrap_command(7)).unwrap();
         images.mark_unchanged();
-        machine.apply(AT, &found(8)).unwrap();
+        machine.apply(POSITION, &bootstrap_command(8)).unwrap();
         assert!(!images.has_changed().unwrap());
     }
 
     #[test]
     fn a_command_of_a_later_version_stops_the_replica_and_changes_nothing() {
         let (mut machine, images) = new_machine();
-        machine.apply(AT, b"\x01\xff").unwrap_err();
+        machine.apply(POSITION, b"\x01\xff").unwrap_err();
         let software = Software { version: "9.0.0".to_owned(), level: LEVEL + 1 };
         let finalize = storage::codec::encode(&Command::Finalize { software });
-        let why = machine.apply(AT, &finalize).unwrap_err().to_string();
-        assert!(why.contains("install version 9.0.0"), "{why}");
+        let message = machine.apply(POSITION, &finalize).unwrap_err().to_string();
+        assert!(message.contains("install version 9.0.0"), "{message}");
         assert_eq!(images.borrow().revision(), 0);
-        let (mut later, _) = MetadataMachine::new(Software::here(LEVEL + 1));
-        later.apply(AT, &finalize).unwrap();
-        let why = machine.restore(&later.checkpoint()).unwrap_err().to_string();
-        assert!(why.contains("install version 9.0.0"), "{why}");
+        let (mut newer, _) = MetadataMachine::new(Software::current(LEVEL + 1));
+        newer.apply(POSITION, &finalize).unwrap();
+        let message = machine.restore(&newer.checkpoint()).unwrap_err().to_string();
+        assert!(message.contains("install version 9.0.0"), "{message}");
     }
 
     #[test]
     fn a_restored_checkpoint_is_published() {
         let (mut machine, _) = new_machine();
-        machine.apply(AT, &found(7)).unwrap();
+        machine.apply(POSITION, &bootstrap_command(7)).unwrap();
         let (mut other, images) = new_machine();
         other.restore(&machine.checkpoint()).unwrap();
         assert_eq!(images.borrow().cluster(), Uuid::from_u128(7));

@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The most bytes that the codec writes for one number.
+/// The maximum encoded size of one number.
 const NUMBER_BYTES_MAX: usize = 9;
-/// The most bytes that the codec writes for an origin without epochs, including its key.
+/// The maximum encoded size of an origin without epochs, including its key.
 const FIELDS_BYTES_MAX: usize = 4 * 16 + 8 * NUMBER_BYTES_MAX;
 
 /// The leader epochs of a source, by partition.
@@ -78,7 +78,7 @@ pub enum OriginChange {
         /// The session that the proposer found to have ended.
         session: Uuid,
     },
-    /// Admits other writers for good: a mirror does not claim these topics again.
+    /// Admits other writers permanently: a mirror does not claim these topics again.
     Promote {
         /// The topics to open.
         topics: Vec<Uuid>,
@@ -159,13 +159,13 @@ impl Origins {
         self.0.remove(&topic);
     }
 
-    /// Applies a change and returns whether anything changed. `exists` tells whether a topic id is in use.
+    /// Applies a change and returns whether anything changed. `exists` returns whether a topic id is in use.
     pub(super) fn apply(
         &mut self,
         change: OriginChange,
         exists: impl Fn(Uuid) -> bool,
     ) -> Result<bool, Error> {
-        let conflict = |why: &str| Err(Error::new(ErrorKind::IllegalState, why));
+        let conflict = |message: &str| Err(Error::new(ErrorKind::IllegalState, message));
         match change {
             OriginChange::Claim { topic, .. } if !exists(topic) => {
                 Err(Error::new(ErrorKind::UnknownTopic, "the topic was deleted"))
@@ -197,19 +197,20 @@ impl Origins {
                     Some(origin) if origin.session != session => {
                         Err(Error::new(ErrorKind::NotReady, "the topic was claimed again"))
                     }
-                    Some(_) => Ok(self.open(topic, CopyState::Written)),
+                    Some(_) => Ok(self.admit_writers(topic, CopyState::Written)),
                     None => Ok(false),
                 }
             }
             OriginChange::Promote { topics } => {
-                let promoted = topics.into_iter().filter(|id| self.open(*id, CopyState::Promoted));
+                let promoted =
+                    topics.into_iter().filter(|id| self.admit_writers(*id, CopyState::Promoted));
                 Ok(promoted.count() > 0)
             }
         }
     }
 
     /// Puts a topic into a state that admits all writers. Its epochs no longer describe its end, so they are dropped.
-    fn open(&mut self, topic: Uuid, state: CopyState) -> bool {
+    fn admit_writers(&mut self, topic: Uuid, state: CopyState) -> bool {
         let Some(origin) = self.0.get_mut(&topic).filter(|it| it.state != state) else {
             return false;
         };

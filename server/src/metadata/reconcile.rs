@@ -19,7 +19,7 @@ use storage::planted;
 
 /// The state of a group's replica on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
+pub enum LocalReplicaState {
     /// The replica is on disk but not open, because it predates this start or has failed.
     Closed,
     /// The replica is open with these log settings.
@@ -30,9 +30,9 @@ pub enum Held {
 
 /// The replicas on a node.
 #[derive(Debug, Clone, Default)]
-pub struct Holdings {
+pub struct LocalReplicas {
     /// The state of each replica.
-    pub held: BTreeMap<GroupId, Held>,
+    pub held: BTreeMap<GroupId, LocalReplicaState>,
     /// The arrival records of the replicas that were added by a move.
     pub arrivals: BTreeMap<GroupId, Arrival>,
 }
@@ -53,39 +53,40 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Compares the replicas on `node` with those that the image assigns to it. `commands` holds the log settings for
+    /// Compares the replicas on `node` with those that the image assigns to it. `command_tuning` holds the log settings for
     /// coordinators.
-    pub fn new(image: &Image, node: NodeId, here: &Holdings, commands: Tuning) -> Self {
+    pub fn new(image: &Image, node: NodeId, local: &LocalReplicas, command_tuning: Tuning) -> Self {
         let mut plan = Self::default();
-        for (topic, placed) in image.hosted_by(node) {
-            plan.keep(image, node, here, placed, topic.settings.tuning());
+        for (topic, placement) in image.hosted_by(node) {
+            plan.plan_hosted(image, node, local, placement, topic.settings.tuning());
         }
-        for placed in image.coordinators_on(node) {
-            plan.keep(image, node, here, placed, commands);
+        for placement in image.coordinators_on(node) {
+            plan.plan_hosted(image, node, local, placement, command_tuning);
         }
-        let left = |group: GroupId| {
-            let is_news = here.arrival(group).revision <= image.revision();
-            let is_gone = |placed: &Placement| {
-                let is_to_go = image.move_of(group).is_some_and(|to| !to.target.contains(&node));
-                !placed.is_on(node) || (planted!(MoveDropsSource) && is_to_go)
+        let has_moved_away = |group: GroupId| {
+            let is_image_current = local.arrival(group).revision <= image.revision();
+            let is_elsewhere = |placement: &Placement| {
+                let is_leaving =
+                    image.move_of(group).is_some_and(|pending| !pending.target.contains(&node));
+                !placement.is_on(node) || (planted!(MoveDropsSource) && is_leaving)
             };
-            is_news && image.placed(group).is_some_and(is_gone)
+            is_image_current && image.placement(group).is_some_and(is_elsewhere)
         };
-        let goes = |group: &GroupId| image.is_deleted(*group) || left(*group);
-        plan.remove = here.held.keys().copied().filter(goes).collect();
+        let is_obsolete = |group: &GroupId| image.is_deleted(*group) || has_moved_away(*group);
+        plan.remove = local.held.keys().copied().filter(is_obsolete).collect();
         plan
     }
 
     /// Plans the action for a group that is assigned to this node.
-    fn keep(
+    fn plan_hosted(
         &mut self,
         image: &Image,
         node: NodeId,
-        here: &Holdings,
-        placed: &Placement,
+        local: &LocalReplicas,
+        placement: &Placement,
         tuning: Tuning,
     ) {
-        let group = placed.group;
+        let group = placement.group;
         let incarnation = image.member(group, node).incarnation;
         let spec = || GroupSpec {
             id: group,
@@ -93,33 +94,37 @@ impl Plan {
             incarnation,
             takes_over: image.takes_over(group, node),
             // A group that has moved already has members, so none of its replicas may bootstrap it again.
-            voters: if image.has_moved(group) { Vec::new() } else { placed.replicas.clone() },
+            voters: if image.has_moved(group) { Vec::new() } else { placement.replicas.clone() },
             voters_are_common: true,
             flush: tuning.flush,
             roll: tuning.roll,
         };
-        let has = here.arrival(group).incarnation;
-        if has > incarnation {
+        let local_incarnation = local.arrival(group).incarnation;
+        if local_incarnation > incarnation {
             return;
         }
-        match here.held.get(&group) {
-            Some(_) if has < incarnation && image.takes_over(group, node) => {
+        match local.held.get(&group) {
+            Some(_) if local_incarnation < incarnation && image.takes_over(group, node) => {
                 self.take_over.push(spec());
             }
-            Some(_) if has < incarnation => self.replace.push(spec()),
-            None | Some(Held::Closed) => self.open.push(spec()),
-            Some(Held::Open(old)) if *old != tuning => self.tune.push((group, tuning)),
-            Some(Held::Open(_) | Held::Broken) => {}
+            Some(_) if local_incarnation < incarnation => self.replace.push(spec()),
+            None | Some(LocalReplicaState::Closed) => self.open.push(spec()),
+            Some(LocalReplicaState::Open(old)) if *old != tuning => self.tune.push((group, tuning)),
+            Some(LocalReplicaState::Open(_) | LocalReplicaState::Broken) => {}
         }
     }
 }
 
-impl Holdings {
+impl LocalReplicas {
     /// Returns the arrival record of a replica, or the default for an initial member of the group.
     fn arrival(&self, group: GroupId) -> Arrival {
         self.arrivals.get(&group).copied().unwrap_or_default()
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{LocalReplicaState as Held, LocalReplicas as Holdings};
 
 #[cfg(test)]
 mod tests {
@@ -162,12 +167,12 @@ mod tests {
     }
 
     /// Returns the plan for node 1.
-    fn plan_of(image: &Image, held: &BTreeMap<GroupId, Held>) -> Plan {
-        let here = Holdings { held: held.clone(), arrivals: BTreeMap::new() };
-        Plan::new(image, NodeId(1), &here, Tuning::of_commands(64 << 10))
+    fn plan_of(image: &Image, held: &BTreeMap<GroupId, LocalReplicaState>) -> Plan {
+        let local = LocalReplicas { held: held.clone(), arrivals: BTreeMap::new() };
+        Plan::new(image, NodeId(1), &local, Tuning::of_commands(64 << 10))
     }
 
-    fn plan(held: &[(u64, Held)]) -> (Vec<u64>, Vec<u64>, Vec<u64>) {
+    fn plan(held: &[(u64, LocalReplicaState)]) -> (Vec<u64>, Vec<u64>, Vec<u64>) {
         let held = held.iter().map(|(id, held)| (GroupId::new(*id), *held)).collect();
         let plan = plan_of(&image(), &held);
         (
@@ -179,7 +184,7 @@ mod tests {
 
     #[test]
     fn hosted_groups_are_opened_with_all_their_replicas() {
-        assert_eq!(plan(&[(1, Held::Closed)]), (vec![1, 2], vec![], vec![]));
+        assert_eq!(plan(&[(1, LocalReplicaState::Closed)]), (vec![1, 2], vec![], vec![]));
         let spec = plan_of(&image(), &BTreeMap::new()).open.remove(0);
         assert_eq!(spec.voters, [NodeId(1), NodeId(2)]);
     }
@@ -198,61 +203,77 @@ mod tests {
         );
         let tuning = |spec: &GroupSpec| Tuning { flush: spec.flush, roll: spec.roll };
         assert_eq!(tuning(coordinator), Tuning::of_commands(64 << 10));
-        let held = open.iter().map(|spec| (spec.id, Held::Open(tuning(spec)))).collect();
+        let held =
+            open.iter().map(|spec| (spec.id, LocalReplicaState::Open(tuning(spec)))).collect();
         assert!(plan_of(&image, &held).open.is_empty());
     }
 
     #[test]
     fn a_log_is_reconfigured_when_its_settings_change() {
-        let other = Tuning { flush: FlushPolicy::Os, ..usual() };
-        let held = [(1, Held::Open(other)), (2, Held::Open(usual()))];
+        let other = Tuning { flush: FlushPolicy::Os, ..default_tuning() };
+        let held =
+            [(1, LocalReplicaState::Open(other)), (2, LocalReplicaState::Open(default_tuning()))];
         assert_eq!(plan(&held), (vec![], vec![], vec![1]));
-        let other = Tuning { roll: Roll { bytes: Some(1 << 20), ms: None }, ..usual() };
-        let held = [(1, Held::Open(usual())), (2, Held::Open(other))];
+        let other = Tuning { roll: Roll { bytes: Some(1 << 20), ms: None }, ..default_tuning() };
+        let held =
+            [(1, LocalReplicaState::Open(default_tuning())), (2, LocalReplicaState::Open(other))];
         assert_eq!(plan(&held), (vec![], vec![], vec![2]));
     }
 
     /// Returns the log settings of a topic with default settings.
-    fn usual() -> Tuning {
+    fn default_tuning() -> Tuning {
         Settings::default().tuning()
     }
 
     #[test]
     fn a_log_with_unchanged_settings_is_not_reconfigured() {
-        let held = [(1, Held::Open(usual())), (2, Held::Open(usual()))];
+        let held = [
+            (1, LocalReplicaState::Open(default_tuning())),
+            (2, LocalReplicaState::Open(default_tuning())),
+        ];
         assert_eq!(plan(&held), (vec![], vec![], vec![]));
     }
 
     #[test]
     fn a_deleted_group_is_removed_open_or_not() {
-        for state in [Held::Closed, Held::Open(usual()), Held::Broken] {
+        for state in [
+            LocalReplicaState::Closed,
+            LocalReplicaState::Open(default_tuning()),
+            LocalReplicaState::Broken,
+        ] {
             assert_eq!(plan(&[(4, state)]).1, [4]);
         }
     }
 
     #[test]
     fn a_group_the_image_does_not_know_yet_is_left_alone() {
-        assert_eq!(plan(&[(5, Held::Closed)]), (vec![1, 2], vec![], vec![]));
+        assert_eq!(plan(&[(5, LocalReplicaState::Closed)]), (vec![1, 2], vec![], vec![]));
     }
 
     #[test]
     fn the_metadata_group_is_never_removed() {
-        assert_eq!(plan(&[(0, Held::Open(usual()))]).1, [0; 0]);
+        assert_eq!(plan(&[(0, LocalReplicaState::Open(default_tuning()))]).1, [0; 0]);
     }
 
     #[test]
     fn a_broken_group_is_not_reopened_automatically() {
-        assert_eq!(plan(&[(1, Held::Broken), (2, Held::Broken)]), (vec![], vec![], vec![]));
+        assert_eq!(
+            plan(&[(1, LocalReplicaState::Broken), (2, LocalReplicaState::Broken)]),
+            (vec![], vec![], vec![])
+        );
     }
 
     /// Returns the numbers of groups to open, replace and remove on a node that holds group 1 with this arrival record.
     fn plan_with(image: &Image, node: u64, arrival: Option<Arrival>) -> (usize, usize, usize) {
         let group = GroupId::new(1);
         let arrivals = arrival.map(|arrival| (group, arrival)).into_iter().collect();
-        let here = Holdings { held: BTreeMap::from([(group, Held::Open(usual()))]), arrivals };
-        let plan = Plan::new(image, NodeId(node), &here, Tuning::of_commands(64 << 10));
-        let of = |specs: &[GroupSpec]| specs.iter().filter(|spec| spec.id == group).count();
-        (of(&plan.open), of(&plan.replace), plan.remove.len())
+        let local = LocalReplicas {
+            held: BTreeMap::from([(group, LocalReplicaState::Open(default_tuning()))]),
+            arrivals,
+        };
+        let plan = Plan::new(image, NodeId(node), &local, Tuning::of_commands(64 << 10));
+        let count = |specs: &[GroupSpec]| specs.iter().filter(|spec| spec.id == group).count();
+        (count(&plan.open), count(&plan.replace), plan.remove.len())
     }
 
     #[test]
@@ -275,9 +296,9 @@ mod tests {
         };
         let (moving, moved) = move_to(&[2, 3]);
         let none = BTreeMap::new();
-        let here = Holdings { held: none, arrivals: BTreeMap::new() };
-        let newcomer = Plan::new(&moving, NodeId(3), &here, Tuning::of_commands(1)).open.remove(0);
-        assert_eq!((newcomer.incarnation, newcomer.voters.len()), (1, 0), "it must not bootstrap");
+        let local = LocalReplicas { held: none, arrivals: BTreeMap::new() };
+        let added = Plan::new(&moving, NodeId(3), &local, Tuning::of_commands(1)).open.remove(0);
+        assert_eq!((added.incarnation, added.voters.len()), (1, 0), "it must not bootstrap");
         assert_eq!(
             plan_with(&moving, 1, None),
             (0, 0, 0),
@@ -289,11 +310,11 @@ mod tests {
         assert_eq!(plan_with(&moved, 3, Some(arrival)), (0, 0, 0));
         assert_eq!(plan_with(&before, 3, Some(arrival)), (0, 0, 0), "the image is behind");
 
-        let (_, back) = move_to(&[1, 2]);
-        assert_eq!(plan_with(&back, 1, None), (0, 1, 0), "the original replica is replaced");
-        assert_eq!(plan_with(&back, 3, Some(arrival)), (0, 0, 1));
-        let arrival = Arrival { incarnation: 1, revision: back.revision() };
-        assert_eq!(plan_with(&back, 1, Some(arrival)), (0, 0, 0));
+        let (_, moved_back) = move_to(&[1, 2]);
+        assert_eq!(plan_with(&moved_back, 1, None), (0, 1, 0), "the original replica is replaced");
+        assert_eq!(plan_with(&moved_back, 3, Some(arrival)), (0, 0, 1));
+        let arrival = Arrival { incarnation: 1, revision: moved_back.revision() };
+        assert_eq!(plan_with(&moved_back, 1, Some(arrival)), (0, 0, 0));
         assert_eq!(plan_with(&moved, 1, Some(arrival)), (0, 0, 0), "the image is behind");
     }
 }

@@ -11,7 +11,7 @@ pub(crate) use ignored::IgnoredSetting;
 pub(crate) use syntax::list;
 pub use table::{BATCH_BYTES_MAX, Setting, TABLE};
 
-use crate::compaction::{Cleaning, CompactionLag};
+use crate::compaction::{CompactionLag, CompactionPolicy};
 use crate::error::{Error, ErrorKind};
 use crate::retention::Retention;
 use protocol::batch::Compression;
@@ -31,7 +31,7 @@ use table::{
 /// construction.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    set: BTreeMap<String, String>,
+    overrides: BTreeMap<String, String>,
     values: EffectiveSettings,
 }
 
@@ -42,7 +42,7 @@ struct EffectiveSettings {
     roll: Roll,
     batch_bytes_max: usize,
     retention: Retention,
-    cleaning: Option<Cleaning>,
+    cleaning: Option<CompactionPolicy>,
     compaction_lag: CompactionLag,
     is_compacted_only: bool,
     compression: Option<Compression>,
@@ -124,41 +124,41 @@ pub fn check<'a>(
 
 impl Settings {
     /// Creates settings from values that were validated before they were proposed.
-    pub fn of(checked: BTreeMap<String, String>) -> Self {
-        Self { values: EffectiveSettings::of(&SettingsTextView(&checked)), set: checked }
+    pub fn of(overrides: BTreeMap<String, String>) -> Self {
+        Self { values: EffectiveSettings::of(&SettingsTextView(&overrides)), overrides }
     }
 
     /// Returns a copy with already validated `changes` applied. `None` resets a setting to its default.
     #[must_use]
     pub fn with(&self, changes: &BTreeMap<String, Option<String>>) -> Self {
-        let mut set = self.set.clone();
+        let mut overrides = self.overrides.clone();
         for (name, value) in changes {
             match value {
-                Some(value) => set.insert(name.clone(), value.clone()),
-                None => set.remove(name),
+                Some(value) => overrides.insert(name.clone(), value.clone()),
+                None => overrides.remove(name),
             };
         }
-        Self::of(set)
+        Self::of(overrides)
     }
 
     /// Returns the names and values of the explicitly set settings.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.set.iter()
+        self.overrides.iter()
     }
 
     /// Returns the effective value of a setting as text.
     pub fn value<'a>(&'a self, setting: &'a Setting) -> &'a str {
-        SettingsTextView(&self.set).value(setting)
+        SettingsTextView(&self.overrides).value(setting)
     }
 
     /// Returns whether the setting has its default because it was not set explicitly.
     pub fn is_default(&self, setting: &Setting) -> bool {
-        !self.set.contains_key(setting.name)
+        !self.overrides.contains_key(setting.name)
     }
 
-    /// Returns whether every value in `wanted` is already in effect.
-    pub fn agrees_with(&self, wanted: &BTreeMap<String, String>) -> bool {
-        wanted.iter().all(|(name, value)| {
+    /// Returns whether every value in `desired` is already in effect.
+    pub fn agrees_with(&self, desired: &BTreeMap<String, String>) -> bool {
+        desired.iter().all(|(name, value)| {
             is_satisfied(name, Setting::named(name).ok().map(|setting| self.value(setting)), value)
         })
     }
@@ -206,7 +206,7 @@ impl Settings {
     }
 
     /// Returns the compaction settings, or `None` if the topic is not compacted.
-    pub fn cleaning(&self) -> Option<Cleaning> {
+    pub fn cleaning(&self) -> Option<CompactionPolicy> {
         self.values.cleaning
     }
 
@@ -250,7 +250,7 @@ impl Default for Settings {
 
 impl PartialEq for Settings {
     fn eq(&self, other: &Self) -> bool {
-        self.set == other.set
+        self.overrides == other.overrides
     }
 }
 
@@ -258,7 +258,7 @@ impl Eq for Settings {}
 
 impl Serialize for Settings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.set.serialize(serializer)
+        self.overrides.serialize(serializer)
     }
 }
 
@@ -316,7 +316,7 @@ impl EffectiveSettings {
             } else {
                 Retention { ms: texts.limit(RETENTION_MS), bytes: texts.limit(RETENTION_BYTES) }
             },
-            cleaning: policy.split(',').any(|part| part == "compact").then(|| Cleaning {
+            cleaning: policy.split(',').any(|part| part == "compact").then(|| CompactionPolicy {
                 dirty_ratio_min: texts.text(MIN_CLEANABLE_DIRTY_RATIO).parse().unwrap_or(1.0),
                 tombstones_kept: Duration::from_millis(texts.number(DELETE_RETENTION_MS)),
             }),
@@ -376,7 +376,8 @@ mod tests {
             (MESSAGE_TIMESTAMP_BEFORE_MAX_MS, "10"),
             (MESSAGE_TIMESTAMP_AFTER_MAX_MS, "0"),
         ]);
-        let allowed = [-11, -10, 0, 1].map(|by| settings.timestamp_bounds().allow(now + by, now));
+        let allowed =
+            [-11, -10, 0, 1].map(|delta| settings.timestamp_bounds().allow(now + delta, now));
         assert_eq!(allowed, [false, true, true, false]);
     }
 
@@ -417,19 +418,21 @@ mod tests {
             ("compact,delete", week, true, false),
             ("delete,compact", week, true, false),
         ];
-        for (policy, retention, compacted, only) in rows {
+        for (policy, retention, compacted, compacted_only) in rows {
             let settings = settings(&[(CLEANUP_POLICY, policy)]);
-            let found = (settings.retention(), settings.cleaning().is_some());
-            assert_eq!(found, (retention, compacted), "{policy}");
-            assert_eq!(settings.is_compacted_only(), only, "{policy}");
+            let actual = (settings.retention(), settings.cleaning().is_some());
+            assert_eq!(actual, (retention, compacted), "{policy}");
+            assert_eq!(settings.is_compacted_only(), compacted_only, "{policy}");
         }
         let settings = settings(&[
             (CLEANUP_POLICY, "compact"),
             (MIN_CLEANABLE_DIRTY_RATIO, "0.25"),
             (DELETE_RETENTION_MS, "1500"),
         ]);
-        let expected =
-            Cleaning { dirty_ratio_min: 0.25, tombstones_kept: Duration::from_millis(1500) };
+        let expected = CompactionPolicy {
+            dirty_ratio_min: 0.25,
+            tombstones_kept: Duration::from_millis(1500),
+        };
         assert_eq!(settings.cleaning(), Some(expected));
     }
 
@@ -465,8 +468,8 @@ mod tests {
 
     #[test]
     fn an_explicit_setting_matches_an_equal_default() {
-        let none = Settings::default();
-        assert!(none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "always".into())])));
-        assert!(!none.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "os".into())])));
+        let defaults = Settings::default();
+        assert!(defaults.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "always".into())])));
+        assert!(!defaults.agrees_with(&BTreeMap::from([(FLUSH_POLICY.into(), "os".into())])));
     }
 }

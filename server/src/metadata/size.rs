@@ -16,13 +16,13 @@ use storage::MemoryPart;
 /// The maximum encoded size of the metadata, enough for about 250,000 partitions with three replicas.
 pub const IMAGE_BYTES_MAX: usize = 12 << 20;
 /// The estimated ratio of an image's size in memory to the bound on its encoded size.
-const IN_MEMORY: usize = 4;
+const IN_MEMORY_FACTOR: usize = 4;
 /// The maximum size of an encoded number, which is also the most that the codec counts against its limit for one.
 const NUMBER_BYTES_MAX: usize = 9;
 /// The maximum size of an encoded `Uuid`, including its length prefix.
 const UUID_BYTES_MAX: usize = 16 + NUMBER_BYTES_MAX;
 /// The maximum number of replicas that a group has before a move.
-const REPLICAS_USUAL: usize = 5;
+const REPLICAS_MAX: usize = 5;
 /// The maximum encoded size per moved replica: its node, incarnation and entry in the move, plus its share of the
 /// group's fields.
 const RELOCATED_BYTES_MAX: usize = 8 * NUMBER_BYTES_MAX;
@@ -37,23 +37,27 @@ const _: () = assert!(
 impl Image {
     /// Returns an upper bound on the encoded size of the image.
     pub(super) fn encoded_bytes_max(&self) -> usize {
-        let brokers: usize = self.brokers().map(broker).sum();
+        let brokers: usize = self.brokers().map(broker_bytes).sum();
         let versions: usize =
-            self.brokers().filter_map(|b| self.version_of(b.id)).map(software).sum();
+            self.brokers().filter_map(|b| self.version_of(b.id)).map(software_bytes).sum();
         let listeners: usize =
-            self.brokers().filter_map(|b| self.listeners_of(b.id)).map(listeners).sum();
-        let topics: usize = self.topics().map(|(name, each)| topic(name, each)).sum();
-        let coordinators: usize = self.coordinators().map(|(_, placed)| place(placed)).sum();
+            self.brokers().filter_map(|b| self.listeners_of(b.id)).map(listeners_bytes).sum();
+        let topics: usize = self.topics().map(|(name, entry)| topic_bytes(name, entry)).sum();
+        let coordinators: usize =
+            self.coordinators().map(|(_, placement)| placement_bytes(placement)).sum();
         let moved = self.relocated_nodes() * RELOCATED_BYTES_MAX;
-        let access = self.access().bytes();
-        let settings: usize =
-            self.settings().iter().map(|(name, value)| text(name) + text(value)).sum();
+        let access = self.access().bytes_max();
+        let settings: usize = self
+            .settings()
+            .iter()
+            .map(|(name, value)| string_bytes(name) + string_bytes(value))
+            .sum();
         let removed = self.removed().count() * (UUID_BYTES_MAX + NUMBER_BYTES_MAX);
         FIELDS_BYTES_MAX
             + brokers
             + listeners
             + versions
-            + software(self.software())
+            + software_bytes(self.software())
             + topics
             + coordinators
             + moved
@@ -65,17 +69,17 @@ impl Image {
 
     /// Returns the estimated memory usage of the image.
     pub fn memory(&self) -> MemoryPart {
-        let bytes = self.encoded_bytes_max() * IN_MEMORY;
-        MemoryPart::new("metadata", bytes, IMAGE_BYTES_MAX * IN_MEMORY)
+        let bytes = self.encoded_bytes_max() * IN_MEMORY_FACTOR;
+        MemoryPart::new("metadata", bytes, IMAGE_BYTES_MAX * IN_MEMORY_FACTOR)
     }
 
     /// Rejects a command that could grow the image beyond [`IMAGE_BYTES_MAX`].
     pub(super) fn check_size(&self, command: &Command) -> Result<(), Refusal> {
-        let more = growth(command);
-        if more == 0 {
+        let added = growth(command);
+        if added == 0 {
             return Ok(());
         }
-        let bytes = self.encoded_bytes_max() + more;
+        let bytes = self.encoded_bytes_max() + added;
         if bytes <= IMAGE_BYTES_MAX {
             return Ok(());
         }
@@ -92,21 +96,21 @@ fn growth(command: &Command) -> usize {
     match command {
         Command::CreateTopic { name, placement, settings, .. } => {
             let settings = Settings::of(settings.clone());
-            bare_topic(name, &settings) + places(placement)
+            empty_topic_bytes(name, &settings) + placements_bytes(placement)
         }
         Command::CreateCopy { name, placement, settings, origin, .. } => {
-            bare_topic(name, &Settings::of(settings.clone())) + places(placement) + origin.bytes_max()
+            empty_topic_bytes(name, &Settings::of(settings.clone())) + placements_bytes(placement) + origin.bytes_max()
         }
         Command::ChangeOrigin(change) => change.growth(),
         Command::AddPartitions { placement, .. }
-        | Command::CreateCoordinators { placement, .. } => places(placement),
+        | Command::CreateCoordinators { placement, .. } => placements_bytes(placement),
         Command::AlterTopic { changes, .. } | Command::SetClusterSettings { changes } => changes
             .iter()
-            .filter_map(|(name, value)| Some(text(name) + text(value.as_deref()?)))
+            .filter_map(|(name, value)| Some(string_bytes(name) + string_bytes(value.as_deref()?)))
             .sum(),
         Command::MoveReplicas { moves, .. } | Command::Recover { survivors: moves, .. } => {
             // The move state also records the previous replicas.
-            let replicas = moves.iter().map(|wanted| 2 * wanted.replicas.len().max(REPLICAS_USUAL));
+            let replicas = moves.iter().map(|entry| 2 * entry.replicas.len().max(REPLICAS_MAX));
             replicas.sum::<usize>() * RELOCATED_BYTES_MAX
         }
         Command::SetUser { name, user } => user.as_ref().map_or(0, |user| user_bytes(name, user)),
@@ -130,43 +134,50 @@ fn growth(command: &Command) -> usize {
     }
 }
 
-fn software(software: &Software) -> usize {
-    text(&software.version) + 2 * NUMBER_BYTES_MAX
+fn software_bytes(software: &Software) -> usize {
+    string_bytes(&software.version) + 2 * NUMBER_BYTES_MAX
 }
 
-fn listeners(listeners: &Listeners) -> usize {
-    let each = listeners.iter().map(|(name, address)| text(name) + text(address));
-    each.sum::<usize>() + 2 * NUMBER_BYTES_MAX
+fn listeners_bytes(listeners: &Listeners) -> usize {
+    let sizes = listeners.iter().map(|(name, address)| string_bytes(name) + string_bytes(address));
+    sizes.sum::<usize>() + 2 * NUMBER_BYTES_MAX
 }
 
-fn broker(broker: &Registration) -> usize {
-    let rack = broker.rack.as_deref().map_or(0, text);
-    2 * NUMBER_BYTES_MAX + text(&broker.http) + text(&broker.peer) + 1 + rack + UUID_BYTES_MAX
+fn broker_bytes(broker: &Registration) -> usize {
+    let rack = broker.rack.as_deref().map_or(0, string_bytes);
+    2 * NUMBER_BYTES_MAX
+        + string_bytes(&broker.http)
+        + string_bytes(&broker.peer)
+        + 1
+        + rack
+        + UUID_BYTES_MAX
 }
 
-fn topic(name: &TopicName, topic: &Topic) -> usize {
-    bare_topic(name, &topic.settings) + topic.partitions.iter().map(place).sum::<usize>()
+fn topic_bytes(name: &TopicName, topic: &Topic) -> usize {
+    empty_topic_bytes(name, &topic.settings)
+        + topic.partitions.iter().map(placement_bytes).sum::<usize>()
 }
 
-fn bare_topic(name: &TopicName, settings: &Settings) -> usize {
-    let settings: usize = settings.iter().map(|(name, value)| text(name) + text(value)).sum();
-    text(name.as_str()) + UUID_BYTES_MAX + settings + 2 * NUMBER_BYTES_MAX
+fn empty_topic_bytes(name: &TopicName, settings: &Settings) -> usize {
+    let settings: usize =
+        settings.iter().map(|(name, value)| string_bytes(name) + string_bytes(value)).sum();
+    string_bytes(name.as_str()) + UUID_BYTES_MAX + settings + 2 * NUMBER_BYTES_MAX
 }
 
-fn places(placement: &[Vec<NodeId>]) -> usize {
-    placement.iter().map(|replicas| place_of(replicas.len())).sum()
+fn placements_bytes(placement: &[Vec<NodeId>]) -> usize {
+    placement.iter().map(|replicas| replica_list_bytes(replicas.len())).sum()
 }
 
-fn place(placed: &Placement) -> usize {
-    place_of(placed.replicas.len())
+fn placement_bytes(placement: &Placement) -> usize {
+    replica_list_bytes(placement.replicas.len())
 }
 
 /// Returns the maximum encoded size of a group id and its replica list.
-fn place_of(replicas: usize) -> usize {
+fn replica_list_bytes(replicas: usize) -> usize {
     (2 + replicas) * NUMBER_BYTES_MAX
 }
 
-fn text(text: &str) -> usize {
+fn string_bytes(text: &str) -> usize {
     text.len() + NUMBER_BYTES_MAX
 }
 
@@ -177,7 +188,7 @@ mod tests {
     use uuid::Uuid;
 
     /// Returns an image with three brokers, coordinators and as many topics as fit, and the error for the next topic.
-    fn full() -> (Image, Error) {
+    fn full_image() -> (Image, Error) {
         let mut image = Image::default();
         for id in 1..=3 {
             let broker = Registration {
@@ -219,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_full_image_encodes_within_the_size_limit_and_round_trips() {
-        let (image, error) = full();
+        let (image, error) = full_image();
         assert_eq!(error.kind, ErrorKind::PolicyViolation);
         let bytes = image.encode();
         assert!(bytes.len() <= image.encoded_bytes_max());
@@ -229,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_full_image_rejects_additions_until_something_is_deleted() {
-        let (mut image, _) = full();
+        let (mut image, _) = full_image();
         let name = |number: u32| TopicName::new(&format!("topic-{number}")).unwrap();
         let long = Some("x".repeat(60_000));
         let changes = BTreeMap::from([("retention.ms".to_owned(), long)]);

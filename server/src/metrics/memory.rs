@@ -25,28 +25,28 @@ impl fmt::Debug for NodeMemory {
 }
 
 impl Collector for NodeMemory {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut parts = self.broker.memory();
         parts.extend(self.reporters.iter().flat_map(|report| report()));
         let help = "Bytes used by a cache or queue of this node, measured or estimated";
-        let taken = parts.iter().map(|part| (part.name, part.bytes));
-        family(&mut to, "memory_bytes", help, taken)?;
+        let used = parts.iter().map(|part| (part.name, part.bytes));
+        encode_gauges(&mut encoder, "memory_bytes", help, used)?;
         let help = "Maximum bytes that a cache or queue may use, if it has its own limit";
         let limits = parts.iter().filter_map(|part| Some((part.name, part.limit?)));
-        family(&mut to, "memory_limit_bytes", help, limits)
+        encode_gauges(&mut encoder, "memory_limit_bytes", help, limits)
     }
 }
 
-fn family(
-    to: &mut DescriptorEncoder<'_>,
+fn encode_gauges(
+    encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
     parts: impl Iterator<Item = (&'static str, u64)>,
 ) -> Result<(), fmt::Error> {
-    let mut at = to.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for (part, bytes) in parts {
         let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
-        gauge.encode(at.encode_family(&[("part", part)])?)?;
+        gauge.encode(family.encode_family(&[("part", part)])?)?;
     }
     Ok(())
 }

@@ -14,12 +14,12 @@ const MIRROR_SERIES_MAX: usize = 1000;
 /// A gauge: its name, its help, and how it is read.
 type MirrorGauge = (&'static str, &'static str, fn(&MirrorView) -> Option<f64>);
 
-const FIGURES: [MirrorGauge; 5] = [
+const GAUGES: [MirrorGauge; 5] = [
     ("mirror_up", "Whether a mirror is copying the topic without errors", |view| {
         Some(f64::from(u8::from(view.state == "mirroring")))
     }),
     ("mirror_lag_records", "Offsets that the source has and the copy lacks", |view| {
-        view.lag_records.map(count)
+        view.lag_records.map(to_f64)
     }),
     ("mirror_lag_seconds", "Time since the copy last had all records of the source", |view| {
         view.lag_seconds
@@ -30,7 +30,7 @@ const FIGURES: [MirrorGauge; 5] = [
     (
         "mirror_missed_records",
         "Offsets that the source removed before they were copied, since the mirror started",
-        |view| Some(count(view.missed_records)),
+        |view| Some(to_f64(view.missed_records)),
     ),
 ];
 
@@ -39,23 +39,23 @@ const FIGURES: [MirrorGauge; 5] = [
 pub(super) struct MirrorMetrics(pub(super) Broker);
 
 #[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "Prometheus stores floats")]
-fn count(value: u64) -> f64 {
+fn to_f64(value: u64) -> f64 {
     value as f64
 }
 
 impl Collector for MirrorMetrics {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let mut views = self.0.copies().mirrors_here();
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let mut views = self.0.copies().local_mirrors();
         // After a failover the topic is no longer expected to follow a source.
         views.retain(|view| !matches!(view.state.as_str(), "written" | "promoted"));
         let rank = |view: &MirrorView| match view.lag_seconds {
             Some(seconds) if view.state == "mirroring" && view.missed_records == 0 => seconds,
             Some(_) | None => f64::INFINITY,
         };
-        views.sort_by(|one, other| rank(other).total_cmp(&rank(one)));
+        views.sort_by(|a, b| rank(b).total_cmp(&rank(a)));
         views.truncate(MIRROR_SERIES_MAX);
-        for (name, help, read) in FIGURES {
-            let mut family = to.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (name, help, read) in GAUGES {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for view in &views {
                 if let Some(value) = read(view) {
                     let labels = [("topic", view.topic.as_str())];

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use topics::TopicMetrics;
 
 pub(crate) use memory::MemoryReporter;
-pub(crate) use partitions::partitions;
+pub(crate) use partitions::encode_partitions;
 
 /// Creates the registry of a node. The front ends report their memory usage through `reporters`, and add their own
 /// metrics in `register`, under the prefix `ottla`.

@@ -23,69 +23,69 @@ pub(super) struct NodeMetrics {
 }
 
 impl Collector for NodeMetrics {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let figures = self.broker.metrics();
-        identity(&mut to, self.tls.as_deref())?;
-        cluster(&mut to, &self.broker, &figures)?;
-        health(&mut to, self.broker.monitor())?;
-        slow_requests(&mut to, self.broker.monitor())?;
+    fn encode(&self, mut out: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let metrics = self.broker.metrics();
+        identity(&mut out, self.tls.as_deref())?;
+        cluster(&mut out, &self.broker, &metrics)?;
+        health(&mut out, self.broker.monitor())?;
+        slow_requests(&mut out, self.broker.monitor())?;
         let help = "Delay of this process's timers; high values indicate CPU starvation";
-        durations(&mut to, "runtime_delay", help, &self.broker.monitor().delays())?;
-        groups(&mut to, &figures)?;
-        elections(&mut to, &figures.elections)?;
-        storage(&mut to, &figures.storage)?;
-        disk(&mut to, &figures)?;
-        transport(&mut to, &figures.transport)
+        histogram(&mut out, "runtime_delay", help, &self.broker.monitor().delays())?;
+        raft_groups(&mut out, &metrics)?;
+        elections(&mut out, &metrics.elections)?;
+        storage(&mut out, &metrics.storage)?;
+        disk(&mut out, &metrics)?;
+        transport(&mut out, &metrics.transport)
     }
 }
 
 /// Encodes the node's version and the expiry time of its certificate.
-fn identity(to: &mut DescriptorEncoder<'_>, tls: Option<&Tls>) -> Result<(), fmt::Error> {
+fn identity(out: &mut DescriptorEncoder<'_>, tls: Option<&Tls>) -> Result<(), fmt::Error> {
     let help = "Always 1; the label holds the version of this node";
-    let mut at = to.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
+    let mut family = out.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
     let version = env!("CARGO_PKG_VERSION");
-    ConstGauge::new(1_i64).encode(at.encode_family(&[("version", version)])?)?;
+    ConstGauge::new(1_i64).encode(family.encode_family(&[("version", version)])?)?;
     let Some(tls) = tls else { return Ok(()) };
     let help = "Expiry time of the node's certificate, in seconds since the Unix epoch";
     let gauge = ConstGauge::new(tls.expires());
     let name = "certificate_expires_seconds";
-    gauge.encode(to.encode_descriptor(name, help, None, gauge.metric_type())?)
+    gauge.encode(out.encode_descriptor(name, help, None, gauge.metric_type())?)
 }
 
 /// Encodes this node's view of the cluster.
 fn cluster(
-    to: &mut DescriptorEncoder<'_>,
+    out: &mut DescriptorEncoder<'_>,
     broker: &Broker,
-    figures: &Metrics,
+    metrics: &Metrics,
 ) -> Result<(), fmt::Error> {
     let cluster = broker.cluster().view();
     let alive = cluster.brokers.iter().filter(|broker| broker.alive).count();
     let ready = u64::from(broker.cluster().ready().is_ok());
     let controller = u64::from(cluster.controller.is_some());
-    gauge(to, "ready", "Whether this node is ready to serve requests", ready)?;
+    gauge(out, "ready", "Whether this node is ready to serve requests", ready)?;
     gauge(
-        to,
+        out,
         "controller_known",
         "Whether the metadata group has a leader with a quorum",
         controller,
     )?;
-    gauge(to, "brokers", "Brokers in the cluster", wide(cluster.brokers.len()))?;
-    gauge(to, "brokers_alive", "Brokers that this node can reach", wide(alive))?;
-    gauge(to, "topics", "Topics in the cluster", wide(figures.topics))?;
-    gauge(to, "partitions", "Partitions of all topics", wide(figures.partitions))?;
+    gauge(out, "brokers", "Brokers in the cluster", to_u64(cluster.brokers.len()))?;
+    gauge(out, "brokers_alive", "Brokers that this node can reach", to_u64(alive))?;
+    gauge(out, "topics", "Topics in the cluster", to_u64(metrics.topics))?;
+    gauge(out, "partitions", "Partitions of all topics", to_u64(metrics.partitions))?;
     let help = "Partitions and coordinators whose replicas are being moved to other brokers";
-    gauge(to, "moves", help, wide(figures.moves))?;
+    gauge(out, "moves", help, to_u64(metrics.moves))?;
     let help = "Fetches in flight, including those waiting for records";
-    gauge(to, "fetches", help, wide(figures.fetches))
+    gauge(out, "fetches", help, to_u64(metrics.fetches))
 }
 
 /// Encodes the cluster's health. Only the controller reports it, so that it appears once across all nodes. While there
 /// is no controller, every remaining node reports it.
-fn health(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
+fn health(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
     let Some(health) = monitor.health() else { return Ok(()) };
     let help = "Whether the cluster is healthy";
-    gauge(to, "cluster_healthy", help, u64::from(health.healthy))?;
-    for (name, help, amiss) in [
+    gauge(out, "cluster_healthy", help, u64::from(health.healthy))?;
+    for (name, help, affected) in [
         ("partitions_leaderless", "Partitions without a leader", &health.leaderless),
         ("partitions_without_quorum", "Partitions without a quorum", &health.without_quorum),
         (
@@ -95,55 +95,58 @@ fn health(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::
         ),
         ("replicas_stopped", "Replicas that stopped or are damaged", &health.broken),
     ] {
-        gauge(to, name, help, wide(amiss.len()))?;
+        gauge(out, name, help, to_u64(affected.len()))?;
     }
-    gauge(to, "brokers_down", "Brokers that do not respond", wide(health.nodes_down.len()))
+    gauge(out, "brokers_down", "Brokers that do not respond", to_u64(health.nodes_down.len()))
 }
 
 /// Encodes the counts of requests that were logged as slow and of requests that were traced.
-fn slow_requests(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
+fn slow_requests(out: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
     let help = "Requests that took longer than slow-request-ms, by their slowest stage";
-    let mut at = to.encode_descriptor("slow_requests", help, None, MetricType::Counter)?;
+    let mut family = out.encode_descriptor("slow_requests", help, None, MetricType::Counter)?;
     for (stage, count) in monitor.slow_requests() {
-        ConstCounter::new(count).encode(at.encode_family(&[("stage", stage)])?)?;
+        ConstCounter::new(count).encode(family.encode_family(&[("stage", stage)])?)?;
     }
     let (sent, dropped) = monitor.traces();
-    counter(to, "traces_sent", "Requests whose traces were sent", sent)?;
+    counter(out, "traces_sent", "Requests whose traces were sent", sent)?;
     let help =
         "Requests whose traces were dropped because the trace collector is slow or unreachable";
-    counter(to, "traces_dropped", help, dropped)
+    counter(out, "traces_dropped", help, dropped)
 }
 
 /// Encodes the number of Raft groups on this node in each state.
-fn groups(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Error> {
-    let Metrics { leading, following, electing, broken, without_quorum, lost, .. } = figures;
-    gauge(to, "raft_groups_leading", "Local replicas that are leaders", wide(*leading))?;
-    gauge(to, "raft_groups_following", "Local replicas that follow a leader", wide(*following))?;
-    gauge(to, "raft_groups_electing", "Local replicas with no known leader", wide(*electing))?;
-    gauge(to, "raft_groups_broken", "Local replicas that have stopped", wide(*broken))?;
+fn raft_groups(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(), fmt::Error> {
+    let Metrics { leading, following, electing, broken, without_quorum, lost, .. } = metrics;
+    gauge(out, "raft_groups_leading", "Local replicas that are leaders", to_u64(*leading))?;
+    gauge(out, "raft_groups_following", "Local replicas that follow a leader", to_u64(*following))?;
+    gauge(out, "raft_groups_electing", "Local replicas with no known leader", to_u64(*electing))?;
+    gauge(out, "raft_groups_broken", "Local replicas that have stopped", to_u64(*broken))?;
     let help = "Local leaders that cannot reach a quorum";
-    gauge(to, "raft_groups_without_quorum", help, wide(*without_quorum))?;
+    gauge(out, "raft_groups_without_quorum", help, to_u64(*without_quorum))?;
     let help = "Local replicas whose log lost committed entries";
-    gauge(to, "raft_groups_with_lost_entries", help, wide(*lost))
+    gauge(out, "raft_groups_with_lost_entries", help, to_u64(*lost))
 }
 
 /// Encodes the Raft heartbeat, election and leadership transfer counters.
 fn elections(
-    to: &mut DescriptorEncoder<'_>,
+    out: &mut DescriptorEncoder<'_>,
     counters: &raft::GroupCounters,
 ) -> Result<(), fmt::Error> {
     let raft::GroupCounters { heartbeats, heartbeats_dropped, elections, transfers } = *counters;
-    counter(to, "raft_heartbeats", "Heartbeat rounds sent by local leaders", heartbeats)?;
+    counter(out, "raft_heartbeats", "Heartbeat rounds sent by local leaders", heartbeats)?;
     let help = "Heartbeat rounds dropped because a Raft group's queue was full";
-    counter(to, "raft_heartbeats_dropped", help, heartbeats_dropped)?;
+    counter(out, "raft_heartbeats_dropped", help, heartbeats_dropped)?;
     let help = "Elections started by local replicas because the leader did not respond";
-    counter(to, "raft_elections", help, elections)?;
+    counter(out, "raft_elections", help, elections)?;
     let help = "Elections started by local replicas because of a leadership transfer";
-    counter(to, "raft_transfers", help, transfers)
+    counter(out, "raft_transfers", help, transfers)
 }
 
 /// Encodes the storage counters.
-fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Result<(), fmt::Error> {
+fn storage(
+    out: &mut DescriptorEncoder<'_>,
+    counters: &storage::Counters,
+) -> Result<(), fmt::Error> {
     let storage::Counters {
         barriers,
         group_commits,
@@ -159,65 +162,80 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
         open_segments,
         faults,
     } = *counters;
-    counter(to, "storage_flushes", "Log flushes to disk", barriers)?;
-    counter(to, "storage_group_commits", "Group commits by the commit thread", group_commits)?;
-    counter(to, "storage_entries_written", "Log entries written", entries)?;
-    counter(to, "storage_payload_written_bytes", "Payload bytes written to logs", bytes)?;
-    counter(to, "storage_votes", "Raft votes persisted", votes)?;
-    counter(to, "storage_scrubbed_bytes", "Payload bytes scrubbed for corruption", scrubbed_bytes)?;
+    counter(out, "storage_flushes", "Log flushes to disk", barriers)?;
+    counter(out, "storage_group_commits", "Group commits by the commit thread", group_commits)?;
+    counter(out, "storage_entries_written", "Log entries written", entries)?;
+    counter(out, "storage_payload_written_bytes", "Payload bytes written to logs", bytes)?;
+    counter(out, "storage_votes", "Raft votes persisted", votes)?;
+    counter(
+        out,
+        "storage_scrubbed_bytes",
+        "Payload bytes scrubbed for corruption",
+        scrubbed_bytes,
+    )?;
     let help = "Duration of flushes to disk";
-    durations(to, "storage_fsync", help, &flushes)?;
+    histogram(out, "storage_fsync", help, &flushes)?;
     let (unit, seconds) = (Some(&Unit::Seconds), |ns| Duration::from_nanos(ns).as_secs_f64());
     let (total, help) =
         (ConstCounter::new(seconds(flushes.sum_ns)), "Time spent in flushes to disk");
-    total.encode(to.encode_descriptor("storage_flush_time", help, unit, total.metric_type())?)?;
+    total.encode(out.encode_descriptor(
+        "storage_flush_time",
+        help,
+        unit,
+        total.metric_type(),
+    )?)?;
     let (max, help) = (
         ConstGauge::new(seconds(barrier_ns_max)),
         "Duration of the longest flush since the node started",
     );
-    max.encode(to.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
-    gauge(to, "storage_queue_operations", "Writes queued for the commit thread", queue_depth)?;
-    gauge(to, "storage_queue_bytes", "Payload bytes queued for the commit thread", queue_bytes)?;
-    gauge(to, "storage_cache_bytes", "Payload bytes of recent entries in memory", cache_bytes)?;
-    gauge(to, "storage_open_segments", "Open segment files", open_segments)?;
+    max.encode(out.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
+    gauge(out, "storage_queue_operations", "Writes queued for the commit thread", queue_depth)?;
+    gauge(out, "storage_queue_bytes", "Payload bytes queued for the commit thread", queue_bytes)?;
+    gauge(out, "storage_cache_bytes", "Payload bytes of recent entries in memory", cache_bytes)?;
+    gauge(out, "storage_open_segments", "Open segment files", open_segments)?;
     let help = "Failed disk operations, by kind";
-    let at = to.encode_descriptor("storage_errors", help, None, MetricType::Counter)?;
-    let mut at = at;
+    let family = out.encode_descriptor("storage_errors", help, None, MetricType::Counter)?;
+    let mut family = family;
     for (fault, count) in Fault::ALL.iter().zip(faults) {
-        ConstCounter::new(count).encode(at.encode_family(&[("kind", fault.name())])?)?;
+        ConstCounter::new(count).encode(family.encode_family(&[("kind", fault.name())])?)?;
     }
     Ok(())
 }
 
 /// Encodes the disk space metrics and the number of damaged logs.
-fn disk(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Error> {
-    let DiskSpace { total, free, reserve, least, state } = figures.disk;
+fn disk(out: &mut DescriptorEncoder<'_>, metrics: &Metrics) -> Result<(), fmt::Error> {
+    let DiskSpace { total, free, reserve, least: full_below, state } = metrics.disk;
     let state = match state {
         DiskState::Ample => 0,
         DiskState::Low => 1,
         DiskState::Full => 2,
     };
-    gauge(to, "storage_disk_total_bytes", "Size of the disk that holds the data directory", total)?;
-    gauge(to, "storage_disk_free_bytes", "Free bytes on the data disk", free)?;
-    gauge(to, "storage_disk_reserve_bytes", "Bytes held in reserve on the data disk", reserve)?;
     gauge(
-        to,
+        out,
+        "storage_disk_total_bytes",
+        "Size of the disk that holds the data directory",
+        total,
+    )?;
+    gauge(out, "storage_disk_free_bytes", "Free bytes on the data disk", free)?;
+    gauge(out, "storage_disk_reserve_bytes", "Bytes held in reserve on the data disk", reserve)?;
+    gauge(
+        out,
         "storage_disk_full_below_bytes",
         "Free bytes below which the node rejects new records",
-        least,
+        full_below,
     )?;
     gauge(
-        to,
+        out,
         "storage_disk_state",
         "State of the data disk: 0 is ample free space, 1 is low, 2 is full",
         state,
     )?;
-    gauge(to, "storage_damaged_logs", "Logs that are partly unreadable", wide(figures.damaged))
+    gauge(out, "storage_damaged_logs", "Logs that are partly unreadable", to_u64(metrics.damaged))
 }
 
 /// Encodes the counters of the peer transport.
 fn transport(
-    to: &mut DescriptorEncoder<'_>,
+    out: &mut DescriptorEncoder<'_>,
     counters: &raft::transport::Counters,
 ) -> Result<(), fmt::Error> {
     let raft::transport::Counters {
@@ -228,50 +246,50 @@ fn transport(
         messages_received,
         bytes_received,
     } = *counters;
-    counter(to, "transport_frames_sent", "Frames sent to peers", frames_sent)?;
-    counter(to, "transport_messages_sent", "Messages sent to peers", messages_sent)?;
-    counter(to, "transport_sent_bytes", "Bytes sent to peers", bytes_sent)?;
-    counter(to, "transport_frames_received", "Frames received from peers", frames_received)?;
-    counter(to, "transport_messages_received", "Messages received from peers", messages_received)?;
-    counter(to, "transport_received_bytes", "Bytes received from peers", bytes_received)
+    counter(out, "transport_frames_sent", "Frames sent to peers", frames_sent)?;
+    counter(out, "transport_messages_sent", "Messages sent to peers", messages_sent)?;
+    counter(out, "transport_sent_bytes", "Bytes sent to peers", bytes_sent)?;
+    counter(out, "transport_frames_received", "Frames received from peers", frames_received)?;
+    counter(out, "transport_messages_received", "Messages received from peers", messages_received)?;
+    counter(out, "transport_received_bytes", "Bytes received from peers", bytes_received)
 }
 
 fn gauge(
-    to: &mut DescriptorEncoder<'_>,
+    out: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
     value: u64,
 ) -> Result<(), fmt::Error> {
     let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
-    gauge.encode(to.encode_descriptor(name, help, None, gauge.metric_type())?)
+    gauge.encode(out.encode_descriptor(name, help, None, gauge.metric_type())?)
 }
 
 fn counter(
-    to: &mut DescriptorEncoder<'_>,
+    out: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
     value: u64,
 ) -> Result<(), fmt::Error> {
     let counter = ConstCounter::new(value);
-    counter.encode(to.encode_descriptor(name, help, None, counter.metric_type())?)
+    counter.encode(out.encode_descriptor(name, help, None, counter.metric_type())?)
 }
 
-fn wide(count: usize) -> u64 {
+fn to_u64(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
 /// Encodes bucketed duration counts as a histogram.
-fn durations(
-    to: &mut DescriptorEncoder<'_>,
+fn histogram(
+    out: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    read: &DurationCounts,
+    durations: &DurationCounts,
 ) -> Result<(), fmt::Error> {
     let bounds = DURATION_BOUNDS_US.iter().map(|us| Duration::from_micros(*us).as_secs_f64());
-    let buckets: Vec<(f64, u64)> = bounds.chain([f64::INFINITY]).zip(read.counts).collect();
-    let sum = Duration::from_nanos(read.sum_ns).as_secs_f64();
+    let buckets: Vec<(f64, u64)> = bounds.chain([f64::INFINITY]).zip(durations.counts).collect();
+    let sum = Duration::from_nanos(durations.sum_ns).as_secs_f64();
     let unit = Some(&Unit::Seconds);
-    let mut at = to.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+    let mut metric = out.encode_descriptor(name, help, unit, MetricType::Histogram)?;
     let exemplars = None::<&HashMap<usize, Exemplar<NoLabelSet, f64>>>;
-    at.encode_histogram(sum, read.counts.iter().sum(), &buckets, exemplars)
+    metric.encode_histogram(sum, durations.counts.iter().sum(), &buckets, exemplars)
 }

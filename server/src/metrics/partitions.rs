@@ -11,7 +11,7 @@ use std::fmt;
 /// A partition metric: name, help text and accessor.
 type PartitionMetricSpec = (&'static str, &'static str, fn(&LedPartition) -> u64);
 
-const FIGURES: [PartitionMetricSpec; 5] = [
+const METRICS: [PartitionMetricSpec; 5] = [
     ("partition_log_start_offset", "The first offset that can be read", |it| it.log_start),
     ("partition_high_watermark", "The offset after the last committed record", |it| {
         it.high_watermark
@@ -24,26 +24,26 @@ const FIGURES: [PartitionMetricSpec; 5] = [
 ];
 
 #[derive(Debug)]
-struct Partitions(Vec<LedPartition>);
+struct PartitionMetrics(Vec<LedPartition>);
 
 /// Encodes the metrics of the partitions that this node leads in the `OpenMetrics` text format.
-pub(crate) fn partitions(led: Vec<LedPartition>) -> Result<String, fmt::Error> {
+pub(crate) fn encode_partitions(led: Vec<LedPartition>) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("ottla");
-    registry.register_collector(Box::new(Partitions(led)));
-    let mut to = String::new();
-    text::encode(&mut to, &registry)?;
-    Ok(to)
+    registry.register_collector(Box::new(PartitionMetrics(led)));
+    let mut output = String::new();
+    text::encode(&mut output, &registry)?;
+    Ok(output)
 }
 
-impl Collector for Partitions {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        for (name, help, read) in FIGURES {
-            let mut at = to.encode_descriptor(name, help, None, MetricType::Gauge)?;
+impl Collector for PartitionMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        for (name, help, read) in METRICS {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for partition in &self.0 {
                 let number = partition.partition.to_string();
                 let labels = [("topic", partition.topic.as_str()), ("partition", number.as_str())];
                 let value = i64::try_from(read(partition)).unwrap_or(i64::MAX);
-                ConstGauge::new(value).encode(at.encode_family(&labels)?)?;
+                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
             }
         }
         Ok(())
@@ -62,7 +62,7 @@ mod tests {
             high_watermark: 7,
             ..LedPartition::default()
         };
-        let text = partitions(vec![led(0), led(12)]).unwrap();
+        let text = encode_partitions(vec![led(0), led(12)]).unwrap();
         let line = r#"ottla_partition_high_watermark{topic="orders",partition="12"} 7"#;
         assert!(text.contains(line), "{text}");
         assert!(text.ends_with("# EOF\n"), "{text}");

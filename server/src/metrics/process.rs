@@ -1,6 +1,6 @@
 //! Process metrics, under the standard names that Prometheus client libraries use.
 
-use crate::broker::descriptors;
+use crate::broker::descriptor_limit;
 use crate::process;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -17,19 +17,19 @@ pub(super) struct ProcessMetrics {
 }
 
 impl Collector for ProcessMetrics {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let id = std::process::id();
-        let cpu = ConstCounter::new(process::cpu(id).as_secs_f64());
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let pid = std::process::id();
+        let cpu = ConstCounter::new(process::cpu(pid).as_secs_f64());
         let help = "User and system CPU time of this process";
-        cpu.encode(to.encode_descriptor(
+        cpu.encode(encoder.encode_descriptor(
             "process_cpu",
             help,
             Some(&Unit::Seconds),
             cpu.metric_type(),
         )?)?;
-        let threads = i64::try_from(process::threads(id)).unwrap_or(i64::MAX);
-        let resident = i64::try_from(process::resident_bytes(id)).unwrap_or(i64::MAX);
-        let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+        let threads = i64::try_from(process::threads(pid)).unwrap_or(i64::MAX);
+        let resident = i64::try_from(process::resident_bytes(pid)).unwrap_or(i64::MAX);
+        let open_fds = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         for (name, help, value) in [
             (
@@ -37,13 +37,17 @@ impl Collector for ProcessMetrics {
                 "Start time of this process, in seconds since the Unix epoch",
                 self.started,
             ),
-            ("process_open_fds", "Open file descriptors", count(open)),
-            ("process_max_fds", "Maximum number of open file descriptors", count(descriptors())),
+            ("process_open_fds", "Open file descriptors", count(open_fds)),
+            (
+                "process_max_fds",
+                "Maximum number of open file descriptors",
+                count(descriptor_limit()),
+            ),
             ("process_resident_memory_bytes", "Resident memory of this process", resident),
             ("process_threads", "Threads of this process", threads),
         ] {
             let gauge = ConstGauge::new(value);
-            gauge.encode(to.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
         Ok(())
     }

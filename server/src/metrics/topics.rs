@@ -13,12 +13,12 @@ use std::fmt;
 /// The maximum number of topics that have their own series.
 const TOPIC_SERIES_MAX: usize = 1000;
 /// The label of the aggregated series. It contains a space, so it cannot collide with a topic name.
-const OTHERS: &str = "all others";
+const OTHERS_LABEL: &str = "all others";
 
 /// A topic metric: name, help text, type and accessor.
 type TopicMetricSpec = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
 
-const FIGURES: [TopicMetricSpec; 7] = [
+const METRICS: [TopicMetricSpec; 7] = [
     (
         "topic_produced_records",
         "Records appended to partitions that this node leads",
@@ -55,13 +55,13 @@ const FIGURES: [TopicMetricSpec; 7] = [
 pub(super) struct TopicMetrics(pub(super) Broker);
 
 /// Returns the busiest topics, plus one entry that aggregates the rest.
-fn bounded(mut topics: Vec<TopicActivity>) -> Vec<TopicActivity> {
+fn limit_series(mut topics: Vec<TopicActivity>) -> Vec<TopicActivity> {
     if topics.len() <= TOPIC_SERIES_MAX {
         return topics;
     }
     let traffic = |topic: &TopicActivity| topic.produced_bytes + topic.fetched_bytes;
     topics.sort_by_key(|topic| std::cmp::Reverse(traffic(topic)));
-    let mut others = TopicActivity { topic: OTHERS.to_owned(), ..TopicActivity::default() };
+    let mut others = TopicActivity { topic: OTHERS_LABEL.to_owned(), ..TopicActivity::default() };
     for topic in topics.drain(TOPIC_SERIES_MAX..) {
         others.leading += topic.leading;
         others.replicas += topic.replicas;
@@ -76,53 +76,53 @@ fn bounded(mut topics: Vec<TopicActivity>) -> Vec<TopicActivity> {
 }
 
 impl Collector for TopicMetrics {
-    fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let topics = bounded(self.0.monitor().topics());
-        for (name, help, kind, read) in FIGURES {
-            let mut at = to.encode_descriptor(name, help, None, kind)?;
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let topics = limit_series(self.0.monitor().topics());
+        for (name, help, kind, read) in METRICS {
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
             for topic in &topics {
                 let labels = [("topic", topic.topic.as_str())];
-                let of = at.encode_family(&labels)?;
+                let series = family.encode_family(&labels)?;
                 if matches!(kind, MetricType::Counter) {
-                    ConstCounter::new(read(topic)).encode(of)?;
+                    ConstCounter::new(read(topic)).encode(series)?;
                 } else {
-                    ConstGauge::new(signed(read(topic))).encode(of)?;
+                    ConstGauge::new(to_i64(read(topic))).encode(series)?;
                 }
             }
         }
         let lags = self.0.monitor().lags();
-        let told = || lags.iter().take(LAG_SERIES_MAX);
+        let reported = || lags.iter().take(LAG_SERIES_MAX);
         let help = "Records that a consumer group has yet to read, for the groups that this node coordinates";
-        lag(&mut to, "group_lag_records", help, told(), |lag| lag.lag_records)?;
+        encode_lag(&mut encoder, "group_lag_records", help, reported(), |lag| lag.lag_records)?;
         let help = "Age in seconds of the oldest record that a consumer group has yet to read";
-        lag(&mut to, "group_lag_seconds", help, told(), |lag| lag.lag_seconds)?;
+        encode_lag(&mut encoder, "group_lag_seconds", help, reported(), |lag| lag.lag_seconds)?;
         let help = "Members of the consumer group";
-        lag(&mut to, "group_members", help, told(), |lag| lag.members)?;
-        let untold =
-            topics.iter().any(|topic| topic.topic == OTHERS) || lags.len() > LAG_SERIES_MAX;
-        let gauge = ConstGauge::new(i64::from(untold));
+        encode_lag(&mut encoder, "group_members", help, reported(), |lag| lag.members)?;
+        let is_truncated =
+            topics.iter().any(|topic| topic.topic == OTHERS_LABEL) || lags.len() > LAG_SERIES_MAX;
+        let gauge = ConstGauge::new(i64::from(is_truncated));
         let help =
             "Whether some topics or groups have no series of their own because of the series limit";
-        gauge.encode(to.encode_descriptor("series_left_out", help, None, MetricType::Gauge)?)
+        gauge.encode(encoder.encode_descriptor("series_left_out", help, None, MetricType::Gauge)?)
     }
 }
 
-fn lag<'a>(
-    to: &mut DescriptorEncoder<'_>,
+fn encode_lag<'a>(
+    encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
     lags: impl Iterator<Item = &'a GroupLagView>,
     read: fn(&GroupLagView) -> u64,
 ) -> Result<(), fmt::Error> {
-    let mut at = to.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for lag in lags {
         let labels = [("group", lag.group.as_str()), ("topic", lag.topic.as_str())];
-        ConstGauge::new(signed(read(lag))).encode(at.encode_family(&labels)?)?;
+        ConstGauge::new(to_i64(read(lag))).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
 }
 
-fn signed(value: u64) -> i64 {
+fn to_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
@@ -132,21 +132,21 @@ mod tests {
 
     #[test]
     fn topics_beyond_the_series_limit_are_aggregated_into_one_series() {
-        let topic = |at: u64| TopicActivity {
-            topic: format!("t-{at}"),
-            produced_bytes: at,
+        let topic = |index: u64| TopicActivity {
+            topic: format!("t-{index}"),
+            produced_bytes: index,
             replicas: 1,
             ..TopicActivity::default()
         };
         let few: Vec<TopicActivity> = (0..3).map(topic).collect();
-        assert_eq!(bounded(few.clone()), few);
-        let many = bounded((0..1010).map(topic).collect());
+        assert_eq!(limit_series(few.clone()), few);
+        let many = limit_series((0..1010).map(topic).collect());
         assert_eq!(many.len(), TOPIC_SERIES_MAX + 1);
         assert_eq!(many[0].topic, "t-1009");
         let others = many.last().unwrap();
         assert_eq!(
             (others.topic.as_str(), others.replicas, others.produced_bytes),
-            (OTHERS, 10, 45)
+            (OTHERS_LABEL, 10, 45)
         );
     }
 }

@@ -1,13 +1,13 @@
 //! The append path of a partition.
 //!
 //! A batch without a producer id goes straight to the log and takes no lock here. A batch with a producer id is claimed
-//! first (see [`crate::producers::Ledger`]), and may have to wait:
+//! first (see [`crate::producers::ProducerStateManager`]), and may have to wait:
 //!
 //! | claim result | waits for | result on timeout | result if leadership is lost |
 //! |---|---|---|---|
 //! | `Twin`: the same batch is in flight | the outcome of that batch | unknown | unknown |
 //! | `After`: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
-//! | `Early`: the preceding batch is missing | its arrival, for [`GAP_PATIENCE`] | rejected | not appended |
+//! | `Early`: the preceding batch is missing | its arrival, for [`GAP_TIMEOUT`] | rejected | not appended |
 //!
 //! The wait for a missing batch starts only when all earlier batches that have arrived are in the log. Time that the
 //! leader spends without a quorum therefore never turns a correct sequence into a gap.
@@ -16,7 +16,9 @@
 //! deposed without knowing it may lack entries that the new leader has.
 
 use super::Partition;
-use crate::producers::{Change, Claim, Claimed, Ledger, Patience, Refusal};
+use crate::producers::{
+    Claim, ClaimResult, GapWait, ProducerChange, ProducerStateManager, SequenceRejection,
+};
 use crate::stages::{self, Stage, propose};
 use protocol::batch::{RecordBatch, Sequenced};
 use raft::{
@@ -29,7 +31,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long a batch waits for missing earlier batches. A producer's requests can use several connections and overtake
 /// each other, but are not expected to arrive further apart than this.
-const GAP_PATIENCE: Duration = Duration::from_millis(250);
+const GAP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A request to append one batch.
 #[derive(Debug, Clone)]
@@ -59,12 +61,12 @@ pub enum Receipt {
         term: Term,
     },
     /// The batch was not appended because it conflicts with the producer's state.
-    Refused(Refusal),
+    Refused(SequenceRejection),
 }
 
 impl From<NotAppended> for Receipt {
-    fn from(why: NotAppended) -> Self {
-        Self::Outcome(Outcome::NotAppended(why))
+    fn from(reason: NotAppended) -> Self {
+        Self::Outcome(Outcome::NotAppended(reason))
     }
 }
 
@@ -84,7 +86,7 @@ impl Partition {
                 let ordered = Ordered { term, observer };
                 propose(&self.group, proposal(append), Some(ordered), deadline).await
             }
-            Err(why) => Outcome::NotAppended(why),
+            Err(reason) => Outcome::NotAppended(reason),
         }
     }
 
@@ -94,7 +96,7 @@ impl Partition {
         &self,
         append: BatchAppend,
         batch: Sequenced,
-        producers: &Arc<Ledger>,
+        producers: &Arc<ProducerStateManager>,
     ) -> Receipt {
         self.append_sequenced(append, batch, producers, None).await
     }
@@ -107,95 +109,99 @@ impl Partition {
         &self,
         append: BatchAppend,
         batch: Sequenced,
-        producers: &Arc<Ledger>,
+        producers: &Arc<ProducerStateManager>,
         connection: Option<Arc<dyn ProposalObserver>>,
     ) -> Receipt {
         let deadline = append.deadline;
         let mut roles = self.group.watch_role();
-        let initial = if connection.is_some() { Patience::Over } else { Patience::Left };
-        let mut patience = initial;
+        let initial = if connection.is_some() { GapWait::Over } else { GapWait::Left };
+        let mut gap_wait = initial;
         let mut gap_deadline = None;
-        let mut confirmed = None;
-        let mut twin = false;
+        let mut confirmed_term = None;
+        let mut is_twin = false;
         loop {
             roles.borrow_and_update();
             let term = match self.group.leading(deadline).await {
                 Ok(term) => term,
-                Err(_) if twin => return lost_twin(),
-                Err(why) => return why.into(),
+                Err(_) if is_twin => return twin_outcome_unknown(),
+                Err(reason) => return reason.into(),
             };
-            let claimed = producers.claim(term, &batch, patience);
+            let claimed = producers.claim(term, &batch, gap_wait);
             // The batch stops being a twin once the other copy is released or committed, or once a new term has made
             // the producer state exact.
-            twin = match claimed {
-                Claimed::Twin(_) => true,
-                Claimed::Deposed => twin,
-                Claimed::Mine(_)
-                | Claimed::Duplicate(_)
-                | Claimed::After(_)
-                | Claimed::Early(_)
-                | Claimed::Refused(_) => false,
+            is_twin = match claimed {
+                ClaimResult::Twin(_) => true,
+                ClaimResult::Deposed => is_twin,
+                ClaimResult::Mine(_)
+                | ClaimResult::Duplicate(_)
+                | ClaimResult::After(_)
+                | ClaimResult::Early(_)
+                | ClaimResult::Refused(_) => false,
             };
             let (mut change, until) = match claimed {
-                Claimed::Mine(claim) => {
+                ClaimResult::Mine(claim) => {
                     let observer = Arc::new(ClaimObserver { claim, connection });
                     let ordered = Ordered { term, observer };
                     let proposed = propose(&self.group, proposal(append), Some(ordered), deadline);
                     return Receipt::Outcome(proposed.await);
                 }
-                Claimed::Duplicate(base_offset) => return Receipt::Duplicate { base_offset, term },
-                Claimed::Refused(why) if confirmed == Some(term) => return Receipt::Refused(why),
-                Claimed::Refused(_) => {
-                    if let Err(why) = self.confirm(deadline).await {
-                        return why;
+                ClaimResult::Duplicate(base_offset) => {
+                    return Receipt::Duplicate { base_offset, term };
+                }
+                ClaimResult::Refused(reason) if confirmed_term == Some(term) => {
+                    return Receipt::Refused(reason);
+                }
+                ClaimResult::Refused(_) => {
+                    if let Err(reason) = self.confirm_leadership(deadline).await {
+                        return reason;
                     }
-                    confirmed = Some(term);
+                    confirmed_term = Some(term);
                     continue;
                 }
-                Claimed::Deposed if twin => return lost_twin(),
-                Claimed::Deposed => return NotAppended::NotLeader { leader: None }.into(),
-                Claimed::Twin(change) | Claimed::After(change) => {
-                    (patience, gap_deadline) = (initial, None);
+                ClaimResult::Deposed if is_twin => return twin_outcome_unknown(),
+                ClaimResult::Deposed => return NotAppended::NotLeader { leader: None }.into(),
+                ClaimResult::Twin(change) | ClaimResult::After(change) => {
+                    (gap_wait, gap_deadline) = (initial, None);
                     (change, deadline)
                 }
-                Claimed::Early(change) => {
-                    let until = gap_deadline.get_or_insert_with(|| Instant::now() + GAP_PATIENCE);
+                ClaimResult::Early(change) => {
+                    let until = gap_deadline.get_or_insert_with(|| Instant::now() + GAP_TIMEOUT);
                     (change, deadline.min(*until))
                 }
             };
-            let _in_turn = stages::begin(Stage::Turn, Some(self.group.id()));
+            let _queue_stage = stages::begin(Stage::Turn, Some(self.group.id()));
             tokio::select! {
-                () = change.heard() => {}
+                () = change.changed() => {}
                 // A closed role channel means that the group is shutting down, which `leading` then reports.
                 _ = roles.changed() => {}
                 () = sleep_until(until) => {
-                    patience = Patience::Over;
+                    gap_wait = GapWait::Over;
                     if Instant::now() >= deadline {
-                        return late(twin);
+                        return timed_out(is_twin);
                     }
                 }
             }
-            drop::<Change>(change);
+            drop::<ProducerChange>(change);
         }
     }
 
-    /// Appends batches of another log, the first at exactly the offset `begin`.
+    /// Appends batches of another log, the first at exactly the offset `base_offset`.
     pub async fn append_copied(
         &self,
         batches: Vec<RecordBatch>,
-        begin: Offset,
+        base_offset: Offset,
         deadline: Instant,
     ) -> Outcome {
-        self.group.propose_sequence(batches, begin, deadline).await
+        self.group.propose_sequence(batches, base_offset, deadline).await
     }
 
     /// Confirms leadership, which rules out a newer leader with more recent producer state.
-    async fn confirm(&self, deadline: Instant) -> Result<(), Receipt> {
-        let Err(refused) = self.group.linearize(deadline).await else { return Ok(()) };
-        Err(match refused {
+    async fn confirm_leadership(&self, deadline: Instant) -> Result<(), Receipt> {
+        let Err(error) = self.group.linearize(deadline).await else { return Ok(()) };
+        Err(match error {
             ReadRefused::NotLeader { leader } => NotAppended::NotLeader { leader },
             ReadRefused::TimedOut => NotAppended::NotLeader { leader: None },
-            ReadRefused::Broken(why) => NotAppended::Broken(why),
+            ReadRefused::Broken(reason) => NotAppended::Broken(reason),
         }
         .into())
     }
@@ -231,16 +237,16 @@ fn proposal(append: BatchAppend) -> Proposal {
 }
 
 /// Returns the result for an append whose deadline passed while it was waiting.
-fn late(twin: bool) -> Receipt {
-    if twin {
-        let why = "the deadline passed before an earlier copy of this batch was committed";
-        return Receipt::Outcome(Outcome::Unknown(why.into()));
+fn timed_out(is_twin: bool) -> Receipt {
+    if is_twin {
+        let reason = "the deadline passed before an earlier copy of this batch was committed";
+        return Receipt::Outcome(Outcome::Unknown(reason.into()));
     }
     NotAppended::NotLeader { leader: None }.into()
 }
 
 /// Returns an unknown outcome: this copy of the batch is not in the log, but an earlier copy may be.
-fn lost_twin() -> Receipt {
-    let why = "leadership was lost before an earlier copy of this batch was committed";
-    Receipt::Outcome(Outcome::Unknown(why.into()))
+fn twin_outcome_unknown() -> Receipt {
+    let reason = "leadership was lost before an earlier copy of this batch was committed";
+    Receipt::Outcome(Outcome::Unknown(reason.into()))
 }

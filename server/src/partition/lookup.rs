@@ -1,7 +1,7 @@
 //! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records are available.
 
-use super::{Freshness, LogEnds, Partition, Refused};
-use crate::config::INFLATED_BATCH_BYTES_MAX;
+use super::{Freshness, LogEnds, Partition, PartitionReadError};
+use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
 use protocol::api::EpochStart;
@@ -28,29 +28,29 @@ impl Partition {
     ///
     /// Consumers poll idle partitions with this call constantly, so it does not prevent a group from becoming
     /// quiescent.
-    pub async fn has_nothing_at(
+    pub async fn ends_if_caught_up(
         &self,
         offset: u64,
         deadline: Instant,
-    ) -> Result<Option<LogEnds>, Refused> {
-        let term = self.leads()?;
-        let ends = self.seen(term, &self.group.watermark());
+    ) -> Result<Option<LogEnds>, PartitionReadError> {
+        let term = self.leader_term()?;
+        let ends = self.ends_from(term, &self.group.watermark());
         let is_at_end = ends.high_watermark == offset;
         if !(is_at_end && self.group.is_unchallenged()) {
-            let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
+            let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
             self.group.renew_lease(deadline).await?;
         }
         Ok(is_at_end.then_some(ends))
     }
 
     /// Waits until the high watermark exceeds `end` or this replica is no longer the leader.
-    pub async fn grows(self, end: u64) {
+    pub async fn wait_for_records(self, end: u64) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
         loop {
             roles.borrow_and_update();
-            let is_more = watermarks.borrow_and_update().high_watermark.get() > end;
-            if is_more || self.leads().is_err() {
+            let has_grown = watermarks.borrow_and_update().high_watermark.get() > end;
+            if has_grown || self.leader_term().is_err() {
                 return;
             }
             // An error means that the group is shutting down, so this replica no longer leads.
@@ -65,16 +65,16 @@ impl Partition {
     }
 
     /// Returns the maximum record timestamp, or `None` if there are no records.
-    pub async fn latest_time(&self) -> Result<Option<i64>, Refused> {
-        self.leads()?;
-        let (from, mut found) = self.latest_time_of_first_batch().await?;
+    pub async fn latest_time(&self) -> Result<Option<i64>, PartitionReadError> {
+        self.leader_term()?;
+        let (from, mut latest) = self.latest_time_of_first_batch().await?;
         // Binary search for the largest time at or after which a record exists.
-        let (mut low, mut high) = (found.unwrap_or(0), i64::MAX);
+        let (mut low, mut high) = (latest.unwrap_or(0), i64::MAX);
         while low <= high {
             let middle = i64::midpoint(low, high);
             match self.group.find_timestamp(middle, from).await? {
                 Some(header) => {
-                    found = Some(header.max_timestamp.max(middle));
+                    latest = Some(header.max_timestamp.max(middle));
                     low = header.max_timestamp.max(middle).saturating_add(1);
                     if low == i64::MAX {
                         break;
@@ -83,21 +83,23 @@ impl Partition {
                 None => high = middle - 1,
             }
         }
-        Ok(found)
+        Ok(latest)
     }
 
     /// Returns the offset from which batch headers describe only readable records, and the latest timestamp between the
     /// log start and that offset. After a trim into a batch, its header may have the timestamp of a deleted record.
-    async fn latest_time_of_first_batch(&self) -> Result<(Offset, Option<i64>), Refused> {
+    async fn latest_time_of_first_batch(
+        &self,
+    ) -> Result<(Offset, Option<i64>), PartitionReadError> {
         let log_start = self.group.watermark().log_start;
         let start = i64::try_from(log_start.get()).unwrap_or(i64::MAX);
         let first = self.group.read(log_start, 1).await?.into_iter().next();
         let Some(batch) = first.filter(|batch| batch.base_offset() < start) else {
             return Ok((log_start, None));
         };
-        let end = super::end_of(&batch);
+        let end = super::end_offset(&batch);
         let latest = blocking(move || {
-            let records = batch.decode(INFLATED_BATCH_BYTES_MAX).ok()?;
+            let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
             records.iter_from(start).map_while(Result::ok).map(|record| record.timestamp).max()
         });
         Ok((end, latest.await.ok().flatten().filter(|timestamp| *timestamp >= 0)))
@@ -107,18 +109,19 @@ impl Partition {
     pub(crate) async fn epoch_starts(
         &self,
         high_watermark: u64,
-    ) -> Result<Vec<EpochStart>, Refused> {
+    ) -> Result<Vec<EpochStart>, PartitionReadError> {
         let log = self.group.log().clone();
         let read = blocking(move || {
             let terms = log.terms();
             let end_of = |last: Index| log.next_offset_after(last).map(Offset::get);
             let mut end = terms.last().map_or(Ok(0), |(_, last)| end_of(*last))?;
             let mut starts = Vec::new();
-            for (at, (term, _)) in terms.iter().enumerate().rev() {
-                let start_offset = match at.checked_sub(1).and_then(|before| terms.get(before)) {
-                    Some((_, last)) => end_of(*last)?,
-                    None => log.state().purged.map_or(0, |purged| purged.next_offset.get()),
-                };
+            for (index, (term, _)) in terms.iter().enumerate().rev() {
+                let start_offset =
+                    match index.checked_sub(1).and_then(|previous| terms.get(previous)) {
+                        Some((_, last)) => end_of(*last)?,
+                        None => log.state().purged.map_or(0, |purged| purged.next_offset.get()),
+                    };
                 if start_offset < end.min(high_watermark) {
                     starts.push(EpochStart { epoch: term.get(), start_offset });
                 }
@@ -130,7 +133,7 @@ impl Partition {
             starts.reverse();
             Ok::<_, io::Error>(starts)
         });
-        Ok(read.await.map_err(|error| Refused::Broken(error.to_string()))??)
+        Ok(read.await.map_err(|error| PartitionReadError::Broken(error.to_string()))??)
     }
 
     /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the current one. The
@@ -139,14 +142,17 @@ impl Partition {
         &self,
         epoch: u64,
         deadline: Instant,
-    ) -> Result<Option<EpochEnd>, Refused> {
-        let ends = self.tail(Freshness::Linearizable, deadline).await?;
+    ) -> Result<Option<EpochEnd>, PartitionReadError> {
+        let ends = self.log_ends(Freshness::Linearizable, deadline).await?;
         if epoch > ends.leader_epoch {
             return Ok(None);
         }
         if epoch == ends.leader_epoch {
-            let less = u64::from(planted!(EpochEndTooLow));
-            return Ok(Some(EpochEnd { epoch, end: ends.high_watermark.saturating_sub(less) }));
+            let planted_error = u64::from(planted!(EpochEndTooLow));
+            return Ok(Some(EpochEnd {
+                epoch,
+                end: ends.high_watermark.saturating_sub(planted_error),
+            }));
         }
         // Epochs never decrease along the log, so binary search for the first record of a later epoch.
         let (mut low, mut high) = (ends.log_start, ends.high_watermark);
@@ -155,14 +161,32 @@ impl Partition {
             let middle = low + (high - low) / 2;
             let read = self.group.read(Offset::new(middle), 1).await?;
             let Some(batch) = read.first() else { break };
-            let of_batch = u64::try_from(batch.leader_epoch()).unwrap_or(0);
-            if of_batch > epoch {
+            let batch_epoch = u64::try_from(batch.leader_epoch()).unwrap_or(0);
+            if batch_epoch > epoch {
                 high = u64::try_from(batch.base_offset()).unwrap_or(0).clamp(low, middle);
             } else {
-                newest = newest.max(Some(of_batch));
+                newest = newest.max(Some(batch_epoch));
                 low = u64::try_from(batch.next_offset()).unwrap_or(0).max(middle + 1);
             }
         }
         Ok(Some(EpochEnd { epoch: newest.unwrap_or(epoch), end: high }))
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Partition {
+    #[deprecated(note = "renamed to `ends_if_caught_up`")]
+    pub async fn has_nothing_at(
+        &self,
+        offset: u64,
+        deadline: Instant,
+    ) -> Result<Option<LogEnds>, PartitionReadError> {
+        self.ends_if_caught_up(offset, deadline).await
+    }
+
+    #[deprecated(note = "renamed to `wait_for_records`")]
+    pub async fn grows(self, end: u64) {
+        self.wait_for_records(end).await;
     }
 }

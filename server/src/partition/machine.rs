@@ -1,7 +1,7 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 
 use crate::compaction::{Compact, Compactions, Goal};
-use crate::producers::{Ledger, Stored, Table};
+use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
 use raft::{Machine, Offset, Position};
@@ -18,24 +18,24 @@ pub enum Command {
 
 /// A handle to a replica's state machine data, for use by the append path. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct Replicated {
+pub struct ReplicatedState {
     /// The state of the partition's idempotent producers.
-    pub producers: Arc<Ledger>,
+    pub producers: Arc<ProducerStateManager>,
     /// The partition's compaction decisions.
-    pub compactions: Decided,
+    pub compactions: CompactionDecisions,
 }
 
 /// A partition's compaction decisions as of the last applied entry. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub struct Decided {
+pub struct CompactionDecisions {
     compactions: Arc<Mutex<Compactions>>,
     /// The goal that this replica has reached since it was opened. It is not replicated.
     reached: Arc<Mutex<Goal>>,
 }
 
-impl Decided {
+impl CompactionDecisions {
     /// Returns a snapshot of the current decisions.
-    pub fn now(&self) -> Compactions {
+    pub fn snapshot(&self) -> Compactions {
         self.lock().clone()
     }
 
@@ -45,7 +45,7 @@ impl Decided {
     }
 
     /// Records that this replica has finished a pass towards `goal`.
-    pub(crate) fn reach(&self, goal: Goal) {
+    pub(crate) fn set_reached(&self, goal: Goal) {
         *self.reached.lock() = goal;
     }
 
@@ -54,43 +54,52 @@ impl Decided {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl CompactionDecisions {
+    #[deprecated(note = "renamed to `snapshot`")]
+    pub fn now(&self) -> Compactions {
+        self.snapshot()
+    }
+}
+
 /// The state machine of a partition, which tracks producer state and compaction decisions.
 pub struct PartitionMachine {
-    kept: Replicated,
+    state: ReplicatedState,
 }
 
 /// The serialized state of the state machine. Add new fields at the end.
 #[derive(Serialize, Deserialize)]
 struct Checkpoint {
-    producers: Stored,
+    producers: ProducerCheckpoint,
     compactions: Compactions,
 }
 
 impl PartitionMachine {
-    /// Creates a state machine that stores its state in `kept`, which must be empty.
-    pub fn new(kept: Replicated) -> Self {
-        Self { kept }
+    /// Creates a state machine that stores its state in `state`, which must be empty.
+    pub fn new(state: ReplicatedState) -> Self {
+        Self { state }
     }
 }
 
 impl Machine for PartitionMachine {
-    fn apply(&mut self, _at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+    fn apply(&mut self, _position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
         match storage::codec::decode(command)? {
-            Command::Compact(compact) => self.kept.compactions.lock().apply(compact),
+            Command::Compact(compact) => self.state.compactions.lock().apply(compact),
         }
         Ok(Vec::new())
     }
 
-    fn data(&mut self, at: Position, base_offset: Offset, batch_header: &[u8]) {
+    fn data(&mut self, position: Position, base_offset: Offset, batch_header: &[u8]) {
         if let Some(batch) = Sequenced::of(batch_header) {
-            self.kept.producers.applied(at, &batch, base_offset);
+            self.state.producers.applied(position, &batch, base_offset);
         }
     }
 
     fn checkpoint(&self) -> Vec<u8> {
         storage::codec::encode(&Checkpoint {
-            producers: self.kept.producers.stored(),
-            compactions: self.kept.compactions.now(),
+            producers: self.state.producers.checkpoint(),
+            compactions: self.state.compactions.snapshot(),
         })
     }
 
@@ -100,10 +109,10 @@ impl Machine for PartitionMachine {
             (Table::default(), Compactions::default())
         } else {
             let Checkpoint { producers, compactions } = storage::codec::decode(state)?;
-            (Table::restored(producers)?, compactions)
+            (Table::from_checkpoint(producers)?, compactions)
         };
-        self.kept.producers.restore(table);
-        *self.kept.compactions.lock() = compactions;
+        self.state.producers.restore(table);
+        *self.state.compactions.lock() = compactions;
         Ok(())
     }
 }
@@ -114,52 +123,55 @@ mod tests {
     use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES};
     use storage::{Index, Term};
 
-    fn heard(machine: &mut PartitionMachine, producer: Option<i64>, base: u64) {
+    fn apply_batch(machine: &mut PartitionMachine, producer: Option<i64>, base: u64) {
         let mut builder = BatchBuilder::new();
         if let Some(id) = producer {
             builder = builder.producer(id, 0, 0);
         }
         builder.push(0, None, Some(b"x"), []);
         let bytes = builder.finish(Compression::None).into_bytes();
-        let at = Position::new(Term::new(1), Index::new(base));
-        machine.data(at, Offset::new(base), &bytes[..HEADER_BYTES]);
+        let position = Position::new(Term::new(1), Index::new(base));
+        machine.data(position, Offset::new(base), &bytes[..HEADER_BYTES]);
     }
 
     #[test]
     fn a_checkpoint_restores_the_producer_state() {
-        let mut machine = PartitionMachine::new(Replicated::default());
-        heard(&mut machine, Some(7), 0);
-        heard(&mut machine, None, 1);
-        heard(&mut machine, Some(8), 2);
-        let mut other = PartitionMachine::new(Replicated::default());
+        let mut machine = PartitionMachine::new(ReplicatedState::default());
+        apply_batch(&mut machine, Some(7), 0);
+        apply_batch(&mut machine, None, 1);
+        apply_batch(&mut machine, Some(8), 2);
+        let mut other = PartitionMachine::new(ReplicatedState::default());
         other.restore(&machine.checkpoint()).unwrap();
         assert_eq!(other.checkpoint(), machine.checkpoint());
-        assert_ne!(other.checkpoint(), PartitionMachine::new(Replicated::default()).checkpoint());
+        assert_ne!(
+            other.checkpoint(),
+            PartitionMachine::new(ReplicatedState::default()).checkpoint()
+        );
     }
 
     #[test]
     fn a_checkpoint_restores_the_compaction_goal() {
-        let kept = Replicated::default();
-        let mut machine = PartitionMachine::new(kept.clone());
+        let state = ReplicatedState::default();
+        let mut machine = PartitionMachine::new(state.clone());
         let goal = Goal { upto: Offset::new(9), tombstones_below: Offset::new(4) };
         let command = storage::codec::encode(&Command::Compact(Compact { goal, at_ms: 5 }));
-        let at = Position::new(Term::new(1), Index::new(1));
-        machine.apply(at, &command).unwrap();
-        machine.apply(at, b"of a later version").unwrap_err();
-        assert_eq!(kept.compactions.now().goal(), goal);
-        let other = Replicated::default();
+        let position = Position::new(Term::new(1), Index::new(1));
+        machine.apply(position, &command).unwrap();
+        machine.apply(position, b"of a later version").unwrap_err();
+        assert_eq!(state.compactions.snapshot().goal(), goal);
+        let other = ReplicatedState::default();
         let mut restored = PartitionMachine::new(other.clone());
         restored.restore(&machine.checkpoint()).unwrap();
-        assert_eq!(other.compactions.now(), kept.compactions.now());
+        assert_eq!(other.compactions.snapshot(), state.compactions.snapshot());
         restored.restore(&[]).unwrap();
-        assert_eq!(other.compactions.now(), Compactions::default());
+        assert_eq!(other.compactions.snapshot(), Compactions::default());
     }
 
     #[test]
     fn a_legacy_checkpoint_without_partition_state_restores_as_empty() {
-        let mut machine = PartitionMachine::new(Replicated::default());
+        let mut machine = PartitionMachine::new(ReplicatedState::default());
         let empty = machine.checkpoint();
-        heard(&mut machine, Some(7), 0);
+        apply_batch(&mut machine, Some(7), 0);
         machine.restore(&[]).unwrap();
         assert_eq!(machine.checkpoint(), empty);
         assert!(machine.restore(b"\x01\xff").is_err());

@@ -25,8 +25,10 @@
 //!
 //! No lock is held across an await, and batches without a producer id take no lock.
 
-use super::table::{Known, Remembered, SequenceVerdict, Stored, Table};
-use super::{ProducerId, Refusal};
+use super::table::{
+    ProducerCheckpoint, ProducerMemoryUsage, ProducerSummary, SequenceVerdict, Table,
+};
+use super::{ProducerId, SequenceRejection};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
 use raft::{Offset, Position, ProposalObserver, Term};
@@ -44,7 +46,7 @@ const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The producer state of a partition, shared between its state machine and the append path.
 #[derive(Default)]
-pub struct Ledger {
+pub struct ProducerStateManager {
     inner: Mutex<Inner>,
 }
 
@@ -66,88 +68,95 @@ struct PendingProducerBatches {
     /// The claimed batches in log order. All except the last are placed.
     in_flight: VecDeque<InFlightBatch>,
     /// The waiting appends, which are all woken by dropping these senders.
-    waiting: Vec<oneshot::Sender<()>>,
+    waiters: Vec<oneshot::Sender<()>>,
 }
 
 struct InFlightBatch {
     claim: u64,
     batch: Sequenced,
-    placed: bool,
+    is_placed: bool,
 }
 
 /// The result of an attempt to claim a batch.
-pub enum Claimed {
+pub enum ClaimResult {
     /// The claim was granted. Propose the batch now, with this observer.
     Mine(Arc<Claim>),
     /// The batch was already committed at this offset.
     Duplicate(Offset),
     /// An identical batch is in flight, and its outcome applies to this one.
-    Twin(Change),
+    Twin(ProducerChange),
     /// An earlier batch of the producer is not in the log yet.
-    After(Change),
+    After(ProducerChange),
     /// The preceding batch is missing but may still arrive. If it does not, this batch is rejected, unless the producer
     /// is unknown: an unknown producer may start at any sequence number.
-    Early(Change),
+    Early(ProducerChange),
     /// The batch conflicts with the current producer state and must not be appended.
-    Refused(Refusal),
+    Refused(SequenceRejection),
     /// The term has ended.
     Deposed,
 }
 
 /// Whether a batch that arrives out of order may still wait for its predecessors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum GapWait {
     /// The batch may still wait.
     Left,
     /// The batch must be decided without further waiting.
     Over,
 }
 
-impl Ledger {
+impl ProducerStateManager {
     /// Tries to claim the next position in the producer's sequence for `batch`. This replica must be the leader in
     /// `term` and ready to serve.
-    pub fn claim(self: &Arc<Self>, term: Term, batch: &Sequenced, patience: Patience) -> Claimed {
-        let Some(id) = ProducerId::new(batch.producer_id) else { return Claimed::Deposed };
+    pub fn claim(
+        self: &Arc<Self>,
+        term: Term,
+        batch: &Sequenced,
+        gap_wait: GapWait,
+    ) -> ClaimResult {
+        let Some(id) = ProducerId::new(batch.producer_id) else { return ClaimResult::Deposed };
         let mut inner = self.lock();
         if term < inner.term {
-            return Claimed::Deposed;
+            return ClaimResult::Deposed;
         }
         if term > inner.term {
-            inner.begin(term);
+            inner.begin_term(term);
         }
         let in_flight = inner.pending.get(&id).map(|pending| &pending.in_flight);
-        if in_flight.is_some_and(|all| all.iter().any(|one| one.batch == *batch)) {
-            return Claimed::Twin(inner.wait(self, id));
+        if in_flight.is_some_and(|batches| batches.iter().any(|entry| entry.batch == *batch)) {
+            return ClaimResult::Twin(inner.add_waiter(self, id));
         }
-        let before = in_flight.and_then(VecDeque::back);
-        let verdict = inner.table.judge(batch, before.map(|before| &before.batch));
-        let is_new = before.is_none() && !inner.table.knows(id);
-        let is_placed = before.is_none_or(|before| before.placed);
-        match (verdict, patience) {
-            (SequenceVerdict::Duplicate(base_offset), _) => Claimed::Duplicate(base_offset),
+        let previous = in_flight.and_then(VecDeque::back);
+        let verdict = inner.table.classify(batch, previous.map(|previous| &previous.batch));
+        let is_new = previous.is_none() && !inner.table.contains(id);
+        let is_placed = previous.is_none_or(|previous| previous.is_placed);
+        match (verdict, gap_wait) {
+            (SequenceVerdict::Duplicate(base_offset), _) => ClaimResult::Duplicate(base_offset),
             // The batches that fill the gap may be queued behind the one that is not in the log yet.
-            (SequenceVerdict::Refused(Refusal::Gap { .. }), _) if !is_placed => {
-                Claimed::After(inner.wait(self, id))
+            (SequenceVerdict::Rejected(SequenceRejection::Gap { .. }), _) if !is_placed => {
+                ClaimResult::After(inner.add_waiter(self, id))
             }
-            (SequenceVerdict::Refused(Refusal::Gap { .. }), Patience::Left) => {
-                Claimed::Early(inner.wait(self, id))
+            (SequenceVerdict::Rejected(SequenceRejection::Gap { .. }), GapWait::Left) => {
+                ClaimResult::Early(inner.add_waiter(self, id))
             }
-            (SequenceVerdict::Refused(why), _) => Claimed::Refused(why),
-            (SequenceVerdict::Next, Patience::Left) if is_new && batch.first != 0 => {
-                Claimed::Early(inner.wait(self, id))
+            (SequenceVerdict::Rejected(reason), _) => ClaimResult::Refused(reason),
+            (SequenceVerdict::Next, GapWait::Left) if is_new && batch.first != 0 => {
+                ClaimResult::Early(inner.add_waiter(self, id))
             }
-            (SequenceVerdict::Next, _) if !is_placed => Claimed::After(inner.wait(self, id)),
+            (SequenceVerdict::Next, _) if !is_placed => {
+                ClaimResult::After(inner.add_waiter(self, id))
+            }
             (SequenceVerdict::Next, _) => {
                 inner.claims += 1;
                 let number = inner.claims;
-                let one = InFlightBatch { claim: number, batch: *batch, placed: false };
-                inner.pending.entry(id).or_default().in_flight.push_back(one);
-                let ledger = Arc::clone(self);
-                Claimed::Mine(Arc::new(Claim {
-                    ledger,
+                let entry = InFlightBatch { claim: number, batch: *batch, is_placed: false };
+                inner.pending.entry(id).or_default().in_flight.push_back(entry);
+                let manager = Arc::clone(self);
+                ClaimResult::Mine(Arc::new(Claim {
+                    manager,
                     id,
                     number,
-                    handed: AtomicBool::new(false),
+                    is_submitted: AtomicBool::new(false),
                 }))
             }
         }
@@ -165,39 +174,39 @@ impl Ledger {
         };
         let mut inner = self.lock();
         if term > inner.term {
-            inner.begin(term);
+            inner.begin_term(term);
         }
         let is_in_flight = inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty());
         !is_in_flight
-            && !inner.table.knows(id)
+            && !inner.table.contains(id)
             && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
     }
 
     /// Records that a batch was committed at `base_offset`.
-    pub fn applied(&self, at: Position, batch: &Sequenced, base_offset: Offset) {
+    pub fn applied(&self, position: Position, batch: &Sequenced, base_offset: Offset) {
         let mut inner = self.lock();
-        if at.term > inner.term {
-            inner.begin(at.term);
+        if position.term > inner.term {
+            inner.begin_term(position.term);
         }
         inner.table.apply(batch, base_offset);
         if let Some(id) = ProducerId::new(batch.producer_id) {
-            inner.change(id, |pending| pending.in_flight.retain(|one| one.batch != *batch));
+            inner.update(id, |pending| pending.in_flight.retain(|entry| entry.batch != *batch));
         }
     }
 
     /// Returns the memory usage of the table.
-    pub fn remembered(&self) -> Remembered {
-        self.lock().table.remembered()
+    pub fn memory_usage(&self) -> ProducerMemoryUsage {
+        self.lock().table.memory_usage()
     }
 
     /// Returns the known producers, excluding one-shot producers.
-    pub fn known(&self) -> Vec<Known> {
-        self.lock().table.known()
+    pub fn producers(&self) -> Vec<ProducerSummary> {
+        self.lock().table.summaries()
     }
 
     /// Returns the table in its checkpoint format.
-    pub fn stored(&self) -> Stored {
-        self.lock().table.stored()
+    pub fn checkpoint(&self) -> ProducerCheckpoint {
+        self.lock().table.checkpoint()
     }
 
     /// Replaces the table and drops all in-flight batches, which belong to a term that this replica no longer leads.
@@ -207,24 +216,24 @@ impl Ledger {
         inner.pending.clear();
     }
 
-    fn placed(&self, id: ProducerId, claim: u64) {
-        self.lock().change(id, |pending| {
-            if let Some(one) = pending.in_flight.iter_mut().find(|one| one.claim == claim) {
-                one.placed = true;
+    fn mark_placed(&self, id: ProducerId, claim: u64) {
+        self.lock().update(id, |pending| {
+            if let Some(entry) = pending.in_flight.iter_mut().find(|entry| entry.claim == claim) {
+                entry.is_placed = true;
             }
         });
     }
 
-    fn released(&self, id: ProducerId, claim: u64) {
-        self.lock().change(id, |pending| pending.in_flight.retain(|one| one.claim != claim));
+    fn release(&self, id: ProducerId, claim: u64) {
+        self.lock().update(id, |pending| pending.in_flight.retain(|entry| entry.claim != claim));
     }
 
     /// Removes the waiters of a producer that have been dropped.
-    fn tidy(&self, id: ProducerId) {
+    fn prune_waiters(&self, id: ProducerId) {
         let mut inner = self.lock();
         let Some(pending) = inner.pending.get_mut(&id) else { return };
-        pending.waiting.retain(|waiting| !waiting.is_closed());
-        if pending.waiting.is_empty() && pending.in_flight.is_empty() {
+        pending.waiters.retain(|waiter| !waiter.is_closed());
+        if pending.waiters.is_empty() && pending.in_flight.is_empty() {
             inner.pending.remove(&id);
         }
     }
@@ -234,9 +243,28 @@ impl Ledger {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ProducerStateManager {
+    #[deprecated(note = "renamed to `memory_usage`")]
+    pub fn remembered(&self) -> ProducerMemoryUsage {
+        self.memory_usage()
+    }
+
+    #[deprecated(note = "renamed to `producers`")]
+    pub fn known(&self) -> Vec<ProducerSummary> {
+        self.producers()
+    }
+
+    #[deprecated(note = "renamed to `checkpoint`")]
+    pub fn stored(&self) -> ProducerCheckpoint {
+        self.checkpoint()
+    }
+}
+
 impl Inner {
     /// Starts a new term. Proposals from earlier terms are either in the log by now or never will be.
-    fn begin(&mut self, term: Term) {
+    fn begin_term(&mut self, term: Term) {
         self.leader_changed = (self.term != Term::default()).then(Instant::now);
         self.term = term;
         self.pending.clear();
@@ -245,17 +273,21 @@ impl Inner {
         }
     }
 
-    fn wait(&mut self, ledger: &Arc<Ledger>, id: ProducerId) -> Change {
-        let (changed, heard) = oneshot::channel();
-        self.pending.entry(id).or_default().waiting.push(changed);
-        Change { ledger: Arc::clone(ledger), id, heard }
+    fn add_waiter(
+        &mut self,
+        manager: &Arc<ProducerStateManager>,
+        id: ProducerId,
+    ) -> ProducerChange {
+        let (sender, receiver) = oneshot::channel();
+        self.pending.entry(id).or_default().waiters.push(sender);
+        ProducerChange { manager: Arc::clone(manager), id, receiver }
     }
 
     /// Updates the in-flight batches of a producer and wakes its waiters.
-    fn change(&mut self, id: ProducerId, change: impl FnOnce(&mut PendingProducerBatches)) {
+    fn update(&mut self, id: ProducerId, change: impl FnOnce(&mut PendingProducerBatches)) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         change(pending);
-        pending.waiting.clear();
+        pending.waiters.clear();
         if pending.in_flight.is_empty() {
             self.pending.remove(&id);
         }
@@ -264,19 +296,19 @@ impl Inner {
 
 /// A batch's position in its producer's sequence, held from the claim until the proposal ends.
 pub struct Claim {
-    ledger: Arc<Ledger>,
+    manager: Arc<ProducerStateManager>,
     id: ProducerId,
     number: u64,
-    handed: AtomicBool,
+    is_submitted: AtomicBool,
 }
 
 impl ProposalObserver for Claim {
     fn submitted(&self) {
-        self.handed.store(true, Ordering::Release);
+        self.is_submitted.store(true, Ordering::Release);
     }
 
     fn placed(&self, _base_offset: Offset) {
-        self.ledger.placed(self.id, self.number);
+        self.manager.mark_placed(self.id, self.number);
     }
 }
 
@@ -284,31 +316,40 @@ impl Drop for Claim {
     fn drop(&mut self) {
         // A batch that was submitted to the log stays claimed until it is applied or the term ends. It can still be
         // committed after openraft has finished with the proposal.
-        if !*self.handed.get_mut() {
-            self.ledger.released(self.id, self.number);
+        if !*self.is_submitted.get_mut() {
+            self.manager.release(self.id, self.number);
         }
     }
 }
 
 /// A notification that the producer's state has changed, after which the caller should claim again.
-pub struct Change {
-    ledger: Arc<Ledger>,
+pub struct ProducerChange {
+    manager: Arc<ProducerStateManager>,
     id: ProducerId,
-    heard: oneshot::Receiver<()>,
+    receiver: oneshot::Receiver<()>,
 }
 
-impl Change {
+impl ProducerChange {
     /// Waits for the change.
-    pub async fn heard(&mut self) {
+    pub async fn changed(&mut self) {
         // A change is signalled by dropping the sender.
-        drop((&mut self.heard).await);
+        drop((&mut self.receiver).await);
     }
 }
 
-impl Drop for Change {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ProducerChange {
+    #[deprecated(note = "renamed to `changed`")]
+    pub async fn heard(&mut self) {
+        self.changed().await;
+    }
+}
+
+impl Drop for ProducerChange {
     fn drop(&mut self) {
-        self.heard.close();
-        self.ledger.tidy(self.id);
+        self.receiver.close();
+        self.manager.prune_waiters(self.id);
     }
 }
 

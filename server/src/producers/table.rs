@@ -6,7 +6,7 @@
 //! | known epoch | lower epoch | fenced |
 //! | known epoch | higher epoch, sequence 0 | append |
 //! | known epoch | higher epoch, another sequence | gap; sequence 0 is expected |
-//! | same epoch | one of the last [`REMEMBERED`] batches | duplicate |
+//! | same epoch | one of the last [`RETAINED_BATCHES`] batches | duplicate |
 //! | same epoch | starts at the expected sequence | append |
 //! | same epoch | starts after the expected sequence | gap |
 //! | same epoch | starts before the expected sequence | stale: appended long ago, or batched differently |
@@ -14,7 +14,7 @@
 //! | one-shot, already appended | different record count | a different request with the same key |
 //!
 //! Invariants:
-//! - The table holds the [`PRODUCERS_KEPT`] producers and the [`KEYS_MAX`] keys that wrote last. This part is the same on all
+//! - The table holds the [`PRODUCERS_RETAINED`] producers and the [`KEYS_MAX`] keys that wrote last. This part is the same on all
 //!   replicas that have applied the same batches.
 //! - It also holds older producers until they have been idle for [`PRODUCER_EXPIRATION`], up to [`PRODUCERS_MAX`] in total.
 //!   Each replica measures that time by its own clock, from when it applied the batch or loaded the checkpoint. Replicas may
@@ -33,9 +33,9 @@ use storage::planted;
 use tokio::time::Instant;
 
 /// The number of batches retained per producer, which equals the maximum that a Kafka producer has in flight.
-pub const REMEMBERED: usize = 5;
+pub const RETAINED_BATCHES: usize = 5;
 /// The number of most recent producers that never expire.
-const PRODUCERS_KEPT: usize = 2048;
+const PRODUCERS_RETAINED: usize = 2048;
 /// The maximum number of producers in the table. Each takes up to about 100 bytes in a checkpoint.
 const PRODUCERS_MAX: usize = 16_384;
 /// The idle time after which a producer expires: the default of Kafka's `producer.id.expiration.ms`.
@@ -50,14 +50,14 @@ const KEY_BYTES: usize = 88;
 
 /// The estimated memory usage of a producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Remembered {
+pub struct ProducerMemoryUsage {
     /// The bytes used by producers.
     pub producers_bytes: usize,
     /// The bytes used by `Idempotency-Key` values.
     pub keys_bytes: usize,
 }
 
-impl Remembered {
+impl ProducerMemoryUsage {
     /// The maximum memory usage of one partition's table.
     pub const MAX: Self =
         Self { producers_bytes: PRODUCERS_MAX * PRODUCER_BYTES, keys_bytes: KEYS_MAX * KEY_BYTES };
@@ -65,7 +65,7 @@ impl Remembered {
 
 /// The reason why an idempotent batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum SequenceRejection {
     /// The producer has already written with a higher epoch.
     Fenced {
         /// The producer's current epoch.
@@ -88,16 +88,18 @@ pub enum Refusal {
     },
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for SequenceRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fenced { epoch } => {
                 write!(f, "this producer has already written with epoch {epoch}")
             }
-            Self::Gap { due } => write!(f, "expected sequence {due} from this producer"),
-            Self::Stale { due } => write!(
+            Self::Gap { due: expected } => {
+                write!(f, "expected sequence {expected} from this producer")
+            }
+            Self::Stale { due: expected } => write!(
                 f,
-                "the batch matches none of this producer's last {REMEMBERED} batches; expected sequence {due}"
+                "the batch matches none of this producer's last {RETAINED_BATCHES} batches; expected sequence {expected}"
             ),
             Self::OtherRequest { records } => {
                 write!(
@@ -117,7 +119,7 @@ pub(super) enum SequenceVerdict {
     /// The batch was already appended at this offset.
     Duplicate(Offset),
     /// The batch must be rejected.
-    Refused(Refusal),
+    Rejected(SequenceRejection),
 }
 
 /// The sequence range and base offset of a committed batch.
@@ -134,12 +136,12 @@ struct ProducerStateEntry {
     epoch: i16,
     /// The most recent batches, oldest first. There is at least one.
     recent: VecDeque<CommittedBatch>,
-    touched: u64,
+    last_write: u64,
 }
 
 /// The public description of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct ProducerSummary {
     /// The id of the idempotent producer.
     pub id: ProducerId,
     /// The current epoch of the producer.
@@ -153,7 +155,7 @@ pub struct Known {
 struct OneShotBatch {
     records: u32,
     base_offset: Offset,
-    touched: u64,
+    last_write: u64,
 }
 
 /// The capacity of the table for producers and for keys. The least recently written entries are evicted first.
@@ -166,19 +168,19 @@ struct ProducerTableLimits {
 /// The state of the idempotent producers of a partition.
 #[derive(Debug, Clone)]
 pub struct Table {
-    bounds: ProducerTableLimits,
+    limits: ProducerTableLimits,
     /// A logical clock that increases with every batch and orders the entries by their last write.
     clock: u64,
-    rows: BTreeMap<ProducerId, ProducerStateEntry>,
-    shots: BTreeMap<ProducerId, OneShotBatch>,
+    producers: BTreeMap<ProducerId, ProducerStateEntry>,
+    one_shots: BTreeMap<ProducerId, OneShotBatch>,
     /// Each producer with the time of its last batch, oldest first.
-    rows_by_age: BTreeMap<u64, (ProducerId, Instant)>,
-    shots_by_age: BTreeMap<u64, ProducerId>,
+    producers_by_age: BTreeMap<u64, (ProducerId, Instant)>,
+    one_shots_by_age: BTreeMap<u64, ProducerId>,
 }
 
 /// The checkpoint format of the table, with the oldest entries first.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct ProducerCheckpoint {
     producers: Vec<(i64, i16, Vec<CommittedBatch>)>,
     keys: Vec<(i64, u32, Offset)>,
 }
@@ -193,92 +195,102 @@ impl Table {
     /// Creates an empty table with these capacities.
     pub(super) fn bounded(producers_max: usize, keys_max: usize) -> Self {
         Self {
-            bounds: ProducerTableLimits { producers_max, keys_max },
+            limits: ProducerTableLimits { producers_max, keys_max },
             clock: 0,
-            rows: BTreeMap::new(),
-            shots: BTreeMap::new(),
-            rows_by_age: BTreeMap::new(),
-            shots_by_age: BTreeMap::new(),
+            producers: BTreeMap::new(),
+            one_shots: BTreeMap::new(),
+            producers_by_age: BTreeMap::new(),
+            one_shots_by_age: BTreeMap::new(),
         }
     }
 
-    /// Classifies a batch according to the table in the module documentation. `before` is the producer's latest
+    /// Classifies a batch according to the table in the module documentation. `in_flight` is the producer's latest
     /// in-flight batch, which is treated as if it were already in the log.
-    pub(super) fn judge(&self, batch: &Sequenced, before: Option<&Sequenced>) -> SequenceVerdict {
+    pub(super) fn classify(
+        &self,
+        batch: &Sequenced,
+        in_flight: Option<&Sequenced>,
+    ) -> SequenceVerdict {
         let Some(id) = ProducerId::new(batch.producer_id) else { return SequenceVerdict::Next };
         if id.is_one_shot() {
-            return match (self.shots.get(&id), before) {
-                (Some(shot), _) if shot.records == batch.records() => {
-                    SequenceVerdict::Duplicate(shot.base_offset)
+            return match (self.one_shots.get(&id), in_flight) {
+                (Some(one_shot), _) if one_shot.records == batch.records() => {
+                    SequenceVerdict::Duplicate(one_shot.base_offset)
                 }
-                (Some(shot), _) => {
-                    SequenceVerdict::Refused(Refusal::OtherRequest { records: shot.records })
-                }
-                (None, Some(before)) => {
-                    SequenceVerdict::Refused(Refusal::OtherRequest { records: before.records() })
+                (Some(one_shot), _) => SequenceVerdict::Rejected(SequenceRejection::OtherRequest {
+                    records: one_shot.records,
+                }),
+                (None, Some(in_flight)) => {
+                    SequenceVerdict::Rejected(SequenceRejection::OtherRequest {
+                        records: in_flight.records(),
+                    })
                 }
                 (None, None) => SequenceVerdict::Next,
             };
         }
-        let row = self.rows.get(&id);
-        let newest = match (before, row) {
-            (Some(before), _) => Some((before.epoch, before.next())),
-            (None, Some(row)) => row.recent.back().map(|kept| (row.epoch, after(kept.last))),
+        let entry = self.producers.get(&id);
+        let newest = match (in_flight, entry) {
+            (Some(in_flight), _) => Some((in_flight.epoch, in_flight.next())),
+            (None, Some(entry)) => {
+                entry.recent.back().map(|committed| (entry.epoch, next_sequence(committed.last)))
+            }
             (None, None) => None,
         };
-        let Some((epoch, due)) = newest else { return SequenceVerdict::Next };
+        let Some((epoch, expected)) = newest else { return SequenceVerdict::Next };
         if batch.epoch < epoch {
             return if planted!(EpochUnchecked) {
                 SequenceVerdict::Next
             } else {
-                SequenceVerdict::Refused(Refusal::Fenced { epoch })
+                SequenceVerdict::Rejected(SequenceRejection::Fenced { epoch })
             };
         }
         if batch.epoch > epoch {
             return if batch.first == 0 {
                 SequenceVerdict::Next
             } else {
-                SequenceVerdict::Refused(Refusal::Gap { due: 0 })
+                SequenceVerdict::Rejected(SequenceRejection::Gap { due: 0 })
             };
         }
-        let recent = row.filter(|row| row.epoch == epoch).map(|row| &row.recent);
-        let is_it = |kept: &&CommittedBatch| kept.first == batch.first && kept.last == batch.last;
-        if let Some(kept) = recent.into_iter().flatten().find(is_it) {
+        let recent = entry.filter(|entry| entry.epoch == epoch).map(|entry| &entry.recent);
+        let is_same = |committed: &&CommittedBatch| {
+            committed.first == batch.first && committed.last == batch.last
+        };
+        if let Some(committed) = recent.into_iter().flatten().find(is_same) {
             return if planted!(DuplicateOnRetry) {
                 SequenceVerdict::Next
             } else {
-                SequenceVerdict::Duplicate(kept.base_offset)
+                SequenceVerdict::Duplicate(committed.base_offset)
             };
         }
-        if batch.first == due {
+        if batch.first == expected {
             SequenceVerdict::Next
-        } else if batch.is_ahead_of(due) {
-            SequenceVerdict::Refused(Refusal::Gap { due })
+        } else if batch.is_ahead_of(expected) {
+            SequenceVerdict::Rejected(SequenceRejection::Gap { due: expected })
         } else {
-            SequenceVerdict::Refused(Refusal::Stale { due })
+            SequenceVerdict::Rejected(SequenceRejection::Stale { due: expected })
         }
     }
 
     /// Returns the estimated memory usage of the table.
-    pub(super) fn remembered(&self) -> Remembered {
-        Remembered {
-            producers_bytes: self.rows.len() * PRODUCER_BYTES,
-            keys_bytes: self.shots.len() * KEY_BYTES,
+    pub(super) fn memory_usage(&self) -> ProducerMemoryUsage {
+        ProducerMemoryUsage {
+            producers_bytes: self.producers.len() * PRODUCER_BYTES,
+            keys_bytes: self.one_shots.len() * KEY_BYTES,
         }
     }
 
     /// Returns the known producers, excluding one-shot producers.
-    pub(super) fn known(&self) -> Vec<Known> {
-        let known = |(id, row): (&ProducerId, &ProducerStateEntry)| {
-            let last_sequence = row.recent.back()?.last;
-            Some(Known { id: *id, epoch: row.epoch, last_sequence })
+    pub(super) fn summaries(&self) -> Vec<ProducerSummary> {
+        let summary = |(id, entry): (&ProducerId, &ProducerStateEntry)| {
+            let last_sequence = entry.recent.back()?.last;
+            Some(ProducerSummary { id: *id, epoch: entry.epoch, last_sequence })
         };
-        self.rows.iter().filter_map(known).collect()
+        self.producers.iter().filter_map(summary).collect()
     }
 
     /// Returns whether the table has state for the producer.
-    pub(super) fn knows(&self, id: ProducerId) -> bool {
-        self.rows.contains_key(&id) || self.shots.contains_key(&id)
+    pub(super) fn contains(&self, id: ProducerId) -> bool {
+        self.producers.contains_key(&id) || self.one_shots.contains_key(&id)
     }
 
     /// Applies a committed batch. Accepts any batch, including one that a correct leader would not have proposed.
@@ -287,97 +299,120 @@ impl Table {
         self.clock += 1;
         if id.is_one_shot() {
             let records = batch.records();
-            self.put_shot(id, OneShotBatch { records, base_offset, touched: self.clock });
+            self.insert_one_shot(id, OneShotBatch { records, base_offset, last_write: self.clock });
             return;
         }
-        let kept = CommittedBatch { first: batch.first, last: batch.last, base_offset };
-        let mut row = match self.rows.remove(&id) {
-            Some(row) => {
-                self.rows_by_age.remove(&row.touched);
-                row
+        let committed = CommittedBatch { first: batch.first, last: batch.last, base_offset };
+        let mut entry = match self.producers.remove(&id) {
+            Some(entry) => {
+                self.producers_by_age.remove(&entry.last_write);
+                entry
             }
-            None => ProducerStateEntry { epoch: batch.epoch, recent: VecDeque::new(), touched: 0 },
+            None => {
+                ProducerStateEntry { epoch: batch.epoch, recent: VecDeque::new(), last_write: 0 }
+            }
         };
-        if row.epoch != batch.epoch {
-            row.epoch = batch.epoch;
-            row.recent.clear();
+        if entry.epoch != batch.epoch {
+            entry.epoch = batch.epoch;
+            entry.recent.clear();
         }
-        if row.recent.len() == REMEMBERED {
-            row.recent.pop_front();
+        if entry.recent.len() == RETAINED_BATCHES {
+            entry.recent.pop_front();
         }
-        row.recent.push_back(kept);
-        row.touched = self.clock;
-        self.put_row(id, row);
+        entry.recent.push_back(committed);
+        entry.last_write = self.clock;
+        self.insert_producer(id, entry);
     }
 
     /// Returns the table in its checkpoint format.
-    pub fn stored(&self) -> Stored {
-        let rows = self.rows_by_age.values().filter_map(|(id, _)| Some((id, self.rows.get(id)?)));
-        let shots = self.shots_by_age.values().filter_map(|id| Some((id, self.shots.get(id)?)));
-        Stored {
-            producers: rows
-                .map(|(id, row)| (id.get(), row.epoch, row.recent.iter().copied().collect()))
+    pub fn checkpoint(&self) -> ProducerCheckpoint {
+        let producers = self
+            .producers_by_age
+            .values()
+            .filter_map(|(id, _)| Some((id, self.producers.get(id)?)));
+        let one_shots =
+            self.one_shots_by_age.values().filter_map(|id| Some((id, self.one_shots.get(id)?)));
+        ProducerCheckpoint {
+            producers: producers
+                .map(|(id, entry)| (id.get(), entry.epoch, entry.recent.iter().copied().collect()))
                 .collect(),
-            keys: shots.map(|(id, shot)| (id.get(), shot.records, shot.base_offset)).collect(),
+            keys: one_shots
+                .map(|(id, one_shot)| (id.get(), one_shot.records, one_shot.base_offset))
+                .collect(),
         }
     }
 
     /// Restores a table from its checkpoint format.
-    pub fn restored(stored: Stored) -> io::Result<Self> {
-        let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
-        let known = |id: i64, one_shot: bool| {
+    pub fn from_checkpoint(checkpoint: ProducerCheckpoint) -> io::Result<Self> {
+        let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
+        let checked_id = |id: i64, one_shot: bool| {
             ProducerId::new(id)
                 .filter(|id| id.is_one_shot() == one_shot)
                 .ok_or_else(|| invalid(format!("invalid producer id {id} in the checkpoint")))
         };
         let mut table = Self::default();
-        for (id, epoch, recent) in stored.producers {
-            if recent.is_empty() || recent.len() > REMEMBERED {
+        for (id, epoch, recent) in checkpoint.producers {
+            if recent.is_empty() || recent.len() > RETAINED_BATCHES {
                 return Err(invalid(format!("producer {id} with {} batches", recent.len())));
             }
             table.clock += 1;
-            let row = ProducerStateEntry { epoch, recent: recent.into(), touched: table.clock };
-            table.put_row(known(id, false)?, row);
+            let entry =
+                ProducerStateEntry { epoch, recent: recent.into(), last_write: table.clock };
+            table.insert_producer(checked_id(id, false)?, entry);
         }
-        for (id, records, base_offset) in stored.keys {
+        for (id, records, base_offset) in checkpoint.keys {
             table.clock += 1;
-            let shot = OneShotBatch { records, base_offset, touched: table.clock };
-            table.put_shot(known(id, true)?, shot);
+            let entry = OneShotBatch { records, base_offset, last_write: table.clock };
+            table.insert_one_shot(checked_id(id, true)?, entry);
         }
         Ok(table)
     }
 
-    fn put_row(&mut self, id: ProducerId, row: ProducerStateEntry) {
+    fn insert_producer(&mut self, id: ProducerId, entry: ProducerStateEntry) {
         let now = Instant::now();
-        self.rows_by_age.insert(row.touched, (id, now));
-        self.rows.insert(id, row);
-        while let Some(oldest) = self.rows_by_age.first_entry() {
+        self.producers_by_age.insert(entry.last_write, (id, now));
+        self.producers.insert(id, entry);
+        while let Some(oldest) = self.producers_by_age.first_entry() {
             let (id, last_write) = *oldest.get();
-            let has_expired =
-                self.rows.len() > PRODUCERS_KEPT && now - last_write >= PRODUCER_EXPIRATION;
-            if !has_expired && self.rows.len() <= self.bounds.producers_max {
+            let has_expired = self.producers.len() > PRODUCERS_RETAINED
+                && now - last_write >= PRODUCER_EXPIRATION;
+            if !has_expired && self.producers.len() <= self.limits.producers_max {
                 break;
             }
             oldest.remove();
-            self.rows.remove(&id);
+            self.producers.remove(&id);
         }
     }
 
-    fn put_shot(&mut self, id: ProducerId, shot: OneShotBatch) {
-        if let Some(before) = self.shots.insert(id, shot) {
-            self.shots_by_age.remove(&before.touched);
+    fn insert_one_shot(&mut self, id: ProducerId, entry: OneShotBatch) {
+        if let Some(previous) = self.one_shots.insert(id, entry) {
+            self.one_shots_by_age.remove(&previous.last_write);
         }
-        self.shots_by_age.insert(shot.touched, id);
-        if self.shots.len() > self.bounds.keys_max
-            && let Some((_, oldest)) = self.shots_by_age.pop_first()
+        self.one_shots_by_age.insert(entry.last_write, id);
+        if self.one_shots.len() > self.limits.keys_max
+            && let Some((_, oldest)) = self.one_shots_by_age.pop_first()
         {
-            self.shots.remove(&oldest);
+            self.one_shots.remove(&oldest);
         }
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Table {
+    #[deprecated(note = "renamed to `checkpoint`")]
+    pub fn stored(&self) -> ProducerCheckpoint {
+        self.checkpoint()
+    }
+
+    #[deprecated(note = "renamed to `from_checkpoint`")]
+    pub fn restored(checkpoint: ProducerCheckpoint) -> io::Result<Self> {
+        Self::from_checkpoint(checkpoint)
+    }
+}
+
 /// Returns the next sequence number, wrapping from `i32::MAX` to 0.
-fn after(sequence: i32) -> i32 {
+fn next_sequence(sequence: i32) -> i32 {
     sequence.checked_add(1).unwrap_or(0)
 }
 

@@ -29,15 +29,15 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 const SCHEME: &str = "ottla://";
 /// The prefix of the URI in which a user's certificate states when it was issued, in milliseconds since the Unix epoch.
 /// `notBefore` cannot serve, because it is backdated for clocks that are behind.
-const ISSUED: &str = "ottla://issued/";
+const ISSUED_PREFIX: &str = "ottla://issued/";
 /// The algorithm of all keys. Every handshake needs a signature, which takes 21 µs with P-256 and 520 µs with P-384.
-static KEYS: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
+static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 /// The validity period of a CA certificate, in years.
-const AUTHORITY_YEARS: i32 = 10;
+const CA_VALIDITY_YEARS: i32 = 10;
 /// The validity period of a node or user certificate, in years.
-const HOLDER_YEARS: i32 = 1;
+const LEAF_VALIDITY_YEARS: i32 = 1;
 /// The loopback names that every node certificate includes.
-const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The identity that a certificate was issued to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub enum Holder {
 
 /// The parsed contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Certified {
+pub struct CertificateInfo {
     /// The identity that the certificate was issued to.
     pub holder: Holder,
     /// The last second of the validity period, in seconds since the Unix epoch.
@@ -72,7 +72,7 @@ impl fmt::Display for Holder {
 }
 
 impl Holder {
-    fn read(uri: &str) -> Option<Self> {
+    fn from_uri(uri: &str) -> Option<Self> {
         let (cluster, rest) = uri.strip_prefix(SCHEME)?.split_once('/')?;
         let cluster = cluster.parse().ok()?;
         match rest.split_once('/')? {
@@ -84,22 +84,22 @@ impl Holder {
 }
 
 /// Parses a DER-encoded certificate.
-pub fn read(der: &[u8]) -> Result<Certified, String> {
+pub fn read(der: &[u8]) -> Result<CertificateInfo, String> {
     let (_, certificate) =
         parse_x509_certificate(der).map_err(|error| format!("certificate: {error}"))?;
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.map_or(&[][..], |names| &names.value.general_names);
-    let said = names.iter().find_map(|name| {
+    let uri_holder = names.iter().find_map(|name| {
         let GeneralName::URI(uri) = name else { return None };
-        Holder::read(uri)
+        Holder::from_uri(uri)
     });
     let common_name = || {
         let mut names = certificate.subject().iter_common_name();
         names.next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
     };
-    let holder = said.unwrap_or_else(|| Holder::Other(common_name()));
+    let holder = uri_holder.unwrap_or_else(|| Holder::Other(common_name()));
     let subject = subject(certificate.subject());
-    Ok(Certified { holder, expires: certificate.validity().not_after.timestamp(), subject })
+    Ok(CertificateInfo { holder, expires: certificate.validity().not_after.timestamp(), subject })
 }
 
 /// Returns when a certificate was issued, in milliseconds since the Unix epoch.
@@ -110,7 +110,7 @@ pub(crate) fn issued_at(der: &[u8]) -> Option<i64> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let stated = names.iter().flat_map(|names| &names.value.general_names).find_map(|name| {
         let GeneralName::URI(uri) = name else { return None };
-        uri.strip_prefix(ISSUED)?.parse().ok()
+        uri.strip_prefix(ISSUED_PREFIX)?.parse().ok()
     });
     stated.or_else(|| {
         certificate.validity().not_before.timestamp().checked_mul(1000)?.checked_add(999)
@@ -134,49 +134,49 @@ fn der_of(pem: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the UTC date `after` from today, as year, month and day.
-fn day(after: Span) -> (i32, u8, u8) {
+fn date_after(after: Span) -> (i32, u8, u8) {
     let day = Timestamp::now().to_zoned(TimeZone::UTC).date().saturating_add(after);
     (day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
 }
 
 /// A certificate and its key, both in PEM.
 #[derive(Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate, which is public.
     pub certificate: String,
     /// The private key, which only the holder may have.
     pub key: String,
 }
 
-impl fmt::Debug for Issued {
+impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Issued(***)")
     }
 }
 
 /// The certificate authority (CA) of a cluster.
-pub struct Authority {
+pub struct CertificateAuthority {
     cluster: Uuid,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA for a cluster, and returns it with its self-signed certificate and key.
-    pub fn make(cluster: Uuid) -> Result<(Self, Issued), rcgen::Error> {
-        let mut params = params(&format!("{cluster}"), AUTHORITY_YEARS);
+    pub fn generate(cluster: Uuid) -> Result<(Self, IssuedCertificate), rcgen::Error> {
+        let mut params = base_params(&format!("{cluster}"), CA_VALIDITY_YEARS);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate_for(KEYS)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let certificate = params.self_signed(&key)?.pem();
-        let issued = Issued { certificate, key: key.serialize_pem() };
+        let issued = IssuedCertificate { certificate, key: key.serialize_pem() };
         Ok((Self { cluster, issuer: Issuer::new(params, key) }, issued))
     }
 
     /// Loads an existing CA from its certificate and key.
-    pub fn read(files: &Issued) -> Result<Self, String> {
-        let wrong = |error: rcgen::Error| format!("invalid CA files: {error}");
-        let key = KeyPair::from_pem(&files.key).map_err(wrong)?;
-        let issuer = Issuer::from_ca_cert_pem(&files.certificate, key).map_err(wrong)?;
+    pub fn read(files: &IssuedCertificate) -> Result<Self, String> {
+        let invalid = |error: rcgen::Error| format!("invalid CA files: {error}");
+        let key = KeyPair::from_pem(&files.key).map_err(invalid)?;
+        let issuer = Issuer::from_ca_cert_pem(&files.certificate, key).map_err(invalid)?;
         let certificate = der_of(&files.certificate)
             .map_err(|error| format!("invalid CA certificate: {error}"))?;
         let Holder::Other(name) = read(&certificate)?.holder else {
@@ -194,32 +194,36 @@ impl Authority {
     }
 
     /// Issues a node certificate that is valid for these host names and addresses, and for the loopback names.
-    pub fn for_node(&self, node: NodeId, hosts: &[String]) -> Result<Issued, rcgen::Error> {
+    pub fn for_node(
+        &self,
+        node: NodeId,
+        hosts: &[String],
+    ) -> Result<IssuedCertificate, rcgen::Error> {
         let holder = Holder::Node(self.cluster, node);
         let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let hosts = hosts.iter().map(String::as_str).chain(HERE).chain([NODE_NAME]);
+        let hosts = hosts.iter().map(String::as_str).chain(LOOPBACK_NAMES).chain([NODE_NAME]);
         self.issue(&format!("node {node}"), &holder, hosts, &purposes)
     }
 
     /// Issues a client certificate for a user.
-    pub fn for_user(&self, user: &UserName) -> Result<Issued, rcgen::Error> {
+    pub fn for_user(&self, user: &UserName) -> Result<IssuedCertificate, rcgen::Error> {
         let holder = Holder::User(self.cluster, user.clone());
         let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
         self.issue(user.as_str(), &holder, std::iter::empty(), &purposes)
     }
 
-    /// Returns a certificate revocation list (RFC 5280, section 5) with the entries of `before` plus `certificate`.
-    pub fn revoke(&self, certificate: &str, before: Option<&str>) -> Result<String, String> {
+    /// Returns a certificate revocation list (RFC 5280, section 5) with the entries of `previous_crl` plus `certificate`.
+    pub fn revoke(&self, certificate: &str, previous_crl: Option<&str>) -> Result<String, String> {
         let certificate = der_of(certificate)?;
         let (_, certificate) =
             parse_x509_certificate(&certificate).map_err(|error| error.to_string())?;
-        let listed = before.map(der_of).transpose()?.unwrap_or_default();
-        let listed = match &*listed {
+        let existing = previous_crl.map(der_of).transpose()?.unwrap_or_default();
+        let existing = match &*existing {
             [] => None,
             der => Some(parse_x509_crl(der).map_err(|error| error.to_string())?.1),
         };
         let date = |after: Span| {
-            let (year, month, day) = day(after);
+            let (year, month, day) = date_after(after);
             date_time_ymd(year, month, day)
         };
         let revoked = |serial: &[u8], time| RevokedCertParams {
@@ -228,18 +232,19 @@ impl Authority {
             reason_code: None,
             invalidity_date: None,
         };
-        let known = listed.iter().flat_map(CertificateRevocationList::iter_revoked_certificates);
-        let mut all: Vec<RevokedCertParams> = known
+        let entries =
+            existing.iter().flat_map(CertificateRevocationList::iter_revoked_certificates);
+        let mut revoked_certs: Vec<RevokedCertParams> = entries
             .filter(|it| it.raw_serial() != certificate.raw_serial())
             .map(|it| revoked(it.raw_serial(), it.revocation_date.to_datetime()))
             .collect();
-        all.push(revoked(certificate.raw_serial(), date(Span::new())));
+        revoked_certs.push(revoked(certificate.raw_serial(), date(Span::new())));
         let list = CertificateRevocationListParams {
             this_update: date(Span::new()),
-            next_update: date(Span::new().years(AUTHORITY_YEARS)),
-            crl_number: SerialNumber::from(u64::try_from(all.len()).unwrap_or(u64::MAX)),
+            next_update: date(Span::new().years(CA_VALIDITY_YEARS)),
+            crl_number: SerialNumber::from(u64::try_from(revoked_certs.len()).unwrap_or(u64::MAX)),
             issuing_distribution_point: None,
-            revoked_certs: all,
+            revoked_certs,
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
@@ -252,11 +257,11 @@ impl Authority {
         holder: &Holder,
         hosts: impl Iterator<Item = &'a str>,
         purposes: &[ExtendedKeyUsagePurpose],
-    ) -> Result<Issued, rcgen::Error> {
-        let mut params = params(name, HOLDER_YEARS);
+    ) -> Result<IssuedCertificate, rcgen::Error> {
+        let mut params = base_params(name, LEAF_VALIDITY_YEARS);
         params.subject_alt_names.push(SanType::URI(holder.to_string().try_into()?));
         if matches!(holder, Holder::User(..)) {
-            let issued = format!("{ISSUED}{}", Timestamp::now().as_millisecond());
+            let issued = format!("{ISSUED_PREFIX}{}", Timestamp::now().as_millisecond());
             params.subject_alt_names.push(SanType::URI(issued.try_into()?));
         }
         for host in hosts {
@@ -271,37 +276,52 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes.to_vec();
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate_for(KEYS)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate, key: key.serialize_pem() })
+        Ok(IssuedCertificate { certificate, key: key.serialize_pem() })
     }
 }
 
-fn params(name: &str, years: i32) -> CertificateParams {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl CertificateAuthority {
+    #[deprecated(note = "renamed to `generate`")]
+    pub fn make(cluster: Uuid) -> Result<(Self, IssuedCertificate), rcgen::Error> {
+        Self::generate(cluster)
+    }
+}
+
+fn base_params(name: &str, years: i32) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     // Backdate by one day, because the clocks of other machines may be behind.
-    let (year, month, number) = day(Span::new().days(-1));
+    let (year, month, number) = date_after(Span::new().days(-1));
     params.not_before = date_time_ymd(year, month, number);
-    let (year, month, number) = day(Span::new().years(years));
+    let (year, month, number) = date_after(Span::new().years(years));
     params.not_after = date_time_ymd(year, month, number);
     params
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CertificateAuthority as Authority, CertificateInfo as Certified, IssuedCertificate as Issued,
+};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read_pem(issued: &Issued) -> Certified {
+    fn read_pem(issued: &IssuedCertificate) -> CertificateInfo {
         read(&parse_x509_pem(issued.certificate.as_bytes()).unwrap().1.contents).unwrap()
     }
 
     #[test]
     fn a_certificate_identifies_its_holder() {
         let cluster = Uuid::new_v4();
-        let (_, files) = Authority::make(cluster).unwrap();
-        let authority = Authority::read(&files).unwrap();
+        let (_, files) = CertificateAuthority::generate(cluster).unwrap();
+        let authority = CertificateAuthority::read(&files).unwrap();
         assert_eq!(authority.cluster(), cluster);
         let node = authority.for_node(NodeId(7), &["a.example".to_owned()]).unwrap();
         let certified = read_pem(&node);
@@ -313,11 +333,11 @@ mod tests {
         assert_eq!(read_pem(&issued).holder, Holder::User(cluster, user));
         assert_eq!(read_pem(&files).holder, Holder::Other(cluster.to_string()));
         assert_eq!(read_pem(&issued).subject, "CN=alice");
-        assert!(Authority::read(&node).is_err(), "a node certificate is not a CA");
+        assert!(CertificateAuthority::read(&node).is_err(), "a node certificate is not a CA");
         let first = authority.revoke(&node.certificate, None).unwrap();
         let both = authority.revoke(&issued.certificate, Some(&first)).unwrap();
-        let again = authority.revoke(&node.certificate, Some(&both)).unwrap();
-        for (list, count) in [(first, 1), (both, 2), (again, 2)] {
+        let repeated = authority.revoke(&node.certificate, Some(&both)).unwrap();
+        for (list, count) in [(first, 1), (both, 2), (repeated, 2)] {
             let der = der_of(&list).unwrap();
             let (_, list) = parse_x509_crl(&der).unwrap();
             assert_eq!(list.iter_revoked_certificates().count(), count);
@@ -327,11 +347,11 @@ mod tests {
     #[test]
     fn malformed_certificate_uris_identify_no_holder() {
         let cluster = Uuid::nil();
-        let read = |rest: &str| Holder::read(&format!("ottla://{cluster}/{rest}"));
+        let read = |rest: &str| Holder::from_uri(&format!("ottla://{cluster}/{rest}"));
         assert_eq!(read("node/1"), Some(Holder::Node(cluster, NodeId(1))));
-        for wrong in ["node/x", "node", "user/", "admin/a", ""] {
-            assert_eq!(read(wrong), None, "{wrong}");
+        for invalid in ["node/x", "node", "user/", "admin/a", ""] {
+            assert_eq!(read(invalid), None, "{invalid}");
         }
-        assert_eq!(Holder::read("https://a/node/1"), None);
+        assert_eq!(Holder::from_uri("https://a/node/1"), None);
     }
 }

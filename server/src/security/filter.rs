@@ -24,20 +24,23 @@ pub(crate) struct RuleFilter {
 }
 
 impl RuleFilter {
-    pub(crate) fn has(&self, rule: &Rule) -> bool {
-        let is = |wanted: i8, number: i8| wanted == ANY || wanted == number;
-        let named = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|it| it == is);
+    pub(crate) fn matches(&self, rule: &Rule) -> bool {
+        let code_matches = |filter: i8, code: i8| filter == ANY || filter == code;
+        let text_matches = |filter: &Option<String>, code_matches: &str| {
+            filter.as_deref().is_none_or(|it| it == code_matches)
+        };
         let pattern = if rule.is_prefix { PREFIXED } else { LITERAL };
-        let fits = self.name.as_deref().is_none_or(|name| {
+        let name_matches = self.name.as_deref().is_none_or(|name| {
             rule.name == name
                 || (self.pattern == MATCH
                     && (rule.name == "*" || (rule.is_prefix && name.starts_with(&rule.name))))
         });
-        fits && ([ANY, MATCH].contains(&self.pattern) || self.pattern == pattern)
-            && is(self.resource, rule.resource.number())
-            && named(&self.principal, &rule.principal)
-            && named(&self.host, &rule.host)
-            && is(self.operation, rule.operation.number())
-            && is(self.permission, rule.permission.number())
+        name_matches
+            && ([ANY, MATCH].contains(&self.pattern) || self.pattern == pattern)
+            && code_matches(self.resource, rule.resource.number())
+            && text_matches(&self.principal, &rule.principal)
+            && text_matches(&self.host, &rule.host)
+            && code_matches(self.operation, rule.operation.number())
+            && code_matches(self.permission, rule.permission.number())
     }
 }

@@ -10,7 +10,7 @@
 //!     public.crt public.key       optional: a certificate from another CA, presented to clients
 //! ```
 
-use super::certificate::{Authority, Issued};
+use super::certificate::{CertificateAuthority, IssuedCertificate};
 use super::scram::Password;
 use super::user::UserName;
 use base64::Engine as _;
@@ -26,7 +26,7 @@ use uuid::Uuid;
 /// The file with the trusted CA certificates.
 pub const AUTHORITY: &str = "ca.crt";
 /// The file with the CA's private key.
-const AUTHORITY_KEY: &str = "ca.key";
+const CA_KEY: &str = "ca.key";
 /// The file with the node's certificate.
 pub const CERTIFICATE: &str = "node.crt";
 /// The file with the node's private key.
@@ -40,7 +40,7 @@ pub const REVOKED: &str = "ca.crl";
 /// The file with the name and password of the first administrator.
 pub const ADMIN_PASSWORD: &str = "admin.password";
 /// The file with the first administrator's name and password verifiers.
-const ADMIN: &str = "admin.json";
+const ADMIN_FILE: &str = "admin.json";
 /// The user name of the first administrator.
 const ADMIN_NAME: &str = "admin";
 
@@ -56,16 +56,16 @@ pub struct FirstAdmin {
 impl FirstAdmin {
     /// Reads the first administrator from a node's directory. Returns `None` if the file does not exist.
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
-        let path = folder.join(ADMIN);
-        let wrong = |why: String| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {why}", path.display()))
+        let path = folder.join(ADMIN_FILE);
+        let invalid = |reason: String| {
+            io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", path.display()))
         };
         match fs::read(&path) {
             Ok(text) => {
-                serde_json::from_slice(&text).map(Some).map_err(|error| wrong(error.to_string()))
+                serde_json::from_slice(&text).map(Some).map_err(|error| invalid(error.to_string()))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(wrong(error.to_string())),
+            Err(error) => Err(invalid(error.to_string())),
         }
     }
 }
@@ -79,19 +79,19 @@ pub struct ClusterFolder {
 
 impl ClusterFolder {
     /// Creates the directory, with a CA and a first administrator, for a new cluster or an existing unsecured one.
-    pub fn make(path: &Path, cluster: Uuid) -> io::Result<Self> {
+    pub fn create(path: &Path, cluster: Uuid) -> io::Result<Self> {
         if path.join(AUTHORITY).exists() {
-            let why = format!("{} already contains certificates", path.display());
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+            let message = format!("{} already contains certificates", path.display());
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
-        private_directory(path)?;
-        let (_, issued) = Authority::make(cluster).map_err(io::Error::other)?;
+        create_private_dir(path)?;
+        let (_, issued) = CertificateAuthority::generate(cluster).map_err(io::Error::other)?;
         let password = BASE64.encode(rand::random::<[u8; 24]>());
-        write_private(&path.join(AUTHORITY_KEY), &issued.key)?;
+        write_private(&path.join(CA_KEY), &issued.key)?;
         write_private(&path.join(ADMIN_PASSWORD), &format!("{ADMIN_NAME}:{password}"))?;
         let name = UserName::new(ADMIN_NAME).expect("the administrator name is valid");
         let admin = FirstAdmin { name, password: Password::of(&password) };
-        write_private(&path.join(ADMIN), &serde_json::to_string(&admin).expect("plain data"))?;
+        write_private(&path.join(ADMIN_FILE), &serde_json::to_string(&admin).expect("plain data"))?;
         // Written last, because its presence indicates that the other files exist.
         fs::write(path.join(AUTHORITY), issued.certificate)?;
         Ok(Self { path: path.to_owned(), admin })
@@ -99,26 +99,26 @@ impl ClusterFolder {
 
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{ADMIN} not found"));
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{ADMIN_FILE} not found"));
         Ok(Self { admin: FirstAdmin::read(path)?.ok_or_else(missing)?, path: path.to_owned() })
     }
 
-    fn authority(&self) -> io::Result<Authority> {
-        let issued = Issued {
+    fn load_ca(&self) -> io::Result<CertificateAuthority> {
+        let issued = IssuedCertificate {
             certificate: read(&self.path.join(AUTHORITY))?,
-            key: read(&self.path.join(AUTHORITY_KEY))?,
+            key: read(&self.path.join(CA_KEY))?,
         };
-        Authority::read(&issued).map_err(io::Error::other)
+        CertificateAuthority::read(&issued).map_err(io::Error::other)
     }
 
     /// Creates the directory of a node, or renews its certificate. Returns the path of that directory.
     pub fn issue_node(&self, node: NodeId, hosts: &[String]) -> io::Result<PathBuf> {
-        let issued = self.authority()?.for_node(node, hosts).map_err(io::Error::other)?;
+        let issued = self.load_ca()?.for_node(node, hosts).map_err(io::Error::other)?;
         let folder = self.path.join(format!("node-{node}"));
-        private_directory(&folder)?;
+        create_private_dir(&folder)?;
         fs::copy(self.path.join(AUTHORITY), folder.join(AUTHORITY))?;
         write_private(
-            &folder.join(ADMIN),
+            &folder.join(ADMIN_FILE),
             &serde_json::to_string(&self.admin).expect("plain data"),
         )?;
         if self.path.join(REVOKED).exists() {
@@ -141,27 +141,27 @@ impl ClusterFolder {
 
     /// Adds a certificate to the revocation list, and copies the list into each node's directory.
     fn revoke(&self, certificate: &Path) -> io::Result<PathBuf> {
-        let list = self.path.join(REVOKED);
-        let before = list.exists().then(|| read(&list)).transpose()?;
-        let revoked = self.authority()?.revoke(&read(certificate)?, before.as_deref());
+        let crl_path = self.path.join(REVOKED);
+        let previous_crl = crl_path.exists().then(|| read(&crl_path)).transpose()?;
+        let revoked = self.load_ca()?.revoke(&read(certificate)?, previous_crl.as_deref());
         let revoked = revoked.map_err(io::Error::other)?;
-        write_private(&list, &revoked)?;
+        write_private(&crl_path, &revoked)?;
         for entry in fs::read_dir(&self.path)? {
             let folder = entry?.path();
             if folder.join(CERTIFICATE).exists() {
                 write_private(&folder.join(REVOKED), &revoked)?;
             }
         }
-        Ok(list)
+        Ok(crl_path)
     }
 
-    fn user_file(&self, user: &UserName, end: &str) -> PathBuf {
-        self.path.join(format!("user-{}.{end}", user.as_str().replace('/', "_")))
+    fn user_file(&self, user: &UserName, extension: &str) -> PathBuf {
+        self.path.join(format!("user-{}.{extension}", user.as_str().replace('/', "_")))
     }
 
     /// Issues a certificate for a user, and returns the paths of the certificate and its key.
     pub fn issue_user(&self, user: &UserName) -> io::Result<(PathBuf, PathBuf)> {
-        let issued = self.authority()?.for_user(user).map_err(io::Error::other)?;
+        let issued = self.load_ca()?.for_user(user).map_err(io::Error::other)?;
         let (certificate, key) = (self.user_file(user, "crt"), self.user_file(user, "key"));
         write_private(&key, &issued.key)?;
         write_private(&certificate, &issued.certificate)?;
@@ -169,52 +169,65 @@ impl ClusterFolder {
     }
 }
 
-fn private_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| named(path, &error))
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ClusterFolder {
+    #[deprecated(note = "renamed to `create`")]
+    pub fn make(path: &Path, cluster: Uuid) -> io::Result<Self> {
+        Self::create(path, cluster)
+    }
+}
+
+fn create_private_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|error| with_path(path, &error))
 }
 
 /// Atomically writes a file that only its owner can read.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let unfinished = path.with_extension("unfinished");
-    let written = || {
+    let temp_path = path.with_extension("unfinished");
+    let write = || {
         let mut file = OpenOptions::new();
-        let mut file =
-            file.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+        let mut file = file.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
         file.set_permissions(fs::Permissions::from_mode(0o600))?;
         writeln!(file, "{}", text.trim_end())?;
         file.sync_all()?;
-        fs::rename(&unfinished, path)
+        fs::rename(&temp_path, path)
     };
-    written().map_err(|error: io::Error| named(path, &error))
+    write().map_err(|error: io::Error| with_path(path, &error))
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path).map_err(|error| named(path, &error))
+    fs::read_to_string(path).map_err(|error| with_path(path, &error))
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::tls::Required;
+    use crate::security::tls::TlsRequirement;
     use crate::security::{Mechanism, Tls};
 
     #[test]
     fn a_cluster_folder_has_node_and_user_credentials_and_is_owner_only() {
         let dir = tempfile::tempdir().unwrap();
         let (path, cluster) = (dir.path().join("c"), Uuid::new_v4());
-        ClusterFolder::make(&path, cluster).unwrap();
-        assert!(ClusterFolder::make(&path, cluster).is_err(), "the directory already exists");
+        ClusterFolder::create(&path, cluster).unwrap();
+        assert!(ClusterFolder::create(&path, cluster).is_err(), "the directory already exists");
         let folder = ClusterFolder::open(&path).unwrap();
         let node = folder.issue_node(NodeId(1), &["a.example".to_owned()]).unwrap();
-        let tls = Tls::load(&node, NodeId(1), Required::Encryption).unwrap();
+        let tls = Tls::load(&node, NodeId(1), TlsRequirement::Encryption).unwrap();
         assert_eq!(tls.cluster(), cluster);
         assert!(!tls.reload().unwrap());
-        let other = Tls::load(&node, NodeId(2), Required::Encryption).unwrap_err().to_string();
-        assert!(other.contains("this is node 2"), "{other}");
+        let error =
+            Tls::load(&node, NodeId(2), TlsRequirement::Encryption).unwrap_err().to_string();
+        assert!(error.contains("this is node 2"), "{error}");
         folder.issue_node(NodeId(1), &[]).unwrap();
         assert!(tls.reload().unwrap(), "the certificate is new");
 
@@ -224,18 +237,19 @@ mod tests {
         assert!(tls.reload().unwrap(), "a certificate was revoked");
         assert!(folder.revoke_node(NodeId(9)).is_err(), "node 9 has no certificate");
 
-        let said = read(&path.join(ADMIN_PASSWORD)).unwrap();
-        let (name, password) = said.trim().split_once(':').unwrap();
+        let contents = read(&path.join(ADMIN_PASSWORD)).unwrap();
+        let (name, password) = contents.trim().split_once(':').unwrap();
         let admin = FirstAdmin::read(&node).unwrap().unwrap();
         let verifier = admin.password.verifier(Mechanism::Sha256).unwrap();
-        assert!(admin.name.as_str() == name && verifier.is_of(Mechanism::Sha256, password));
+        assert!(admin.name.as_str() == name && verifier.verify(Mechanism::Sha256, password));
 
-        for secret in [AUTHORITY_KEY, ADMIN_PASSWORD, "node-1/node.key", "node-1/admin.json"] {
+        for secret in [CA_KEY, ADMIN_PASSWORD, "node-1/node.key", "node-1/admin.json"] {
             let mode = fs::metadata(path.join(secret)).unwrap().permissions().mode() & 0o777;
             assert_eq!(mode, 0o600, "{secret}");
         }
         fs::set_permissions(node.join(KEY), fs::Permissions::from_mode(0o644)).unwrap();
-        let open = Tls::load(&node, NodeId(1), Required::Encryption).unwrap_err().to_string();
-        assert!(open.contains("chmod 600"), "{open}");
+        let message =
+            Tls::load(&node, NodeId(1), TlsRequirement::Encryption).unwrap_err().to_string();
+        assert!(message.contains("chmod 600"), "{message}");
     }
 }

@@ -28,7 +28,7 @@ type Claims = Map<String, Value>;
 
 /// The claims that a token must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expected {
+pub struct ExpectedClaims {
     /// The required value of the `iss` claim.
     pub issuer: String,
     /// The value that the `aud` claim must contain.
@@ -39,7 +39,7 @@ pub struct Expected {
 
 /// The user and expiry of a validated token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Signed {
+pub struct VerifiedToken {
     /// The user that the token was issued to.
     pub user: UserName,
     /// The last second in which the token is valid, in seconds since the Unix epoch.
@@ -48,19 +48,24 @@ pub struct Signed {
 
 /// The reason why a token is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Invalid {
+pub enum InvalidToken {
     /// No known key matches the token. The provider may have published newer keys.
     UnknownKey,
     /// The token is invalid for this reason, and refreshing the keys will not help.
     Refused(String),
 }
 
-fn refuse<T>(why: impl Into<String>) -> Result<T, Invalid> {
-    Err(Invalid::Refused(why.into()))
+fn reject<T>(reason: impl Into<String>) -> Result<T, InvalidToken> {
+    Err(InvalidToken::Refused(reason.into()))
 }
 
 /// Validates a token at time `now`, in seconds since the Unix epoch.
-pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result<Signed, Invalid> {
+pub fn check(
+    text: &str,
+    keys: &KeySet,
+    expected: &ExpectedClaims,
+    now: i64,
+) -> Result<VerifiedToken, InvalidToken> {
     let header = access_token_header(text)?;
     let claims = verify(text, &header, keys, expected)?;
     let string = |name: &str| claims.get(name).and_then(Value::as_str);
@@ -72,40 +77,40 @@ pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result
     if claims.contains_key("events")
         || string("typ").is_some_and(|kind| OTHER_KEYCLOAK_TYPES.contains(&kind))
     {
-        return refuse("it is not an access token");
+        return reject("it is not an access token");
     }
     let until = valid_until(&claims, now)?;
     let claim = &expected.user_claim;
-    let Some(user) = string(claim) else { return refuse(format!("it has no {claim} claim")) };
-    let user = UserName::external(user).or_else(|error| refuse(error.message))?;
+    let Some(user) = string(claim) else { return reject(format!("it has no {claim} claim")) };
+    let user = UserName::external(user).or_else(|error| reject(error.message))?;
     if user.is_anonymous() {
-        return refuse(format!("the name {user} is reserved for unauthenticated clients"));
+        return reject(format!("the name {user} is reserved for unauthenticated clients"));
     }
-    Ok(Signed { user, until })
+    Ok(VerifiedToken { user, until })
 }
 
 /// Parses the header of a token, and checks that it describes an access token with a public-key signature.
-fn access_token_header(token: &str) -> Result<Header, Invalid> {
+fn access_token_header(token: &str) -> Result<Header, InvalidToken> {
     if token.len() > BYTES_MAX {
-        return refuse(format!("it is longer than {BYTES_MAX} bytes"));
+        return reject(format!("it is longer than {BYTES_MAX} bytes"));
     }
     if token.split('.').count() != 3 {
-        return refuse("it is not a JWT");
+        return reject("it is not a JWT");
     }
     // The library's error would list the HMAC algorithms among the expected ones.
     let Ok(header) = jsonwebtoken::decode_header(token) else {
-        return refuse("its header is malformed or names an unsupported algorithm");
+        return reject("its header is malformed or names an unsupported algorithm");
     };
     if header.alg.family() == AlgorithmFamily::Hmac {
-        return refuse(format!("its algorithm {:?} is not a public-key algorithm", header.alg));
+        return reject(format!("its algorithm {:?} is not a public-key algorithm", header.alg));
     }
     if header.crit.is_some() {
-        return refuse("its crit header requires unsupported extensions");
+        return reject("its crit header requires unsupported extensions");
     }
     if let Some(kind) = &header.typ {
         let media_type = kind.to_ascii_lowercase();
         if !ACCESS_TOKEN_TYPES.contains(&media_type.trim_start_matches("application/")) {
-            return refuse("its typ header is not that of an access token (JWT or at+jwt)");
+            return reject("its typ header is not that of an access token (JWT or at+jwt)");
         }
     }
     Ok(header)
@@ -116,8 +121,8 @@ fn verify(
     token: &str,
     header: &Header,
     keys: &KeySet,
-    expected: &Expected,
-) -> Result<Claims, Invalid> {
+    expected: &ExpectedClaims,
+) -> Result<Claims, InvalidToken> {
     let mut validation = Validation::new(header.alg);
     validation.set_issuer(&[&expected.issuer]);
     validation.set_audience(&[&expected.audience]);
@@ -126,7 +131,7 @@ fn verify(
     validation.validate_exp = false;
     validation.validate_nbf = false;
 
-    let mut failure = Invalid::UnknownKey;
+    let mut failure = InvalidToken::UnknownKey;
     for key in keys.candidates(header) {
         let error = match jsonwebtoken::decode(token, key, &validation) {
             Ok(decoded) => return Ok(decoded.claims),
@@ -136,47 +141,47 @@ fn verify(
         if !matches!(error.kind(), ErrorKind::InvalidSignature | ErrorKind::InvalidKeyFormat) {
             return Err(rejection(&error, expected));
         }
-        failure = Invalid::Refused("its signature is invalid".to_owned());
+        failure = InvalidToken::Refused("its signature is invalid".to_owned());
     }
     Err(failure)
 }
 
 /// Explains why the library rejected a token for a reason other than its signature.
-fn rejection(error: &Error, expected: &Expected) -> Invalid {
+fn rejection(error: &Error, expected: &ExpectedClaims) -> InvalidToken {
     let kind = error.kind();
     if matches!(kind, ErrorKind::InvalidIssuer)
         || matches!(kind, ErrorKind::InvalidClaimFormat(claim) if claim == "iss")
     {
         wrong_issuer(expected)
     } else if matches!(kind, ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) {
-        Invalid::Refused(format!("its aud claim does not include {:?}", expected.audience))
+        InvalidToken::Refused(format!("its aud claim does not include {:?}", expected.audience))
     } else {
-        Invalid::Refused(format!("it is malformed: {error}"))
+        InvalidToken::Refused(format!("it is malformed: {error}"))
     }
 }
 
-fn wrong_issuer(expected: &Expected) -> Invalid {
-    Invalid::Refused(format!("its iss claim is not {:?}", expected.issuer))
+fn wrong_issuer(expected: &ExpectedClaims) -> InvalidToken {
+    InvalidToken::Refused(format!("its iss claim is not {:?}", expected.issuer))
 }
 
 /// Checks `exp` and `nbf` at time `now`, and returns the last second in which the token is valid.
-fn valid_until(claims: &Claims, now: i64) -> Result<i64, Invalid> {
-    let second = |name: &str| match claims.get(name) {
+fn valid_until(claims: &Claims, now: i64) -> Result<i64, InvalidToken> {
+    let time_claim = |name: &str| match claims.get(name) {
         None => Ok(None),
         // Fractions are allowed (RFC 7519, section 2).
         Some(value) => match value.as_i64().or_else(|| whole_seconds(value.as_f64()?)) {
-            Some(second) => Ok(Some(second)),
-            None => refuse(format!("its {name} claim is not a valid time")),
+            Some(time_claim) => Ok(Some(time_claim)),
+            None => reject(format!("its {name} claim is not a valid time")),
         },
     };
-    let Some(expires) = second("exp")? else { return refuse("it has no exp claim") };
+    let Some(expires) = time_claim("exp")? else { return reject("it has no exp claim") };
     // A token that is accepted only thanks to the clock skew allowance needs the same allowance for its session.
     let until = if now < expires { expires } else { expires.saturating_add(SKEW_MAX) };
     if now > until {
-        return refuse("it has expired");
+        return reject("it has expired");
     }
-    if second("nbf")?.is_some_and(|from| now.saturating_add(SKEW_MAX) < from) {
-        return refuse("it is not valid yet");
+    if time_claim("nbf")?.is_some_and(|not_before| now.saturating_add(SKEW_MAX) < not_before) {
+        return reject("it is not valid yet");
     }
     Ok(until)
 }
@@ -191,3 +196,7 @@ fn whole_seconds(time: f64) -> Option<i64> {
 
 #[cfg(test)]
 mod tests;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ExpectedClaims as Expected, InvalidToken as Invalid, VerifiedToken as Signed};

@@ -23,14 +23,14 @@ pub struct NameMapping {
 #[derive(Clone)]
 enum MappingRule {
     CommonName,
-    Pattern { subject: Regex, name: String, letters: CaseConversion },
+    Pattern { subject: Regex, name: String, case: CaseConversion },
 }
 
 #[derive(Clone, Copy)]
 enum CaseConversion {
-    AsTheyAre,
-    Small,
-    Large,
+    Unchanged,
+    Lower,
+    Upper,
 }
 
 impl Default for NameMapping {
@@ -59,7 +59,7 @@ impl FromStr for NameMapping {
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         loop {
-            let (rule, after) = read(rest)?;
+            let (rule, after) = parse_rule(rest)?;
             rules.push(rule);
             match after.trim_start().strip_prefix(',') {
                 Some(next) => rest = next.trim_start(),
@@ -72,33 +72,33 @@ impl FromStr for NameMapping {
 }
 
 /// Parses the first rule of `text`, and returns it with the remaining text.
-fn read(text: &str) -> Result<(MappingRule, &str), String> {
+fn parse_rule(text: &str) -> Result<(MappingRule, &str), String> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((MappingRule::CommonName, rest));
     }
-    let wrong = || format!("{text:?} is neither DEFAULT nor RULE:PATTERN/NAME/");
-    let rest = text.strip_prefix("RULE:").ok_or_else(wrong)?;
-    let (pattern, rest) = until_slash(rest).ok_or_else(wrong)?;
-    let (name, rest) = until_slash(rest).ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is neither DEFAULT nor RULE:PATTERN/NAME/");
+    let rest = text.strip_prefix("RULE:").ok_or_else(invalid)?;
+    let (pattern, rest) = split_at_slash(rest).ok_or_else(invalid)?;
+    let (name, rest) = split_at_slash(rest).ok_or_else(invalid)?;
     let subject = Regex::new(&format!("^(?:{pattern})$"))
         .map_err(|error| format!("pattern {pattern:?}: {error}"))?;
-    let (letters, rest) = match (rest.strip_prefix('L'), rest.strip_prefix('U')) {
-        (Some(rest), _) => (CaseConversion::Small, rest),
-        (None, Some(rest)) => (CaseConversion::Large, rest),
-        (None, None) => (CaseConversion::AsTheyAre, rest),
+    let (case, rest) = match (rest.strip_prefix('L'), rest.strip_prefix('U')) {
+        (Some(rest), _) => (CaseConversion::Lower, rest),
+        (None, Some(rest)) => (CaseConversion::Upper, rest),
+        (None, None) => (CaseConversion::Unchanged, rest),
     };
-    Ok((MappingRule::Pattern { subject, name: name.to_owned(), letters }, rest))
+    Ok((MappingRule::Pattern { subject, name: name.to_owned(), case }, rest))
 }
 
 /// Splits `text` at the first slash that is not escaped with a backslash.
-fn until_slash(text: &str) -> Option<(&str, &str)> {
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    let at = text.find(|letter| {
-        let ends = letter == '/' && !is_escaped;
+    let index = text.find(|letter| {
+        let is_delimiter = letter == '/' && !is_escaped;
         is_escaped = letter == '\\' && !is_escaped;
-        ends
+        is_delimiter
     })?;
-    Some((text.get(..at)?, text.get(at + 1..)?))
+    Some((text.get(..index)?, text.get(index + 1..)?))
 }
 
 impl NameMapping {
@@ -106,12 +106,12 @@ impl NameMapping {
     pub fn name(&self, subject: &str, common_name: &str) -> Option<String> {
         self.rules.iter().find_map(|rule| match rule {
             MappingRule::CommonName => Some(common_name.to_owned()),
-            MappingRule::Pattern { subject: pattern, name, letters } => {
-                let name = filled(name, &pattern.captures(subject)?);
-                Some(match letters {
-                    CaseConversion::AsTheyAre => name,
-                    CaseConversion::Small => name.to_lowercase(),
-                    CaseConversion::Large => name.to_uppercase(),
+            MappingRule::Pattern { subject: pattern, name, case } => {
+                let name = expand_captures(name, &pattern.captures(subject)?);
+                Some(match case {
+                    CaseConversion::Unchanged => name,
+                    CaseConversion::Lower => name.to_lowercase(),
+                    CaseConversion::Upper => name.to_uppercase(),
                 })
             }
         })
@@ -119,20 +119,20 @@ impl NameMapping {
 }
 
 /// Replaces `$1` to `$9` in `name` with the corresponding capture groups.
-fn filled(name: &str, captures: &Captures<'_>) -> String {
-    let (mut filled, mut letters) = (String::new(), name.chars().peekable());
-    while let Some(letter) = letters.next() {
-        let group = letters.peek().and_then(|digit| digit.to_digit(10));
+fn expand_captures(name: &str, captures: &Captures<'_>) -> String {
+    let (mut expanded, mut chars) = (String::new(), name.chars().peekable());
+    while let Some(letter) = chars.next() {
+        let group = chars.peek().and_then(|digit| digit.to_digit(10));
         match group.filter(|_| letter == '$') {
             Some(group) => {
-                letters.next();
+                chars.next();
                 let group = usize::try_from(group).ok().and_then(|group| captures.get(group));
-                filled.push_str(group.map_or("", |group| group.as_str()));
+                expanded.push_str(group.map_or("", |group| group.as_str()));
             }
-            None => filled.push(letter),
+            None => expanded.push(letter),
         }
     }
-    filled
+    expanded
 }
 
 #[cfg(test)]
@@ -163,9 +163,9 @@ mod tests {
     }
 
     #[test]
-    fn an_unparsable_mapping_rule_is_quoted_in_the_error() {
-        for wrong in ["", "CN=a", "RULE:a", "RULE:a/b", "RULE:(/b/", "DEFAULT DEFAULT"] {
-            assert!(wrong.parse::<NameMapping>().is_err(), "{wrong}");
+    fn an_unparsable_mapping_rule_is_rejected() {
+        for invalid in ["", "CN=a", "RULE:a", "RULE:a/b", "RULE:(/b/", "DEFAULT DEFAULT"] {
+            assert!(invalid.parse::<NameMapping>().is_err(), "{invalid}");
         }
     }
 }

@@ -33,9 +33,13 @@ mod user;
 
 pub use jwt as signed;
 pub use mapping::NameMapping;
-pub use rights::Rights;
+pub use rights::Permissions;
 pub use rule::{Operation, Permission, ResourceKind, Rule};
 pub use scram::{Mechanism, Password, Verifier};
 pub use tls::Tls;
 pub use token::{Token, TokenHash};
 pub use user::UserName;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::Permissions as Rights;

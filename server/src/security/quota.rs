@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use utoipa::ToSchema;
 
 /// The name of a default quota, which applies to every client that has no quota of its own.
-pub const EACH: &str = "*";
+pub const DEFAULT_ENTITY: &str = "*";
 /// The maximum length of the user name or client id in a quota, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// The minimum byte rate. A lower rate would effectively block a client permanently.
-const BYTES_MIN: u64 = 1024;
+const BYTE_RATE_MIN: u64 = 1024;
 /// The burst window for partition mutations, in seconds. It matches Kafka's default.
-const MUTATION_SECONDS: u32 = 11;
+const MUTATION_BURST_SECONDS: u32 = 11;
 
 /// A quantity that a quota can limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Measured {
+pub enum QuotaKind {
     /// Bytes that a client produces.
     Produced,
     /// Bytes that a client fetches.
@@ -75,7 +75,7 @@ pub struct Rate {
     pub seconds: u32,
 }
 
-impl Measured {
+impl QuotaKind {
     /// All quantities that a quota can limit.
     pub const ALL: [Self; 5] =
         [Self::Produced, Self::Fetched, Self::Busy, Self::Mutations, Self::Connections];
@@ -91,9 +91,9 @@ impl Measured {
         }
     }
 
-    fn least(self) -> u64 {
+    fn limit_min(self) -> u64 {
         match self {
-            Self::Produced | Self::Fetched => BYTES_MIN,
+            Self::Produced | Self::Fetched => BYTE_RATE_MIN,
             Self::Busy | Self::Mutations | Self::Connections => 1,
         }
     }
@@ -107,48 +107,49 @@ impl QuotaOwner {
             client_id: client_id.map(str::to_owned),
             ip: None,
         };
-        let (user, client, each) = (Some(user), Some(client_id), Some(EACH));
+        let (user, client, default) = (Some(user), Some(client_id), Some(DEFAULT_ENTITY));
         [
             owner(user, client),
-            owner(user, each),
+            owner(user, default),
             owner(user, None),
-            owner(each, client),
-            owner(each, each),
-            owner(each, None),
+            owner(default, client),
+            owner(default, default),
+            owner(default, None),
             owner(None, client),
-            owner(None, each),
+            owner(None, default),
         ]
     }
 
     /// Returns the entities whose quotas can apply to an IP address, most specific first.
     pub fn of_address(ip: IpAddr) -> [Self; 2] {
-        [ip.to_canonical().to_string(), EACH.to_owned()]
+        [ip.to_canonical().to_string(), DEFAULT_ENTITY.to_owned()]
             .map(|ip| Self { ip: Some(ip), ..Self::default() })
     }
 
     /// Validates the entity, and converts its IP address to canonical form.
     pub fn checked(mut self) -> Result<Self, Error> {
-        let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+        let reject = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let names = [&self.user, &self.client_id];
         if let Some(ip) = &mut self.ip {
             if names.iter().any(|name| name.is_some()) {
-                return refuse(
+                return reject(
                     "a quota applies to an ip, or to a user and client_id, not both".into(),
                 );
             }
             match ip.parse::<IpAddr>() {
                 Ok(address) => *ip = address.to_canonical().to_string(),
-                Err(_no_address) if *ip == EACH => {}
+                Err(_no_address) if *ip == DEFAULT_ENTITY => {}
                 Err(_no_address) => {
-                    return refuse(format!("ip {ip:?} is not an IP address or {EACH}"));
+                    return reject(format!("ip {ip:?} is not an IP address or {DEFAULT_ENTITY}"));
                 }
             }
             return Ok(self);
         }
-        let is_name = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
-        if names.iter().all(|name| name.is_none()) || !names.iter().copied().flatten().all(is_name)
+        let is_valid_name = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
+        if names.iter().all(|name| name.is_none())
+            || !names.iter().copied().flatten().all(is_valid_name)
         {
-            return refuse(format!(
+            return reject(format!(
                 "a quota requires an ip, or a user, a client_id or both, of 1 to {NAME_BYTES_MAX} bytes each"
             ));
         }
@@ -164,58 +165,58 @@ impl QuotaOwner {
 
 impl Quota {
     /// Returns the limit on one quantity, if it is set.
-    pub fn of(&self, measured: Measured) -> Option<u64> {
-        match measured {
-            Measured::Produced => self.produce_bytes_per_second,
-            Measured::Fetched => self.fetch_bytes_per_second,
-            Measured::Busy => self.request_percentage,
-            Measured::Mutations => self.controller_mutation_rate,
-            Measured::Connections => self.connection_creation_rate,
+    pub fn of(&self, kind: QuotaKind) -> Option<u64> {
+        match kind {
+            QuotaKind::Produced => self.produce_bytes_per_second,
+            QuotaKind::Fetched => self.fetch_bytes_per_second,
+            QuotaKind::Busy => self.request_percentage,
+            QuotaKind::Mutations => self.controller_mutation_rate,
+            QuotaKind::Connections => self.connection_creation_rate,
         }
     }
 
     /// Sets or removes the limit on one quantity.
-    pub fn set(&mut self, measured: Measured, limit: Option<u64>) {
-        *match measured {
-            Measured::Produced => &mut self.produce_bytes_per_second,
-            Measured::Fetched => &mut self.fetch_bytes_per_second,
-            Measured::Busy => &mut self.request_percentage,
-            Measured::Mutations => &mut self.controller_mutation_rate,
-            Measured::Connections => &mut self.connection_creation_rate,
+    pub fn set(&mut self, kind: QuotaKind, limit: Option<u64>) {
+        *match kind {
+            QuotaKind::Produced => &mut self.produce_bytes_per_second,
+            QuotaKind::Fetched => &mut self.fetch_bytes_per_second,
+            QuotaKind::Busy => &mut self.request_percentage,
+            QuotaKind::Mutations => &mut self.controller_mutation_rate,
+            QuotaKind::Connections => &mut self.connection_creation_rate,
         } = limit;
     }
 
     /// Returns the token bucket rate for one quantity, if it is limited.
-    pub fn rate(&self, measured: Measured) -> Option<Rate> {
-        let limit = self.of(measured)?;
-        Some(match measured {
-            Measured::Produced | Measured::Fetched | Measured::Connections => {
+    pub fn rate(&self, kind: QuotaKind) -> Option<Rate> {
+        let limit = self.of(kind)?;
+        Some(match kind {
+            QuotaKind::Produced | QuotaKind::Fetched | QuotaKind::Connections => {
                 Rate { per_second: limit, seconds: 1 }
             }
             // One percent of a second is 10,000 microseconds.
-            Measured::Busy => Rate { per_second: limit.saturating_mul(10_000), seconds: 1 },
-            Measured::Mutations => Rate { per_second: limit, seconds: MUTATION_SECONDS },
+            QuotaKind::Busy => Rate { per_second: limit.saturating_mul(10_000), seconds: 1 },
+            QuotaKind::Mutations => Rate { per_second: limit, seconds: MUTATION_BURST_SECONDS },
         })
     }
 
     /// Rejects limits that are below the minimum or do not apply to this type of entity.
     pub fn check(&self, owner: &QuotaOwner) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+        let reject = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         // Removing a quota stays possible under any name.
-        if let Some(user) = owner.user.as_deref().filter(|user| *user != EACH)
+        if let Some(user) = owner.user.as_deref().filter(|user| *user != DEFAULT_ENTITY)
             && *self != Self::default()
         {
             UserName::referenced(user)?;
         }
-        for measured in Measured::ALL {
-            let Some(limit) = self.of(measured) else { continue };
-            let (name, least) = (measured.kafka_name(), measured.least());
-            if limit < least {
-                return refuse(format!("{name} {limit}: the minimum is {least}"));
+        for kind in QuotaKind::ALL {
+            let Some(limit) = self.of(kind) else { continue };
+            let (name, min) = (kind.kafka_name(), kind.limit_min());
+            if limit < min {
+                return reject(format!("{name} {limit}: the minimum is {min}"));
             }
-            if (measured == Measured::Connections) != owner.ip.is_some() {
+            if (kind == QuotaKind::Connections) != owner.ip.is_some() {
                 let rule = "connection_creation_rate applies only to an ip, and the other limits only to users and client ids";
-                return refuse(format!("{name}: {rule}"));
+                return reject(format!("{name}: {rule}"));
             }
         }
         Ok(())
@@ -226,68 +227,86 @@ impl Quota {
 #[derive(Debug, Clone, Copy)]
 pub struct Bucket {
     /// The remaining allowance. The client is throttled while it is negative.
-    left: f64,
-    at: Instant,
+    tokens: f64,
+    refilled_at: Instant,
 }
 
 impl Rate {
-    fn most(self) -> f64 {
-        number(self.per_second) * f64::from(self.seconds)
+    fn capacity(self) -> f64 {
+        to_f64(self.per_second) * f64::from(self.seconds)
     }
 }
 
 impl Bucket {
     /// Creates a full bucket.
     pub fn full(rate: Rate, now: Instant) -> Self {
-        Self { left: rate.most(), at: now }
+        Self { tokens: rate.capacity(), refilled_at: now }
     }
 
     /// Deducts `amount`, going into debt if necessary.
     pub fn take(&mut self, amount: usize, rate: Rate, now: Instant) {
-        self.fill(rate, now);
-        self.left -= number(u64::try_from(amount).unwrap_or(u64::MAX));
+        self.refill(rate, now);
+        self.tokens -= to_f64(u64::try_from(amount).unwrap_or(u64::MAX));
     }
 
     /// Deducts `amount` unless the bucket is in debt, in which case it returns the time until the debt is repaid.
     pub fn claim(&mut self, amount: usize, rate: Rate, now: Instant) -> Result<(), Duration> {
-        let owed = self.owed(rate, now);
-        if !owed.is_zero() {
-            return Err(owed);
+        let debt = self.throttle_time(rate, now);
+        if !debt.is_zero() {
+            return Err(debt);
         }
         self.take(amount, rate, now);
         Ok(())
     }
 
     /// Refunds an amount that was deducted but not used.
-    pub fn put_back(&mut self, amount: usize, rate: Rate, now: Instant) {
-        self.fill(rate, now);
-        let amount = number(u64::try_from(amount).unwrap_or(u64::MAX));
-        self.left = (self.left + amount).min(rate.most());
+    pub fn refund(&mut self, amount: usize, rate: Rate, now: Instant) {
+        self.refill(rate, now);
+        let amount = to_f64(u64::try_from(amount).unwrap_or(u64::MAX));
+        self.tokens = (self.tokens + amount).min(rate.capacity());
     }
 
     /// Returns the time until the debt is repaid, capped at one hour.
-    pub fn owed(&mut self, rate: Rate, now: Instant) -> Duration {
-        self.fill(rate, now);
-        Duration::from_secs_f64((-self.left / number(rate.per_second)).clamp(0.0, 3600.0))
+    pub fn throttle_time(&mut self, rate: Rate, now: Instant) -> Duration {
+        self.refill(rate, now);
+        Duration::from_secs_f64((-self.tokens / to_f64(rate.per_second)).clamp(0.0, 3600.0))
     }
 
     /// Returns whether the bucket is full, and therefore equivalent to a new one.
     pub fn is_full(&mut self, rate: Rate, now: Instant) -> bool {
-        self.fill(rate, now);
-        self.left >= rate.most()
+        self.refill(rate, now);
+        self.tokens >= rate.capacity()
     }
 
-    fn fill(&mut self, rate: Rate, now: Instant) {
-        let since = now.saturating_duration_since(self.at).as_secs_f64();
-        let filled = self.left + since * number(rate.per_second);
-        (self.left, self.at) = (filled.min(rate.most()), now);
+    fn refill(&mut self, rate: Rate, now: Instant) {
+        let elapsed = now.saturating_duration_since(self.refilled_at).as_secs_f64();
+        let filled = self.tokens + elapsed * to_f64(rate.per_second);
+        (self.tokens, self.refilled_at) = (filled.min(rate.capacity()), now);
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Bucket {
+    #[deprecated(note = "renamed to `refund`")]
+    pub fn put_back(&mut self, amount: usize, rate: Rate, now: Instant) {
+        self.refund(amount, rate, now);
+    }
+
+    #[deprecated(note = "renamed to `throttle_time`")]
+    pub fn owed(&mut self, rate: Rate, now: Instant) -> Duration {
+        self.throttle_time(rate, now)
     }
 }
 
 #[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "53 bits suffice for rates")]
-fn number(amount: u64) -> f64 {
+fn to_f64(amount: u64) -> f64 {
     amount as f64
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{DEFAULT_ENTITY as EACH, QuotaKind as Measured};
 
 #[cfg(test)]
 mod tests {
@@ -298,18 +317,18 @@ mod tests {
         let (start, rate) = (Instant::now(), Rate { per_second: 1000, seconds: 1 });
         let after = |ms| start + Duration::from_millis(ms);
         let mut bucket = Bucket::full(rate, start);
-        assert_eq!(bucket.owed(rate, start), Duration::ZERO);
+        assert_eq!(bucket.throttle_time(rate, start), Duration::ZERO);
         bucket.take(5000, rate, start);
-        assert_eq!(bucket.owed(rate, start), Duration::from_secs(4));
-        assert_eq!(bucket.owed(rate, after(3000)), Duration::from_secs(1));
+        assert_eq!(bucket.throttle_time(rate, start), Duration::from_secs(4));
+        assert_eq!(bucket.throttle_time(rate, after(3000)), Duration::from_secs(1));
         assert!(!bucket.is_full(rate, after(4500)) && bucket.is_full(rate, after(9000)));
         // Unused allowance accumulates for at most one second.
         bucket.take(1000, rate, after(60_000));
-        assert_eq!(bucket.owed(rate, after(60_000)), Duration::ZERO);
+        assert_eq!(bucket.throttle_time(rate, after(60_000)), Duration::ZERO);
         bucket.take(500, rate, after(60_000));
-        assert_eq!(bucket.owed(rate, after(60_000)), Duration::from_millis(500));
-        bucket.put_back(500, rate, after(60_000));
-        assert_eq!(bucket.owed(rate, after(60_000)), Duration::ZERO);
+        assert_eq!(bucket.throttle_time(rate, after(60_000)), Duration::from_millis(500));
+        bucket.refund(500, rate, after(60_000));
+        assert_eq!(bucket.throttle_time(rate, after(60_000)), Duration::ZERO);
     }
 
     #[test]
@@ -331,18 +350,18 @@ mod tests {
         );
 
         let user = owner(Some("a"), None, None).unwrap();
-        let one = |measured, limit| {
+        let quota_with = |kind, limit| {
             let mut quota = Quota::default();
-            quota.set(measured, Some(limit));
+            quota.set(kind, Some(limit));
             quota
         };
         assert!(Quota::default().check(&user).is_ok());
-        for measured in Measured::ALL {
-            let least = measured.least();
-            let is_of_address = measured == Measured::Connections;
-            assert_eq!(one(measured, least).check(&user).is_ok(), !is_of_address, "{measured:?}");
-            assert_eq!(one(measured, least).check(&address).is_ok(), is_of_address, "{measured:?}");
-            assert!(one(measured, least - 1).check(&user).is_err(), "{measured:?}");
+        for kind in QuotaKind::ALL {
+            let min = kind.limit_min();
+            let is_per_address = kind == QuotaKind::Connections;
+            assert_eq!(quota_with(kind, min).check(&user).is_ok(), !is_per_address, "{kind:?}");
+            assert_eq!(quota_with(kind, min).check(&address).is_ok(), is_per_address, "{kind:?}");
+            assert!(quota_with(kind, min - 1).check(&user).is_err(), "{kind:?}");
         }
     }
 }

@@ -8,7 +8,7 @@
 //!   own shorter prefixes. The longest prefix of a name is therefore either the last entry that sorts at or before the
 //!   name, or one of that entry's ancestors.
 
-use super::rule::{CLUSTER, EVERY, Operation, Permission, ResourceKind, Rule};
+use super::rule::{CLUSTER, Operation, Permission, ResourceKind, Rule, WILDCARD};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use storage::planted;
@@ -27,7 +27,7 @@ const fn bit(operation: Operation) -> u16 {
 /// Returns the bit set of `operation` and the operations that allowing it implies.
 fn with_implied(operation: Operation) -> u16 {
     let implied = Operation::ALL.iter().filter(|other| operation.implies(**other));
-    implied.fold(bit(operation), |all, other| all | bit(*other))
+    implied.fold(bit(operation), |mask, other| mask | bit(*other))
 }
 
 impl OperationMasks {
@@ -39,7 +39,7 @@ impl OperationMasks {
         }
     }
 
-    fn and(self, other: Self) -> Self {
+    fn union(self, other: Self) -> Self {
         Self { allowed: self.allowed | other.allowed, denied: self.denied | other.denied }
     }
 
@@ -53,7 +53,7 @@ impl OperationMasks {
 #[derive(Debug, Default)]
 struct ResourceAclTable {
     /// The ACLs for the wildcard name `*`.
-    every: OperationMasks,
+    wildcard: OperationMasks,
     names: HashMap<String, OperationMasks>,
     prefixes: Vec<PrefixAclEntry>,
 }
@@ -61,16 +61,16 @@ struct ResourceAclTable {
 #[derive(Debug)]
 struct PrefixAclEntry {
     /// The first bytes of `text` as a number. It is compared first, at a quarter of the cost of a string comparison.
-    head: u128,
+    sort_key: u128,
     text: String,
     /// The ACLs of this prefix, merged with those of all its shorter prefixes.
-    decided: OperationMasks,
+    masks: OperationMasks,
     /// The index of the longest shorter prefix.
     parent: Option<usize>,
 }
 
 /// Returns the first 16 bytes of `text` as a number. If `a <= b`, then `head(a) <= head(b)`.
-fn head(text: &str) -> u128 {
+fn sort_key(text: &str) -> u128 {
     let mut first = [0; 16];
     for (to, from) in first.iter_mut().zip(text.bytes()) {
         *to = from;
@@ -84,69 +84,78 @@ impl ResourceAclTable {
         let mut prefixes: BTreeMap<&str, OperationMasks> = BTreeMap::new();
         for rule in rules {
             if rule.is_prefix {
-                let whole = rule.name.as_str();
-                let begins =
-                    if planted!(PrefixTooWide) { whole.trim_end_matches('-') } else { whole };
-                prefixes.entry(begins).or_default().add(rule);
-            } else if rule.name == EVERY {
-                table.every.add(rule);
+                let full_name = rule.name.as_str();
+                let prefix = if planted!(PrefixTooWide) {
+                    full_name.trim_end_matches('-')
+                } else {
+                    full_name
+                };
+                prefixes.entry(prefix).or_default().add(rule);
+            } else if rule.name == WILDCARD {
+                table.wildcard.add(rule);
             } else {
                 table.names.entry(rule.name.clone()).or_default().add(rule);
             }
         }
         for (text, own) in prefixes {
-            let parent = table.longest(table.prefixes.len().checked_sub(1), text);
-            let above = parent.and_then(|at| table.prefixes.get(at));
-            let decided = own.and(above.map_or(OperationMasks::default(), |above| above.decided));
-            let (head, text) = (head(text), text.to_owned());
-            table.prefixes.push(PrefixAclEntry { head, text, decided, parent });
+            let parent = table.longest_prefix(table.prefixes.len().checked_sub(1), text);
+            let parent_entry = parent.and_then(|index| table.prefixes.get(index));
+            let masks = own.union(
+                parent_entry.map_or(OperationMasks::default(), |parent_entry| parent_entry.masks),
+            );
+            let (key, text) = (sort_key(text), text.to_owned());
+            table.prefixes.push(PrefixAclEntry { sort_key: key, text, masks, parent });
         }
         table
     }
 
     /// Returns the index of the longest prefix of `name` among the entry `from` and its ancestors.
-    fn longest(&self, from: Option<usize>, name: &str) -> Option<usize> {
-        let mut at = from;
-        while let Some(prefix) = at.and_then(|at| self.prefixes.get(at)) {
+    fn longest_prefix(&self, from: Option<usize>, name: &str) -> Option<usize> {
+        let mut index = from;
+        while let Some(prefix) = index.and_then(|index| self.prefixes.get(index)) {
             if name.starts_with(&prefix.text) {
-                return at;
+                return index;
             }
-            at = prefix.parent;
+            index = prefix.parent;
         }
         None
     }
 
     /// Returns the number of prefixes that sort at or before `name`.
-    fn after(&self, name: &str) -> usize {
-        let head = head(name);
-        let end = self.prefixes.partition_point(|prefix| prefix.head <= head);
+    fn upper_bound(&self, name: &str) -> usize {
+        let key = sort_key(name);
+        let end = self.prefixes.partition_point(|prefix| prefix.sort_key <= key);
         let last = end.checked_sub(1).and_then(|last| self.prefixes.get(last));
-        if last.is_none_or(|last| last.head < head || last.text.as_str() <= name) {
+        if last.is_none_or(|last| last.sort_key < key || last.text.as_str() <= name) {
             return end;
         }
         self.prefixes.partition_point(|prefix| prefix.text.as_str() <= name)
     }
 
-    fn decided(&self, name: &str) -> OperationMasks {
-        let prefix = self.longest(self.after(name).checked_sub(1), name);
-        let prefix = prefix.and_then(|at| self.prefixes.get(at)).map(|prefix| prefix.decided);
-        let named = self.names.get(name).copied();
-        self.every.and(named.unwrap_or_default()).and(prefix.unwrap_or_default())
+    fn masks_for(&self, name: &str) -> OperationMasks {
+        let prefix = self.longest_prefix(self.upper_bound(name).checked_sub(1), name);
+        let prefix = prefix.and_then(|index| self.prefixes.get(index)).map(|prefix| prefix.masks);
+        let literal = self.names.get(name).copied();
+        self.wildcard.union(literal.unwrap_or_default()).union(prefix.unwrap_or_default())
     }
 
     /// Returns whether the operation is allowed on at least one resource. An allow ACL that is entirely overridden by
     /// deny ACLs does not count.
     fn allows_some(&self, operation: Operation) -> bool {
-        let of = |decided: OperationMasks| decided.and(OperationMasks { allowed: 0, ..self.every });
-        of(self.every).allows(operation)
-            || self.names.keys().any(|name| self.decided(name).allows(operation))
-            || self.prefixes.iter().any(|prefix| of(prefix.decided).allows(operation))
+        let with_wildcard_denials =
+            |masks: OperationMasks| masks.union(OperationMasks { allowed: 0, ..self.wildcard });
+        with_wildcard_denials(self.wildcard).allows(operation)
+            || self.names.keys().any(|name| self.masks_for(name).allows(operation))
+            || self
+                .prefixes
+                .iter()
+                .any(|prefix| with_wildcard_denials(prefix.masks).allows(operation))
     }
 }
 
 /// The compiled permissions of a client.
 #[derive(Debug, Default)]
-pub struct Rights {
+pub struct Permissions {
     /// Whether every operation is allowed, regardless of ACLs.
     is_admin: bool,
     topics: ResourceAclTable,
@@ -155,7 +164,7 @@ pub struct Rights {
     transactions: ResourceAclTable,
 }
 
-impl Rights {
+impl Permissions {
     /// Returns the permissions of an administrator.
     pub fn of_admin() -> Self {
         Self { is_admin: true, ..Self::default() }
@@ -167,9 +176,11 @@ impl Rights {
         host: IpAddr,
         rules: impl Iterator<Item = &'a Rule> + Clone,
     ) -> Self {
-        let his = rules.filter(|rule| rule.is_about(principals) && rule.covers(host));
-        let table =
-            |kind| ResourceAclTable::of(his.clone().filter(move |rule| rule.resource == kind));
+        let applicable =
+            rules.filter(|rule| rule.matches_principal(principals) && rule.covers(host));
+        let table = |kind| {
+            ResourceAclTable::of(applicable.clone().filter(move |rule| rule.resource == kind))
+        };
         Self {
             is_admin: false,
             topics: table(ResourceKind::Topic),
@@ -195,7 +206,7 @@ impl Rights {
 
     /// Returns whether the client may perform an operation on the named resource.
     pub fn may(&self, operation: Operation, resource: ResourceKind, name: &str) -> bool {
-        self.is_admin || self.table(resource).decided(name).allows(operation)
+        self.is_admin || self.table(resource).masks_for(name).allows(operation)
     }
 
     /// Returns whether the client may perform an operation on the cluster.
@@ -205,7 +216,7 @@ impl Rights {
 
     /// Returns whether the caller may create this topic. A denial on the topic overrides a permission on the cluster.
     pub fn may_create_topic(&self, name: &str) -> bool {
-        let is_denied = self.topics.decided(name).denied & bit(Operation::Create) != 0;
+        let is_denied = self.topics.masks_for(name).denied & bit(Operation::Create) != 0;
         (self.may_cluster(Operation::Create) && !is_denied)
             || self.may(Operation::Create, ResourceKind::Topic, name)
     }
@@ -215,20 +226,24 @@ impl Rights {
         self.is_admin || self.table(resource).allows_some(operation)
     }
 
-    /// Returns the operations in `of` that the client may perform on a resource, as a bit set indexed by Kafka's
+    /// Returns the operations in `applicable` that the client may perform on a resource, as a bit set indexed by Kafka's
     /// operation code.
-    pub fn operations(&self, resource: ResourceKind, name: &str, of: &[Operation]) -> i32 {
-        let may = of.iter().filter(|operation| self.may(**operation, resource, name));
-        may.map(|operation| 1 << operation.number()).sum()
+    pub fn operations(&self, resource: ResourceKind, name: &str, applicable: &[Operation]) -> i32 {
+        let allowed = applicable.iter().filter(|operation| self.may(**operation, resource, name));
+        allowed.map(|operation| 1 << operation.number()).sum()
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::Permissions as Rights;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     /// Evaluates the ACLs one by one, as Kafka's documentation describes them.
     fn naive(rules: &[Rule], user: &str, operation: Operation, name: &str) -> bool {
@@ -256,8 +271,9 @@ mod tests {
                 && ([operation, Operation::All].contains(&rule.operation)
                     || implied.contains(&rule.operation))
         };
-        let his: Vec<&Rule> = rules.iter().filter(matches).collect();
-        !his.iter().any(|rule| is_denied(rule)) && his.iter().any(|rule| is_allowed(rule))
+        let applicable: Vec<&Rule> = rules.iter().filter(matches).collect();
+        !applicable.iter().any(|rule| is_denied(rule))
+            && applicable.iter().any(|rule| is_allowed(rule))
     }
 
     fn rule() -> impl Strategy<Value = Rule> {
@@ -273,7 +289,7 @@ mod tests {
                 permission: if denies { Permission::Deny } else { Permission::Allow },
                 operation,
                 resource,
-                is_prefix: is_prefix && name != EVERY,
+                is_prefix: is_prefix && name != WILDCARD,
                 name,
             })
     }
@@ -286,11 +302,11 @@ mod tests {
             names in prop::collection::vec(prop_oneof!["[abc]{1,5}", "a{14}[abc]{1,5}"], 8),
         ) {
             for user in ["User:a", "User:c"] {
-                let rights = Rights::of(&[user], HERE, rules.iter());
+                let permissions = Permissions::of(&[user], LOCALHOST, rules.iter());
                 for name in &names {
                     for operation in Operation::ALL {
                         prop_assert_eq!(
-                            rights.may(*operation, ResourceKind::Topic, name),
+                            permissions.may(*operation, ResourceKind::Topic, name),
                             naive(&rules, user, *operation, name),
                             "{} {:?} {}", user, operation, name
                         );
@@ -304,7 +320,7 @@ mod tests {
     fn write_permission_on_any_topic_allows_producing() {
         let allow = |name: &str, is_prefix| Rule {
             principal: "User:a".to_owned(),
-            host: EVERY.to_owned(),
+            host: WILDCARD.to_owned(),
             permission: Permission::Allow,
             operation: Operation::Write,
             resource: ResourceKind::Topic,
@@ -313,27 +329,34 @@ mod tests {
         };
         let deny =
             |name, is_prefix| Rule { permission: Permission::Deny, ..allow(name, is_prefix) };
-        let some = |rules: &[Rule]| {
-            let rights = Rights::of(&["User:a"], HERE, rules.iter());
-            rights.may_some(Operation::Write, ResourceKind::Topic)
+        let may_write_any = |rules: &[Rule]| {
+            let permissions = Permissions::of(&["User:a"], LOCALHOST, rules.iter());
+            permissions.may_some(Operation::Write, ResourceKind::Topic)
         };
-        assert!(!some(&[]));
+        assert!(!may_write_any(&[]));
         assert!(
-            some(&[allow("t", false)]) && some(&[allow("t", true)]) && some(&[allow("*", false)])
+            may_write_any(&[allow("t", false)])
+                && may_write_any(&[allow("t", true)])
+                && may_write_any(&[allow("*", false)])
         );
-        assert!(!some(&[allow("t", false), deny("t", false)]));
-        assert!(!some(&[allow("tt", false), deny("t", true)]));
-        assert!(!some(&[allow("tt", true), deny("t", true)]));
-        assert!(!some(&[allow("t", true), deny("*", false)]));
-        assert!(some(&[allow("t", true), deny("tt", true)]));
+        assert!(!may_write_any(&[allow("t", false), deny("t", false)]));
+        assert!(!may_write_any(&[allow("tt", false), deny("t", true)]));
+        assert!(!may_write_any(&[allow("tt", true), deny("t", true)]));
+        assert!(!may_write_any(&[allow("t", true), deny("*", false)]));
+        assert!(may_write_any(&[allow("t", true), deny("tt", true)]));
     }
 
     #[test]
     fn admins_have_all_permissions_and_other_users_none_by_default() {
-        let topic = |rights: &Rights| rights.may(Operation::Delete, ResourceKind::Topic, "t");
-        assert!(topic(&Rights::of_admin()) && !topic(&Rights::default()));
-        assert!(Rights::of_admin().may_create_topic("t"));
+        let may_delete = |permissions: &Permissions| {
+            permissions.may(Operation::Delete, ResourceKind::Topic, "t")
+        };
+        assert!(may_delete(&Permissions::of_admin()) && !may_delete(&Permissions::default()));
+        assert!(Permissions::of_admin().may_create_topic("t"));
         let operations = [Operation::Read, Operation::Write];
-        assert_eq!(Rights::of_admin().operations(ResourceKind::Topic, "t", &operations), 0b11000);
+        assert_eq!(
+            Permissions::of_admin().operations(ResourceKind::Topic, "t", &operations),
+            0b11000
+        );
     }
 }

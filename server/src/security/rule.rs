@@ -8,9 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use utoipa::ToSchema;
 
 /// The principal that matches every user.
-const EVERY_USER: &str = "User:*";
+const WILDCARD_PRINCIPAL: &str = "User:*";
 /// The wildcard for resource names and hosts.
-pub const EVERY: &str = "*";
+pub const WILDCARD: &str = "*";
 /// The fixed name of the cluster resource.
 pub const CLUSTER: &str = "kafka-cluster";
 /// The maximum length of an ACL's principal, host or resource name, in bytes.
@@ -160,27 +160,27 @@ pub struct Rule {
 impl Rule {
     /// Rejects an ACL that could never match a request. Only new ACLs are checked, so stored ones always load.
     pub fn check(&self) -> Result<(), Error> {
-        let refuse = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let reject = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let texts = [&self.principal, &self.host, &self.name];
         if let Some(text) =
             texts.into_iter().find(|text| text.is_empty() || text.len() > TEXT_BYTES_MAX)
         {
-            return refuse(format!(
+            return reject(format!(
                 "{text:?}: the principal, host and name of an ACL must have 1 to {TEXT_BYTES_MAX} bytes"
             ));
         }
         self.check_principal()?;
         let host = &self.host;
-        if host != EVERY && Network::read(host).is_none() {
-            return refuse(format!("host {host:?} is not an IP address, a network or *"));
+        if host != WILDCARD && Network::parse(host).is_none() {
+            return reject(format!("host {host:?} is not an IP address, a network or *"));
         }
         if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
-            return refuse(format!("no client connects from host {host}; use * for all hosts"));
+            return reject(format!("no client connects from host {host}; use * for all hosts"));
         }
         let (operation, applicable) = (self.operation, self.resource.operations());
         if operation != Operation::All && !applicable.contains(&operation) {
             let kind = self.resource;
-            return refuse(format!(
+            return reject(format!(
                 "operation {operation:?} does not apply to resource type {kind:?}; use All or one of {applicable:?}"
             ));
         }
@@ -189,29 +189,29 @@ impl Rule {
 
     fn check_principal(&self) -> Result<(), Error> {
         let principal = &self.principal;
-        let checked = match principal.split_once(':') {
-            Some(("User", EVERY)) => return Ok(()),
+        let result = match principal.split_once(':') {
+            Some(("User", WILDCARD)) => return Ok(()),
             Some(("User", name)) => UserName::referenced(name).map_err(|error| error.message),
             Some(("Role", name)) => UserName::new(name)
                 .and_then(|_| UserName::referenced(name))
                 .map_err(|error| error.message.replacen("user", "role", 1)),
             _ => Err("expected User:NAME or Role:NAME".to_owned()),
         };
-        checked.map(drop).map_err(|why| {
-            Error::new(ErrorKind::InvalidRequest, format!("principal {principal:?}: {why}"))
+        result.map(drop).map_err(|reason| {
+            Error::new(ErrorKind::InvalidRequest, format!("principal {principal:?}: {reason}"))
         })
     }
 
     fn check_resource_name(&self) -> Result<(), Error> {
-        let refuse = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let reject = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let name = &self.name;
         match self.resource {
             ResourceKind::Cluster if name == CLUSTER && !self.is_prefix => Ok(()),
             ResourceKind::Cluster => {
-                refuse(format!("the cluster resource is named {CLUSTER:?}, not {name:?}"))
+                reject(format!("the cluster resource is named {CLUSTER:?}, not {name:?}"))
             }
-            _ if name == EVERY && !self.is_prefix => Ok(()),
-            _ if name.contains(EVERY) => refuse(format!(
+            _ if name == WILDCARD && !self.is_prefix => Ok(()),
+            _ if name.contains(WILDCARD) => reject(format!(
                 "resource name {name:?}: an ACL matches one name, all names (a literal *), or a \
                  prefix; * is not a wildcard within a name or a prefix"
             )),
@@ -219,22 +219,23 @@ impl Rule {
             ResourceKind::Topic if self.is_prefix && [".", ".."].contains(&name.as_str()) => Ok(()),
             ResourceKind::Topic => TopicName::new(name)
                 .map(drop)
-                .or_else(|invalid| refuse(format!("no topic can match: {}", invalid.message))),
+                .or_else(|invalid| reject(format!("no topic can match: {}", invalid.message))),
             ResourceKind::Group if name.contains(char::is_control) => {
-                refuse(format!("no group can match {name:?}: it has a control character"))
+                reject(format!("no group can match {name:?}: it has a control character"))
             }
             ResourceKind::Group | ResourceKind::TransactionalId => Ok(()),
         }
     }
 
     /// Returns whether the ACL applies to a user with these principals, which are its name and roles.
-    pub fn is_about(&self, principals: &[impl AsRef<str>]) -> bool {
-        self.principal == EVERY_USER || principals.iter().any(|it| self.principal == it.as_ref())
+    pub fn matches_principal(&self, principals: &[impl AsRef<str>]) -> bool {
+        self.principal == WILDCARD_PRINCIPAL
+            || principals.iter().any(|it| self.principal == it.as_ref())
     }
 
     /// Returns whether the ACL applies to clients that connect from `host`.
     pub fn covers(&self, host: IpAddr) -> bool {
-        self.host == EVERY || Network::read(&self.host).is_some_and(|it| it.has(host))
+        self.host == WILDCARD || Network::parse(&self.host).is_some_and(|it| it.contains(host))
     }
 
     /// Returns whether this is an allow ACL.
@@ -249,12 +250,12 @@ impl Rule {
         host: IpAddr,
         (operation, resource, name): (Operation, ResourceKind, &str),
     ) -> bool {
-        let is_meant = self.name == name
-            || (self.name == EVERY && !self.is_prefix)
+        let name_matches = self.name == name
+            || (self.name == WILDCARD && !self.is_prefix)
             || (self.is_prefix && name.starts_with(&self.name));
-        is_meant
+        name_matches
             && self.resource == resource
-            && self.is_about(principals)
+            && self.matches_principal(principals)
             && self.covers(host)
             && (self.operation == operation
                 || self.operation == Operation::All
@@ -267,6 +268,15 @@ impl Rule {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Rule {
+    #[deprecated(note = "renamed to `matches_principal`")]
+    pub fn is_about(&self, principals: &[impl AsRef<str>]) -> bool {
+        self.matches_principal(principals)
+    }
+}
+
 /// An IP network in CIDR form, stored as IPv6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Network {
@@ -275,26 +285,27 @@ struct Network {
 }
 
 impl Network {
-    fn read(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits.parse::<u32>().ok()?)),
             None => (text, None),
         };
         let address: IpAddr = address.parse().ok()?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.unwrap_or(most);
-        (bits <= most).then(|| Self { address: wide(address), bits: bits + 128 - most })
+        let bits_max = if address.is_ipv4() { 32 } else { 128 };
+        let bits = bits.unwrap_or(bits_max);
+        (bits <= bits_max)
+            .then(|| Self { address: ipv6_bits(address), bits: bits + 128 - bits_max })
     }
 
-    fn has(self, host: IpAddr) -> bool {
-        let free = 128 - self.bits;
-        let begin = |address: u128| address.checked_shr(free).unwrap_or(0);
-        begin(wide(host)) == begin(self.address)
+    fn contains(self, host: IpAddr) -> bool {
+        let host_bits = 128 - self.bits;
+        let prefix = |address: u128| address.checked_shr(host_bits).unwrap_or(0);
+        prefix(ipv6_bits(host)) == prefix(self.address)
     }
 }
 
 /// Returns an address as IPv6 bits, mapping IPv4 addresses.
-fn wide(address: IpAddr) -> u128 {
+fn ipv6_bits(address: IpAddr) -> u128 {
     let mapped = |address: Ipv4Addr| address.to_ipv6_mapped();
     let address: Ipv6Addr = match address {
         IpAddr::V4(address) => mapped(address),
@@ -303,6 +314,10 @@ fn wide(address: IpAddr) -> u128 {
     address.to_bits()
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::WILDCARD as EVERY;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -310,7 +325,7 @@ mod tests {
     pub(in crate::security) fn rule(name: &str) -> Rule {
         Rule {
             principal: "User:u".to_owned(),
-            host: EVERY.to_owned(),
+            host: WILDCARD.to_owned(),
             permission: Permission::Allow,
             operation: Operation::Read,
             resource: ResourceKind::Topic,
@@ -325,24 +340,24 @@ mod tests {
         let cluster =
             Rule { resource: ResourceKind::Cluster, operation: Operation::Alter, ..rule(CLUSTER) };
         cluster.check().unwrap();
-        let of = |principal: &str| Rule { principal: principal.to_owned(), ..rule("t") };
+        let for_principal = |principal: &str| Rule { principal: principal.to_owned(), ..rule("t") };
         let group = |name: &str| Rule { resource: ResourceKind::Group, ..rule(name) };
-        for right in [
-            of("User:*"),
-            of("Role:ops"),
-            of("User:system:serviceaccount:shop:api"),
+        for valid in [
+            for_principal("User:*"),
+            for_principal("Role:ops"),
+            for_principal("User:system:serviceaccount:shop:api"),
             rule("*"),
             Rule { is_prefix: true, ..rule(".") },
             group("a b/c"),
         ] {
-            assert_eq!(right.check(), Ok(()), "{right:?}");
+            assert_eq!(valid.check(), Ok(()), "{valid:?}");
         }
-        for wrong in [
-            of("User:User:bob"),
-            of("User:team-*"),
-            of("User:CN=bob,O=shop"),
-            of("Role:*"),
-            of("Role:a,b"),
+        for invalid in [
+            for_principal("User:User:bob"),
+            for_principal("User:team-*"),
+            for_principal("User:CN=bob,O=shop"),
+            for_principal("Role:*"),
+            for_principal("Role:a,b"),
             rule("*-us"),
             rule("orders-*"),
             rule("a,b"),
@@ -361,7 +376,7 @@ mod tests {
             Rule { name: "c".to_owned(), ..cluster.clone() },
             Rule { is_prefix: true, ..cluster },
         ] {
-            assert!(wrong.check().is_err(), "{wrong:?}");
+            assert!(invalid.check().is_err(), "{invalid:?}");
         }
     }
 

@@ -65,7 +65,7 @@ impl Mechanism {
         }
     }
 
-    fn salted(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
+    fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let password = password.as_bytes();
         match self {
             Self::Sha256 => {
@@ -107,7 +107,7 @@ impl Verifier {
     /// Creates a verifier for a password, with a random salt.
     pub fn of(mechanism: Mechanism, password: &str) -> Self {
         let salt: [u8; SALT_BYTES] = rand::random();
-        let salted = mechanism.salted(password, &salt, ITERATIONS);
+        let salted = mechanism.salted_password(password, &salt, ITERATIONS);
         Self::of_salted(mechanism, salt.to_vec(), ITERATIONS, &salted)
     }
 
@@ -119,7 +119,7 @@ impl Verifier {
     }
 
     /// Creates a decoy verifier for an unknown user. Its salt is stable for each name, and no password matches it.
-    pub fn of_nobody(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
+    pub fn decoy(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
         let mut salt = mechanism.mac(secret, name.as_bytes());
         salt.truncate(SALT_BYTES);
         let random: [u8; 32] = rand::random();
@@ -128,8 +128,8 @@ impl Verifier {
     }
 
     /// Returns whether `password` matches this verifier.
-    pub fn is_of(&self, mechanism: Mechanism, password: &str) -> bool {
-        let salted = mechanism.salted(password, &self.salt, self.iterations);
+    pub fn verify(&self, mechanism: Mechanism, password: &str) -> bool {
+        let salted = mechanism.salted_password(password, &self.salt, self.iterations);
         let client_key = mechanism.mac(&salted, b"Client Key");
         mechanism.hash(&client_key).ct_eq(&self.stored_key).into()
     }
@@ -142,6 +142,20 @@ impl Verifier {
     /// Returns an upper bound on the encoded size of the verifier.
     pub fn bytes(&self) -> usize {
         self.salt.len() + self.stored_key.len() + self.server_key.len() + 4 * 9
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Verifier {
+    #[deprecated(note = "renamed to `decoy`")]
+    pub fn of_nobody(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
+        Self::decoy(mechanism, secret, name)
+    }
+
+    #[deprecated(note = "renamed to `verify`")]
+    pub fn is_of(&self, mechanism: Mechanism, password: &str) -> bool {
+        self.verify(mechanism, password)
     }
 }
 
@@ -239,33 +253,33 @@ impl FirstMessage {
             return None;
         }
         let (binding, rest) = text.split_once(',')?;
-        let (acts_as, bare) = rest.split_once(',')?;
+        let (authzid, bare) = rest.split_once(',')?;
         let mut fields = bare.split(',');
-        let name = unescaped(fields.next()?.strip_prefix("n=")?)?;
+        let name = unescape_name(fields.next()?.strip_prefix("n=")?)?;
         let nonce = fields.next()?.strip_prefix("r=")?;
         // Acting as another user and authenticating with a delegation token are not supported.
-        let is_himself = acts_as.is_empty()
-            || acts_as.strip_prefix("a=").and_then(unescaped).as_ref() == Some(&name);
-        let is_plain = fields.all(|field| !field.starts_with("tokenauth=true"));
-        if binding != "n" || nonce.is_empty() || !is_himself || !is_plain {
+        let is_same_user = authzid.is_empty()
+            || authzid.strip_prefix("a=").and_then(unescape_name).as_ref() == Some(&name);
+        let has_no_token = fields.all(|field| !field.starts_with("tokenauth=true"));
+        if binding != "n" || nonce.is_empty() || !is_same_user || !has_no_token {
             return None;
         }
-        let header = format!("{binding},{acts_as},");
+        let header = format!("{binding},{authzid},");
         Some(Self { name, header, bare: bare.to_owned(), nonce: nonce.to_owned() })
     }
 }
 
 /// Unescapes a SCRAM user name, in which a comma is sent as `=2C` and an equals sign as `=3D`.
-fn unescaped(name: &str) -> Option<String> {
+fn unescape_name(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut text = parts.next()?.to_owned();
     for part in parts {
-        let (sign, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
+        let (character, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),
             (None, Some(rest)) => ('=', rest),
             (None, None) => return None,
         };
-        text.push(sign);
+        text.push(character);
         text.push_str(rest);
     }
     Some(text)
@@ -284,17 +298,17 @@ pub struct Exchange {
 impl Exchange {
     /// Starts an exchange from the client's first message and the user's verifier.
     pub fn begin(mechanism: Mechanism, first: FirstMessage, verifier: Verifier) -> Self {
-        let own: [u8; SALT_BYTES] = rand::random();
-        Self::with_nonce(mechanism, first, verifier, &BASE64.encode(own))
+        let server_nonce: [u8; SALT_BYTES] = rand::random();
+        Self::with_nonce(mechanism, first, verifier, &BASE64.encode(server_nonce))
     }
 
     fn with_nonce(
         mechanism: Mechanism,
         first: FirstMessage,
         verifier: Verifier,
-        own: &str,
+        server_nonce: &str,
     ) -> Self {
-        let nonce = format!("{}{own}", first.nonce);
+        let nonce = format!("{}{server_nonce}", first.nonce);
         let salt = BASE64.encode(&verifier.salt);
         let challenge = format!("r={nonce},s={salt},i={}", verifier.iterations);
         Self { mechanism, first, nonce, challenge, verifier }
@@ -317,21 +331,23 @@ impl Exchange {
     /// accepted only if `is_private` indicates one.
     pub fn finish(&self, message: &[u8], is_private: bool) -> Option<String> {
         let text = std::str::from_utf8(message).ok()?;
-        let (unproven, proof) = text.rsplit_once(",p=")?;
-        let mut fields = unproven.split(',');
+        let (without_proof, proof) = text.rsplit_once(",p=")?;
+        let mut fields = without_proof.split(',');
         let binding = fields.next()?.strip_prefix("c=")?;
         let nonce = fields.next()?.strip_prefix("r=")?;
-        let is_ours = nonce == self.nonce || (is_private && nonce.ends_with(&self.nonce));
-        if !is_ours || BASE64.decode(binding).ok()? != self.first.header.as_bytes() {
+        let nonce_matches = nonce == self.nonce || (is_private && nonce.ends_with(&self.nonce));
+        if !nonce_matches || BASE64.decode(binding).ok()? != self.first.header.as_bytes() {
             return None;
         }
-        let all = format!("{},{},{unproven}", self.first.bare, self.challenge);
-        let signature = self.mechanism.mac(&self.verifier.stored_key, all.as_bytes());
+        let auth_message = format!("{},{},{without_proof}", self.first.bare, self.challenge);
+        let signature = self.mechanism.mac(&self.verifier.stored_key, auth_message.as_bytes());
         let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == signature.len())?;
         let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let is_his: bool = self.mechanism.hash(&client_key).ct_eq(&self.verifier.stored_key).into();
-        let answer = self.mechanism.mac(&self.verifier.server_key, all.as_bytes());
-        is_his.then(|| format!("v={}", BASE64.encode(answer)))
+        let is_verified: bool =
+            self.mechanism.hash(&client_key).ct_eq(&self.verifier.stored_key).into();
+        let server_signature =
+            self.mechanism.mac(&self.verifier.server_key, auth_message.as_bytes());
+        is_verified.then(|| format!("v={}", BASE64.encode(server_signature)))
     }
 }
 
@@ -345,24 +361,24 @@ mod tests {
         let first = FirstMessage::read(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
         assert_eq!(first.name, "user");
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-        let salted = Mechanism::Sha256.salted("pencil", &salt, 4096);
+        let salted = Mechanism::Sha256.salted_password("pencil", &salt, 4096);
         let verifier = Verifier::of_salted(Mechanism::Sha256, salt, 4096, &salted);
-        assert!(verifier.is_of(Mechanism::Sha256, "pencil"));
-        assert!(!verifier.is_of(Mechanism::Sha256, "Pencil"));
-        let own = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let exchange = Exchange::with_nonce(Mechanism::Sha256, first, verifier, own);
+        assert!(verifier.verify(Mechanism::Sha256, "pencil"));
+        assert!(!verifier.verify(Mechanism::Sha256, "Pencil"));
+        let server_nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+        let exchange = Exchange::with_nonce(Mechanism::Sha256, first, verifier, server_nonce);
         assert_eq!(
             exchange.challenge(),
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
         );
-        let last = b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+        let final_message = b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                      p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
-        let answer = exchange.finish(last, false);
-        assert_eq!(answer.as_deref(), Some("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
-        let mut wrong = last.to_vec();
-        let at = wrong.len() - 5;
-        wrong[at] ^= 1;
-        assert_eq!(exchange.finish(&wrong, false), None);
+        let response = exchange.finish(final_message, false);
+        assert_eq!(response.as_deref(), Some("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
+        let mut tampered = final_message.to_vec();
+        let index = tampered.len() - 5;
+        tampered[index] ^= 1;
+        assert_eq!(exchange.finish(&tampered, false), None);
     }
 
     #[test]
@@ -370,7 +386,7 @@ mod tests {
         let name = |text: &str| FirstMessage::read(text.as_bytes()).map(|first| first.name);
         assert_eq!(name("n,,n=a=2Cb=3Dc,r=x").as_deref(), Some("a,b=c"));
         assert_eq!(name("n,a=u,n=u,r=x").as_deref(), Some("u"));
-        for wrong in [
+        for invalid in [
             "",
             "n,,",
             "y,,n=u,r=x",
@@ -381,7 +397,7 @@ mod tests {
             "n,,n=u,r=x,tokenauth=true",
             "n,,m=1,n=u,r=x",
         ] {
-            assert_eq!(name(wrong), None, "{wrong}");
+            assert_eq!(name(invalid), None, "{invalid}");
         }
     }
 
@@ -390,22 +406,22 @@ mod tests {
         let first = || FirstMessage::read(b"n,,n=u,r=abc").unwrap();
         let verifier = Verifier::of(Mechanism::Sha512, "secret");
         let exchange = Exchange::with_nonce(Mechanism::Sha512, first(), verifier.clone(), "def");
-        let unproven = "c=biws,r=abcabcdef";
-        let salted = Mechanism::Sha512.salted("secret", &verifier.salt, ITERATIONS);
+        let without_proof = "c=biws,r=abcabcdef";
+        let salted = Mechanism::Sha512.salted_password("secret", &verifier.salt, ITERATIONS);
         let client_key = Mechanism::Sha512.mac(&salted, b"Client Key");
-        let all = format!("n=u,r=abc,{},{unproven}", exchange.challenge());
-        let signature = Mechanism::Sha512.mac(&verifier.stored_key, all.as_bytes());
+        let auth_message = format!("n=u,r=abc,{},{without_proof}", exchange.challenge());
+        let signature = Mechanism::Sha512.mac(&verifier.stored_key, auth_message.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let last = format!("{unproven},p={}", BASE64.encode(proof));
-        assert!(exchange.finish(last.as_bytes(), true).is_some());
-        assert!(exchange.finish(last.as_bytes(), false).is_none());
+        let final_message = format!("{without_proof},p={}", BASE64.encode(proof));
+        assert!(exchange.finish(final_message.as_bytes(), true).is_some());
+        assert!(exchange.finish(final_message.as_bytes(), false).is_none());
     }
 
     #[test]
     fn an_unknown_user_gets_a_stable_salt_and_no_valid_password() {
-        let nobody = || Verifier::of_nobody(Mechanism::Sha256, b"key", "eve");
-        assert_eq!(nobody().salt, nobody().salt);
-        assert!(!nobody().is_of(Mechanism::Sha256, ""));
-        assert_eq!(format!("{:?}", nobody()), "Verifier(***)");
+        let decoy = || Verifier::decoy(Mechanism::Sha256, b"key", "eve");
+        assert_eq!(decoy().salt, decoy().salt);
+        assert!(!decoy().verify(Mechanism::Sha256, ""));
+        assert_eq!(format!("{:?}", decoy()), "Verifier(***)");
     }
 }

@@ -30,7 +30,7 @@ pub fn escape_json(json: &str) -> Cow<'_, str> {
     replace(
         json,
         |it| it >= '\x7f' && is_unsafe(it),
-        |to, it| write!(to, "\\u{:04x}", u32::from(it)).expect("writing to a String cannot fail"),
+        |out, it| write!(out, "\\u{:04x}", u32::from(it)).expect("writing to a String cannot fail"),
     )
 }
 
@@ -44,10 +44,10 @@ pub fn escape_bytes(bytes: &[u8], escape: fn(&str) -> Cow<'_, str>) -> String {
     escaped
 }
 
-fn push_escape(to: &mut String, character: char) {
+fn push_escape(out: &mut String, character: char) {
     match u8::try_from(character) {
-        Ok(byte) if byte.is_ascii() => to.extend(byte.escape_ascii().map(char::from)),
-        Ok(_) | Err(_) => to.extend(character.escape_unicode()),
+        Ok(byte) if byte.is_ascii() => out.extend(byte.escape_ascii().map(char::from)),
+        Ok(_) | Err(_) => out.extend(character.escape_unicode()),
     }
 }
 

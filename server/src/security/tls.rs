@@ -42,14 +42,14 @@ const FILES: [&str; 6] =
 /// The files that may be missing.
 const OPTIONAL: [&str; 3] = [REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
 /// The rate of client handshakes that run on the request threads, about 2 % of a core. The rest run in the background.
-const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
+const INLINE_HANDSHAKE_RATE: Rate = Rate { per_second: 50, seconds: 4 };
 
 /// The contents of [`FILES`].
 type TlsFileContents = [Vec<u8>; FILES.len()];
 
 /// The minimum security level of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Required {
+pub enum TlsRequirement {
     /// Plaintext connections are also accepted, while a cluster migrates to TLS.
     Nothing,
     /// TLS is required, and client certificates are optional.
@@ -64,7 +64,7 @@ pub struct Tls {
     folder: PathBuf,
     node: NodeId,
     cluster: Uuid,
-    required: Required,
+    required: TlsRequirement,
     names: NameMapping,
     current: watch::Sender<Arc<CurrentTlsConfig>>,
     handshakes: Mutex<Bucket>,
@@ -76,22 +76,22 @@ struct CurrentTlsConfig {
     files: TlsFileContents,
     expires: i64,
     /// Checks the certificates of clients.
-    clients: Arc<dyn ClientCertVerifier>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
     http: Arc<ServerConfig>,
     kafka: Arc<ServerConfig>,
     peers: Arc<ServerConfig>,
-    dialled: Arc<ClientConfig>,
+    outbound: Arc<ClientConfig>,
 }
 
 impl Tls {
     /// Loads the TLS files from a node's directory.
-    pub fn load(folder: &Path, node: NodeId, required: Required) -> io::Result<Self> {
-        let files = read(folder)?;
-        let (cluster, current) =
-            CurrentTlsConfig::of(files, node, required).map_err(|why| wrong(folder, &why))?;
+    pub fn load(folder: &Path, node: NodeId, required: TlsRequirement) -> io::Result<Self> {
+        let files = read_files(folder)?;
+        let (cluster, current) = CurrentTlsConfig::of(files, node, required)
+            .map_err(|reason| invalid_files(folder, &reason))?;
         let current = watch::Sender::new(Arc::new(current));
         let (folder, names) = (folder.to_owned(), NameMapping::default());
-        let handshakes = Mutex::new(Bucket::full(HANDSHAKES, Instant::now()));
+        let handshakes = Mutex::new(Bucket::full(INLINE_HANDSHAKE_RATE, Instant::now()));
         Ok(Self { folder, node, cluster, required, names, current, handshakes })
     }
 
@@ -107,8 +107,8 @@ impl Tls {
     }
 
     /// Returns whether plaintext connections are also accepted.
-    pub fn takes_plain(&self) -> bool {
-        self.required == Required::Nothing
+    pub fn allows_plaintext(&self) -> bool {
+        self.required == TlsRequirement::Nothing
     }
 
     /// Returns the earliest expiry of the node's certificates, in seconds since the Unix epoch.
@@ -119,18 +119,19 @@ impl Tls {
     /// Reloads the files and returns whether they changed. If a file is invalid, the previous configuration stays in
     /// use.
     pub fn reload(&self) -> io::Result<bool> {
-        let files = read(&self.folder)?;
+        let files = read_files(&self.folder)?;
         if files == self.current().files {
             return Ok(false);
         }
         let loaded =
             CurrentTlsConfig::of(files, self.node, self.required).and_then(|(cluster, current)| {
-                let is_ours = cluster == self.cluster;
-                let why =
+                let is_same_cluster = cluster == self.cluster;
+                let reason =
                     || format!("the certificate is for cluster {cluster}, not {}", self.cluster);
-                if is_ours { Ok(current) } else { Err(why()) }
+                if is_same_cluster { Ok(current) } else { Err(reason()) }
             });
-        self.current.send_replace(Arc::new(loaded.map_err(|why| wrong(&self.folder, &why))?));
+        self.current
+            .send_replace(Arc::new(loaded.map_err(|reason| invalid_files(&self.folder, &reason))?));
         Ok(true)
     }
 
@@ -151,19 +152,19 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let handshake = Box::pin(Secured::accept(acceptor, socket));
-        let is_calm = self.handshakes.lock().claim(1, HANDSHAKES, Instant::now()).is_ok();
-        if is_calm { handshake.await } else { in_background(handshake).await? }.map_err(explained)
+        let is_within_rate =
+            self.handshakes.lock().claim(1, INLINE_HANDSHAKE_RATE, Instant::now()).is_ok();
+        if is_within_rate { handshake.await } else { in_background(handshake).await? }
+            .map_err(with_remedy)
     }
 
     /// Returns the user that a certificate identifies, or `None` for a certificate of a node or of another cluster.
     /// Certificates from external CAs are named by the mapping rules, which default to the common name.
     pub fn user_of(&self, certificate: &CertificateDer<'_>) -> Option<UserName> {
-        let certified = certificate::read(certificate).ok()?;
-        match certified.holder {
+        let info = certificate::read(certificate).ok()?;
+        match info.holder {
             Holder::User(cluster, user) if cluster == self.cluster => Some(user),
-            Holder::Other(name) => {
-                UserName::external(&self.names.name(&certified.subject, &name)?).ok()
-            }
+            Holder::Other(name) => UserName::external(&self.names.name(&info.subject, &name)?).ok(),
             Holder::User(..) | Holder::Node(..) => None,
         }
     }
@@ -173,21 +174,31 @@ impl Tls {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Tls {
+    #[deprecated(note = "renamed to `allows_plaintext`")]
+    pub fn takes_plain(&self) -> bool {
+        self.allows_plaintext()
+    }
+}
+
 /// Waits until the certificate of a client or peer becomes invalid, and returns the reason: it expired, it was revoked,
 /// or its CA is no longer trusted. Never completes if there is no certificate.
 pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>>) -> String {
-    let Some((tls, (own, issuers))) = tls.zip(chain.split_first()) else {
+    let Some((tls, (leaf, issuers))) = tls.zip(chain.split_first()) else {
         return std::future::pending().await;
     };
-    let expires = certificate::read(own).map_or(0, |own| own.expires);
+    let expires = certificate::read(leaf).map_or(0, |leaf| leaf.expires);
     let mut current = tls.current.subscribe();
     loop {
-        let (clients, now) = (Arc::clone(&current.borrow_and_update().clients), UnixTime::now());
-        if let Err(error) = clients.verify_client_cert(own, issuers, now) {
+        let (verifier, now) =
+            (Arc::clone(&current.borrow_and_update().client_verifier), UnixTime::now());
+        if let Err(error) = verifier.verify_client_cert(leaf, issuers, now) {
             return error.to_string();
         }
-        let left = u64::try_from(expires).unwrap_or(0).saturating_sub(now.as_secs());
-        drop(tokio::time::timeout(Duration::from_secs(left + 1), current.changed()).await);
+        let remaining = u64::try_from(expires).unwrap_or(0).saturating_sub(now.as_secs());
+        drop(tokio::time::timeout(Duration::from_secs(remaining + 1), current.changed()).await);
     }
 }
 
@@ -197,7 +208,7 @@ impl PeerTls for Tls {
     }
 
     fn connector(&self) -> TlsConnector {
-        Arc::clone(&self.current().dialled).into()
+        Arc::clone(&self.current().outbound).into()
     }
 
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
@@ -210,7 +221,7 @@ impl PeerTls for Tls {
     }
 
     fn takes_plain(&self) -> bool {
-        Self::takes_plain(self)
+        Self::allows_plaintext(self)
     }
 
     fn until_invalid(&self, chain: Vec<CertificateDer<'static>>) -> BoxFuture<'_, String> {
@@ -222,12 +233,12 @@ impl CurrentTlsConfig {
     fn of(
         files: TlsFileContents,
         node: NodeId,
-        required: Required,
+        required: TlsRequirement,
     ) -> Result<(Uuid, Self), String> {
-        let [authority, certificate, key, revoked, public, public_key] = &files;
-        let own = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
-        let certified = certificate::read(own.end_entity_cert().map_err(said)?)?;
-        let cluster = match certified.holder {
+        let [ca, certificate, key, revoked, public, public_key] = &files;
+        let node_key = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
+        let info = certificate::read(node_key.end_entity_cert().map_err(error_text)?)?;
+        let cluster = match info.holder {
             Holder::Node(cluster, holder) if holder == node => cluster,
             other @ (Holder::Node(..) | Holder::User(..)) => {
                 return Err(format!("{CERTIFICATE} belongs to {other}, but this is node {node}"));
@@ -241,49 +252,52 @@ impl CurrentTlsConfig {
             }
         };
         // A cluster of one node works without this name.
-        if !has_name(&own, NODE_NAME) {
+        if !has_name(&node_key, NODE_NAME) {
             tracing::warn!(
                 "{CERTIFICATE} lacks the subject alternative name DNS:{NODE_NAME}, so other nodes cannot connect"
             );
         }
         let (public, expires) = if public.is_empty() {
-            (None, certified.expires)
+            (None, info.expires)
         } else {
             let chain = read_chain(PUBLIC_CERTIFICATE, public)?;
             let public = with_key(chain, PUBLIC_CERTIFICATE_KEY, public_key, &provider())?;
-            let expires = certificate::read(public.end_entity_cert().map_err(said)?)?.expires;
-            (Some(public), expires.min(certified.expires))
+            let expires = certificate::read(public.end_entity_cert().map_err(error_text)?)?.expires;
+            (Some(public), expires.min(info.expires))
         };
-        let for_clients = Arc::new(ServerCertificates { node: Arc::clone(&own), public });
-        let own = Arc::new(SingleCertAndKey::from(own));
+        let for_clients = Arc::new(ServerCertificates { node: Arc::clone(&node_key), public });
+        let node_key = Arc::new(SingleCertAndKey::from(node_key));
         let mut roots = RootCertStore::empty();
-        for root in read_chain(AUTHORITY, authority)? {
+        for root in read_chain(AUTHORITY, ca)? {
             roots.add(root).map_err(|error| format!("{AUTHORITY}: {error}"))?;
         }
         let revoked: Result<Vec<CertificateRevocationListDer<'static>>, _> =
             CertificateRevocationListDer::pem_slice_iter(revoked).collect();
         let revoked = revoked.map_err(|error| format!("{REVOKED}: {error}"))?;
-        let believed = TrustStore { roots: Arc::new(roots), revoked };
-        let (clients, peers) =
-            (believed.callers(required)?, believed.callers(Required::Certificate)?);
-        let of_clients = |protocols: &[&[u8]]| {
-            let mut config =
-                server(Arc::clone(&clients), Arc::clone(&for_clients), &[&TLS13, &TLS12])?;
+        let trust = TrustStore { roots: Arc::new(roots), revoked };
+        let (client_verifier, peers) =
+            (trust.client_verifier(required)?, trust.client_verifier(TlsRequirement::Certificate)?);
+        let client_facing = |protocols: &[&[u8]]| {
+            let mut config = server_config(
+                Arc::clone(&client_verifier),
+                Arc::clone(&for_clients),
+                &[&TLS13, &TLS12],
+            )?;
             config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
             Ok::<_, String>(Arc::new(config))
         };
-        let dialled = ClientConfig::builder_with_provider(provider())
+        let outbound = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(said)?
-            .with_webpki_verifier(believed.servers()?)
-            .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
+            .map_err(error_text)?
+            .with_webpki_verifier(trust.server_verifier()?)
+            .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&node_key));
         let current = Self {
             expires,
-            http: of_clients(&[b"h2", b"http/1.1"])?,
-            kafka: of_clients(&[])?,
-            peers: Arc::new(server(peers, own, &[&TLS13])?),
-            dialled: Arc::new(dialled),
-            clients,
+            http: client_facing(&[b"h2", b"http/1.1"])?,
+            kafka: client_facing(&[])?,
+            peers: Arc::new(server_config(peers, node_key, &[&TLS13])?),
+            outbound: Arc::new(outbound),
+            client_verifier,
             files,
         };
         Ok((cluster, current))
@@ -299,7 +313,7 @@ struct TrustStore {
 
 impl TrustStore {
     /// Returns the verifier for the server certificates of other nodes.
-    fn servers(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
+    fn server_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
         let roots = Arc::clone(&self.roots);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
             .with_crls(self.revoked.clone())
@@ -309,22 +323,27 @@ impl TrustStore {
     }
 
     /// Returns the verifier for client certificates on incoming connections.
-    fn callers(&self, required: Required) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    fn client_verifier(
+        &self,
+        required: TlsRequirement,
+    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let roots = Arc::clone(&self.roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
             .with_crls(self.revoked.clone())
             .allow_unknown_revocation_status()
             .only_check_end_entity_revocation();
         let verifier = match required {
-            Required::Nothing | Required::Encryption => verifier.allow_unauthenticated(),
-            Required::Certificate => verifier,
+            TlsRequirement::Nothing | TlsRequirement::Encryption => {
+                verifier.allow_unauthenticated()
+            }
+            TlsRequirement::Certificate => verifier,
         };
         verifier.build().map_err(|error| error.to_string())
     }
 }
 
-fn server(
-    callers: Arc<dyn ClientCertVerifier>,
+fn server_config(
+    verifier: Arc<dyn ClientCertVerifier>,
     certificates: Arc<impl ResolvesServerCert + 'static>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
@@ -334,8 +353,8 @@ fn server(
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     let config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
-        .map_err(said)?;
-    Ok(config.with_client_cert_verifier(callers).with_cert_resolver(certificates))
+        .map_err(error_text)?;
+    Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(certificates))
 }
 
 /// Returns the cryptography provider used for all TLS connections.
@@ -384,20 +403,20 @@ fn client_without_roots(timeout: Duration) -> reqwest::Client {
 }
 
 /// Adds the remedy to a handshake error whose own text does not suggest one.
-fn explained(error: io::Error) -> io::Error {
+fn with_remedy(error: io::Error) -> io::Error {
     if !error.to_string().contains("UnsupportedCertVersion") {
         return error;
     }
-    let why = "the client certificate is not X.509 version 3; issue it with an extension, such as extendedKeyUsage=clientAuth";
-    io::Error::new(error.kind(), why)
+    let message = "the client certificate is not X.509 version 3; issue it with an extension, such as extendedKeyUsage=clientAuth";
+    io::Error::new(error.kind(), message)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn said(error: rustls::Error) -> String {
+fn error_text(error: rustls::Error) -> String {
     error.to_string()
 }
 
-fn read(folder: &Path) -> io::Result<TlsFileContents> {
+fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
     let [authority, certificate, key, revoked, public, public_key] = FILES.map(|name| {
         let path = folder.join(name);
         match fs::read(&path) {
@@ -405,9 +424,9 @@ fn read(folder: &Path) -> io::Result<TlsFileContents> {
                 Ok(Vec::new())
             }
             read => read.map_err(|error| {
-                let why =
+                let message =
                     format!("{}: {error}; create it with ottla security init", path.display());
-                io::Error::new(io::ErrorKind::InvalidInput, why)
+                io::Error::new(io::ErrorKind::InvalidInput, message)
             }),
         }
     });
@@ -424,10 +443,15 @@ fn check_private(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let path = path.display();
-    let why = format!("{path} is accessible to other users (mode {mode:o}): run chmod 600 {path}");
-    Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+    let message =
+        format!("{path} is accessible to other users (mode {mode:o}): run chmod 600 {path}");
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-fn wrong(folder: &Path, why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {why}", folder.display()))
+fn invalid_files(folder: &Path, reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", folder.display()))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::TlsRequirement as Required;

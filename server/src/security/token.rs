@@ -30,7 +30,7 @@ pub struct Token {
 
 impl TokenHash {
     /// Generates a token. Returns its text, which cannot be recovered later, and its hash.
-    pub fn make() -> (String, Self) {
+    pub fn generate() -> (String, Self) {
         let text = format!("{PREFIX}{}", BASE64.encode(rand::random::<[u8; RANDOM_BYTES]>()));
         let hash = Self(Sha256::digest(&text).into());
         (text, hash)
@@ -52,9 +52,18 @@ impl TokenHash {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl TokenHash {
+    #[deprecated(note = "renamed to `generate`")]
+    pub fn make() -> (String, Self) {
+        Self::generate()
+    }
+}
+
 impl Token {
     /// Returns whether the token is valid at `now`, in seconds since the Unix epoch.
-    pub fn counts(&self, now: i64) -> bool {
+    pub fn is_valid_at(&self, now: i64) -> bool {
         self.expires.is_none_or(|expires| now <= expires)
     }
 
@@ -64,19 +73,28 @@ impl Token {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Token {
+    #[deprecated(note = "renamed to `is_valid_at`")]
+    pub fn counts(&self, now: i64) -> bool {
+        self.is_valid_at(now)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_token_is_identified_by_its_hash_and_valid_until_it_expires() {
-        let (text, hash) = TokenHash::make();
+        let (text, hash) = TokenHash::generate();
         assert_eq!(TokenHash::of(&text), Some(hash));
         assert_ne!(TokenHash::of(&format!("{text}x")), Some(hash));
         assert_eq!(TokenHash::of("a password"), None);
         let user = UserName::new("alice").unwrap();
         let token = |expires| Token { user: user.clone(), name: "ci".to_owned(), expires };
-        assert!(token(None).counts(i64::MAX));
-        assert!(token(Some(7)).counts(7) && !token(Some(7)).counts(8));
+        assert!(token(None).is_valid_at(i64::MAX));
+        assert!(token(Some(7)).is_valid_at(7) && !token(Some(7)).is_valid_at(8));
     }
 }

@@ -19,15 +19,15 @@ pub struct UserName(String);
 impl UserName {
     /// Validates the name of a user that logs in with a password.
     pub fn new(name: &str) -> Result<Self, Error> {
-        let refuse = |why: &str| {
-            let message = format!("user {name:?}: {why}");
+        let reject = |reason: &str| {
+            let message = format!("user {name:?}: {reason}");
             Err(Error::new(ErrorKind::InvalidRequest, message))
         };
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return refuse("a name must have 1 to 255 bytes");
+            return reject("a name must have 1 to 255 bytes");
         }
         if name.contains(FORBIDDEN) || name.contains(char::is_control) || name == "*" {
-            return refuse(
+            return reject(
                 "a name must not be * or contain a comma, colon, equals sign or control character",
             );
         }
@@ -39,20 +39,20 @@ impl UserName {
     /// Such a name is never sent with a password, so it may contain the characters that [`UserName::new`] rejects for that
     /// reason.
     pub fn external(name: &str) -> Result<Self, Error> {
-        let why = if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        let reason = if name.is_empty() || name.len() > NAME_BYTES_MAX {
             "a name must have 1 to 255 bytes"
         } else if name.contains(char::is_control) || name == "*" {
             "a name must not be * or contain a control character"
         } else {
             return Ok(Self(name.to_owned()));
         };
-        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {why}")))
+        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {reason}")))
     }
 
     /// Checks the name by which an ACL or a quota refers to a user, and rejects common mistakes that would match no client.
     pub fn referenced(name: &str) -> Result<Self, Error> {
         let kind = name.split_once(':').map(|(kind, _)| kind.to_ascii_lowercase());
-        let why = if matches!(kind.as_deref(), Some("user" | "role" | "group")) {
+        let reason = if matches!(kind.as_deref(), Some("user" | "role" | "group")) {
             "a user name cannot start with a principal type"
         } else if name.contains('*') {
             "* matches all users and cannot be part of a name; use a role for several users"
@@ -63,7 +63,7 @@ impl UserName {
         } else {
             return Self::external(name);
         };
-        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {why}")))
+        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {reason}")))
     }
 
     /// Returns the name of an unauthenticated client.
@@ -102,8 +102,8 @@ mod tests {
         for name in ["system:serviceaccount:shop:api", "f:8c1e:alice", "auth0|17", "YQ==", "bob"] {
             assert_eq!(UserName::referenced(name).unwrap().as_str(), name);
         }
-        for wrong in ["", "*", "a\nb", "User:bob", "role:ops", "team-*", "bob ", "O=a, CN=bob"] {
-            assert!(UserName::referenced(wrong).is_err(), "{wrong:?}");
+        for invalid in ["", "*", "a\nb", "User:bob", "role:ops", "team-*", "bob ", "O=a, CN=bob"] {
+            assert!(UserName::referenced(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -112,8 +112,8 @@ mod tests {
         for name in ["alice", "Zoë", "a b", "CN;x", "ops/3"] {
             assert_eq!(UserName::new(name).unwrap().principal(), format!("User:{name}"));
         }
-        for wrong in ["", "a,b", "a=b", "a:b", "a\nb", "*", &"x".repeat(256)] {
-            assert!(UserName::new(wrong).is_err(), "{wrong:?}");
+        for invalid in ["", "a,b", "a=b", "a:b", "a\nb", "*", &"x".repeat(256)] {
+            assert!(UserName::new(invalid).is_err(), "{invalid:?}");
         }
     }
 }

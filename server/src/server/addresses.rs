@@ -21,8 +21,8 @@ const FREE_PORT_TRIES: usize = 100;
 /// Fails if the system has no free port.
 pub fn free_port() -> io::Result<std::net::TcpListener> {
     let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port));
-    let mut tried = std::iter::repeat_with(|| rand::random_range(FREE_PORTS)).take(FREE_PORT_TRIES);
-    tried.find_map(|port| bind(port).ok()).map_or_else(|| bind(0), Ok)
+    let mut ports = std::iter::repeat_with(|| rand::random_range(FREE_PORTS)).take(FREE_PORT_TRIES);
+    ports.find_map(|port| bind(port).ok()).map_or_else(|| bind(0), Ok)
 }
 
 /// The endpoints on which a node accepts connections.
@@ -40,7 +40,7 @@ impl Endpoints {
     pub(super) async fn bind(config: &Config) -> io::Result<Self> {
         let (http, peer) = (bind("http", &config.http).await?, bind("peer", &config.peer).await?);
         let mut kafka = Vec::new();
-        for KafkaListener { address, .. } in config.kafka.iter().filter(|it| it.listens()) {
+        for KafkaListener { address, .. } in config.kafka.iter().filter(|it| it.is_enabled()) {
             kafka.push(bind("kafka", address).await.map_err(|error| {
                 let hint = "choose another address with --kafka, or --kafka none";
                 io::Error::new(error.kind(), format!("{error}; {hint}"))
@@ -50,9 +50,9 @@ impl Endpoints {
     }
 }
 
-async fn bind(what: &str, address: &str) -> io::Result<Endpoint> {
+async fn bind(listener_name: &str, address: &str) -> io::Result<Endpoint> {
     let bound = TcpListener::bind(address).await.map_err(|error| {
-        io::Error::new(error.kind(), format!("{what} cannot listen on {address}: {error}"))
+        io::Error::new(error.kind(), format!("{listener_name} cannot listen on {address}: {error}"))
     });
     bound.map(Endpoint::from)
 }
@@ -72,11 +72,12 @@ pub(super) fn kafka_listeners(
     endpoints: Vec<Endpoint>,
 ) -> io::Result<Vec<BoundListener>> {
     let mut listeners = Vec::new();
-    let named = config.kafka.iter().filter(|it| it.listens());
-    for (KafkaListener { name, .. }, listener) in named.zip(endpoints) {
+    let configured = config.kafka.iter().filter(|it| it.is_enabled());
+    for (KafkaListener { name, .. }, listener) in configured.zip(endpoints) {
         let bound = listener.local_addr()?;
-        let said = config.advertise_kafka.iter().find(|said| said.name == *name);
-        let advertised = advertised("kafka", said.map(|said| said.address.as_str()), bound)?;
+        let entry = config.advertise_kafka.iter().find(|entry| entry.name == *name);
+        let advertised =
+            advertised_address("kafka", entry.map(|entry| entry.address.as_str()), bound)?;
         listeners.push(BoundListener { name: name.clone(), listener, bound, advertised });
     }
     Ok(listeners)
@@ -99,20 +100,24 @@ pub(super) fn warn_if_unreachable(http: SocketAddr, kafka: &[SocketAddr]) {
 
 /// Rejects a non-loopback listener on a node that does not require authentication, unless `--insecure` is set.
 pub(super) fn check_exposure<'a>(
-    is_open: bool,
+    is_unsecured: bool,
     insecure: bool,
     mut listening: impl Iterator<Item = (&'a str, SocketAddr)>,
 ) -> io::Result<()> {
     let exposed = |(_, address): &(&str, SocketAddr)| !address.ip().to_canonical().is_loopback();
-    let Some((what, address)) = listening.find(exposed).filter(|_| is_open) else { return Ok(()) };
-    let meaning = "any client that can connect is an administrator: neither authentication nor encryption is \
+    let Some((listener_name, address)) = listening.find(exposed).filter(|_| is_unsecured) else {
+        return Ok(());
+    };
+    let consequence = "any client that can connect is an administrator: neither authentication nor encryption is \
                    required";
     if insecure {
-        tracing::warn!("{what} listens on the non-loopback address {address}, where {meaning}");
+        tracing::warn!(
+            "{listener_name} listens on the non-loopback address {address}, where {consequence}"
+        );
         return Ok(());
     }
     let message = format!(
-        "{what} would listen on the non-loopback address {address}, where {meaning}. Secure the \
+        "{listener_name} would listen on the non-loopback address {address}, where {consequence}. Secure the \
          node with --secure (ottla security init creates the files) and without --allow-plaintext, pass --insecure \
          if the network is trusted, or listen on 127.0.0.1"
     );
@@ -120,12 +125,16 @@ pub(super) fn check_exposure<'a>(
 }
 
 /// Returns the address to advertise: the configured one, or else the bound address unless it is a wildcard.
-pub(super) fn advertised(what: &str, said: Option<&str>, bound: SocketAddr) -> io::Result<String> {
-    match said {
+pub(super) fn advertised_address(
+    listener_name: &str,
+    configured: Option<&str>,
+    bound: SocketAddr,
+) -> io::Result<String> {
+    match configured {
         Some(address) => Ok(address.to_owned()),
         None if bound.ip().is_unspecified() => {
             let message = format!(
-                "{what} listens on all addresses ({bound}): set advertise-{what} to the address at which \
+                "{listener_name} listens on all addresses ({bound}): set advertise-{listener_name} to the address at which \
                  it can be reached"
             );
             Err(io::Error::new(io::ErrorKind::InvalidInput, message))
@@ -137,25 +146,26 @@ pub(super) fn advertised(what: &str, said: Option<&str>, bound: SocketAddr) -> i
 /// Returns the configured peer address to advertise, if any. An initial member defaults to its entry in `--initial`,
 /// which is rejected as outdated if it does not match the bound address.
 pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<Option<&str>> {
-    let me = config.initial.iter().find(|founder| founder.id == config.node_id);
-    let Some(me) = me.filter(|_| config.advertise_peer.is_none()) else {
+    let own_entry = config.initial.iter().find(|member| member.id == config.node_id);
+    let Some(own_entry) = own_entry.filter(|_| config.advertise_peer.is_none()) else {
         return Ok(config.advertise_peer.as_deref());
     };
-    let leads_elsewhere = match me.peer.parse::<SocketAddr>() {
-        Ok(said) => {
-            said.port() != bound.port() || (said.ip() != bound.ip() && !bound.ip().is_unspecified())
+    let is_mismatched = match own_entry.peer.parse::<SocketAddr>() {
+        Ok(configured) => {
+            configured.port() != bound.port()
+                || (configured.ip() != bound.ip() && !bound.ip().is_unspecified())
         }
-        Err(_name) => !me.peer.ends_with(&format!(":{}", bound.port())),
+        Err(_name) => !own_entry.peer.ends_with(&format!(":{}", bound.port())),
     };
-    if leads_elsewhere {
+    if is_mismatched {
         let message = format!(
             "initial lists node {} at {}, but the node listens for peers on {bound}: correct \
              that entry or peer, or set advertise-peer if both are correct",
-            me.id, me.peer
+            own_entry.id, own_entry.peer
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
-    Ok(Some(&me.peer))
+    Ok(Some(&own_entry.peer))
 }
 
 /// Writes the addresses file through a temporary file and a rename, so that a reader never sees a partial file.
@@ -167,16 +177,16 @@ pub(super) fn write_addresses(
     kafka: &[SocketAddr],
 ) -> io::Result<()> {
     let addresses = serde_json::json!({"node": node, "http": http, "peer": peer, "kafka": kafka});
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".unfinished");
-    std::fs::write(&unfinished, format!("{addresses}\n"))?;
-    std::fs::rename(&unfinished, path)
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".unfinished");
+    std::fs::write(&temp_path, format!("{addresses}\n"))?;
+    std::fs::rename(&temp_path, path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Founder;
+    use crate::config::InitialMember;
 
     fn address(text: &str) -> SocketAddr {
         text.parse().unwrap()
@@ -184,24 +194,27 @@ mod tests {
 
     #[test]
     fn a_wildcard_address_is_not_advertised() {
-        let all = address("0.0.0.0:80");
-        let error = advertised("http", None, all).unwrap_err().to_string();
+        let wildcard = address("0.0.0.0:80");
+        let error = advertised_address("http", None, wildcard).unwrap_err().to_string();
         assert!(error.contains("advertise-http"), "{error}");
-        assert_eq!(advertised("http", Some("h:80"), all).unwrap(), "h:80");
-        assert_eq!(advertised("http", None, address("127.0.0.1:80")).unwrap(), "127.0.0.1:80");
+        assert_eq!(advertised_address("http", Some("h:80"), wildcard).unwrap(), "h:80");
+        assert_eq!(
+            advertised_address("http", None, address("127.0.0.1:80")).unwrap(),
+            "127.0.0.1:80"
+        );
     }
 
     #[test]
     fn listening_on_a_non_loopback_address_requires_an_explicit_opt_in() {
-        for here in ["127.0.0.1:1", "127.9.8.7:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
-            let listening = [("http", address(here)), ("peer", address(here))];
-            assert!(check_exposure(true, false, listening.into_iter()).is_ok(), "{here}");
+        for loopback in ["127.0.0.1:1", "127.9.8.7:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
+            let listening = [("http", address(loopback)), ("peer", address(loopback))];
+            assert!(check_exposure(true, false, listening.into_iter()).is_ok(), "{loopback}");
         }
-        for there in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "192.168.1.2:1", "[fe80::1]:1"] {
-            let here = address("127.0.0.1:1");
+        for exposed in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "192.168.1.2:1", "[fe80::1]:1"] {
+            let loopback = address("127.0.0.1:1");
             for listening in [
-                [("http", address(there)), ("peer", here)],
-                [("http", here), ("peer", address(there))],
+                [("http", address(exposed)), ("peer", loopback)],
+                [("http", loopback), ("peer", address(exposed))],
             ] {
                 let error =
                     check_exposure(true, false, listening.into_iter()).unwrap_err().to_string();
@@ -213,11 +226,11 @@ mod tests {
 
     #[test]
     fn an_initial_member_must_listen_on_its_configured_peer_address() {
-        let founder = |peer: &str| Config {
-            initial: vec![Founder { id: 1, peer: peer.into() }],
+        let config_with = |peer: &str| Config {
+            initial: vec![InitialMember { id: 1, peer: peer.into() }],
             ..Config::default()
         };
-        for (said, bound, fits) in [
+        for (configured, bound, is_valid) in [
             ("h1:7001", "10.0.0.1:7001", true),
             ("h1:7001", "10.0.0.1:7002", false),
             ("10.0.0.1:7001", "0.0.0.0:7001", true),
@@ -225,13 +238,18 @@ mod tests {
             ("10.0.0.1:7001", "10.0.0.2:7001", false),
             ("10.0.0.1:7001", "0.0.0.0:7002", false),
         ] {
-            let mut config = founder(said);
+            let mut config = config_with(configured);
             let advertised = advertised_peer(&config, address(bound));
             match advertised {
-                Ok(advertised) => assert!(fits && advertised == Some(said), "{said} {bound}"),
+                Ok(advertised) => {
+                    assert!(is_valid && advertised == Some(configured), "{configured} {bound}");
+                }
                 Err(error) => {
                     let error = error.to_string();
-                    assert!(!fits && error.contains(said) && error.contains(bound), "{error}");
+                    assert!(
+                        !is_valid && error.contains(configured) && error.contains(bound),
+                        "{error}"
+                    );
                 }
             }
             config.advertise_peer = Some("outside:7001".into());

@@ -7,22 +7,22 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between connectivity checks.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum interval between warnings about unreachable nodes.
-const TELL_EVERY: Duration = Duration::from_mins(1);
+const WARN_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Monitors the peers until the future is dropped. `unkept` is the secret to be saved in a data directory that predates
+/// Monitors the peers until the future is dropped. `unsaved` is the secret to be saved in a data directory that predates
 /// cluster secrets.
-pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+pub(super) async fn watch(broker: Broker, mut unsaved: Option<UnsavedSecret>) {
+    let mut ticker = interval(CHECK_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Warn only after two consecutive checks, because a peer that misses one may just be starting.
-    let mut missed = false;
-    let mut told: Option<Instant> = None;
+    let mut was_unreachable = false;
+    let mut warned_at: Option<Instant> = None;
     loop {
-        looks.tick().await;
-        if let Some(secret) = unkept.take_if(|_| broker.cluster().peers_have_proved()) {
-            match secret.keep() {
+        ticker.tick().await;
+        if let Some(secret) = unsaved.take_if(|_| broker.cluster().all_peers_authenticated()) {
+            match secret.save() {
                 Ok(()) => {
                     tracing::info!("every peer has proved the cluster secret; it is now saved");
                 }
@@ -32,11 +32,11 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
             }
         }
         let unreachable = broker.cluster().unreachable();
-        let due = told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
-        if !unreachable.is_empty() && missed && due {
+        let is_warning_due = warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL);
+        if !unreachable.is_empty() && was_unreachable && is_warning_due {
             tracing::warn!("cannot reach {}", unreachable.join("; cannot reach "));
-            told = Some(Instant::now());
+            warned_at = Some(Instant::now());
         }
-        missed = !unreachable.is_empty();
+        was_unreachable = !unreachable.is_empty();
     }
 }

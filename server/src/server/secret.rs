@@ -30,7 +30,7 @@ const BYTES_MAX: u64 = 4096;
 pub(super) struct ResolvedClusterSecret {
     pub(super) secret: ClusterSecret,
     /// The secret to save, if the data directory does not have it yet.
-    pub(super) unkept: Option<UnsavedSecret>,
+    pub(super) unsaved: Option<UnsavedSecret>,
 }
 
 /// A secret that has not been saved in the data directory yet.
@@ -42,23 +42,23 @@ pub(super) struct UnsavedSecret {
 
 impl UnsavedSecret {
     /// Saves the secret in the data directory, where later starts will find it.
-    pub(super) fn keep(&self) -> io::Result<()> {
+    pub(super) fn save(&self) -> io::Result<()> {
         let directory = self.path.parent().unwrap_or_else(|| Path::new("."));
         let file = private_file(directory, &self.text)?;
-        file.persist(&self.path).map(drop).map_err(|error| named(&self.path, &error.error))
+        file.persist(&self.path).map(drop).map_err(|error| with_path(&self.path, &error.error))
     }
 }
 
 /// Returns whether a data directory contains a secret.
-pub(super) fn is_kept(data: &Path) -> bool {
+pub(super) fn is_saved(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 
 impl UnsavedSecret {
     /// Saves the secret, but only logs a failure, so that a full disk does not prevent startup. The next start reads
     /// the secret from its original source again.
-    pub(super) fn keep_if_possible(&self) {
-        if let Err(error) = self.keep() {
+    pub(super) fn save_or_warn(&self) {
+        if let Err(error) = self.save() {
             tracing::warn!("cannot save the cluster secret in the data directory: {error}");
         }
     }
@@ -66,32 +66,32 @@ impl UnsavedSecret {
 
 /// Returns an empty secret, for a node whose peers authenticate with certificates.
 pub(super) fn none() -> ResolvedClusterSecret {
-    ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unkept: None }
+    ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unsaved: None }
 }
 
 /// Finds the secret for a node with this data directory, and generates one for the current user if there is none.
-pub(super) fn find(given: Option<&Path>, data: &Path) -> io::Result<ResolvedClusterSecret> {
-    find_with(given, data, std::env::home_dir().as_deref())
+pub(super) fn find(explicit: Option<&Path>, data: &Path) -> io::Result<ResolvedClusterSecret> {
+    find_with(explicit, data, std::env::home_dir().as_deref())
 }
 
 fn find_with(
-    given: Option<&Path>,
+    explicit: Option<&Path>,
     data: &Path,
     home: Option<&Path>,
 ) -> io::Result<ResolvedClusterSecret> {
     let path = data.join(FILE);
-    let kept = if path.exists() { Some(read(&path)?) } else { None };
-    let text = match (given, &kept) {
-        (Some(given), _) => read(given)?,
-        (None, Some(kept)) => kept.clone(),
-        (None, None) => of_this_user(home)?,
+    let saved = if path.exists() { Some(read(&path)?) } else { None };
+    let text = match (explicit, &saved) {
+        (Some(explicit), _) => read(explicit)?,
+        (None, Some(saved)) => saved.clone(),
+        (None, None) => user_secret(home)?,
     };
     let secret = ClusterSecret::new(&text);
-    let unkept = (kept.as_ref() != Some(&text)).then_some(UnsavedSecret { text, path });
-    Ok(ResolvedClusterSecret { secret, unkept })
+    let unsaved = (saved.as_ref() != Some(&text)).then_some(UnsavedSecret { text, path });
+    Ok(ResolvedClusterSecret { secret, unsaved })
 }
 
-fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
+fn user_secret(home: Option<&Path>) -> io::Result<Vec<u8>> {
     let Some(home) = home else {
         let message = "there is no home directory for the cluster secret: specify a file with \
                        --cluster-secret-file";
@@ -100,7 +100,7 @@ fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
     let directory = home.join(DIRECTORY);
     let path = directory.join(FILE);
     if !path.exists() {
-        fs::create_dir_all(&directory).map_err(|error| unmade(&path, &error))?;
+        fs::create_dir_all(&directory).map_err(|error| write_error(&path, &error))?;
         let random: [u8; 32] = rand::random();
         let text = BASE64.encode(random);
         let file = private_file(&directory, text.as_bytes())?;
@@ -108,7 +108,7 @@ fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
             Ok(_) => {}
             // Another node created the file first, and all nodes use that secret.
             Err(error) if error.error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(unmade(&path, &error.error)),
+            Err(error) => return Err(write_error(&path, &error.error)),
         }
     }
     read(&path)
@@ -116,49 +116,49 @@ fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
 
 /// Writes a temporary file that only its owner can read, for the caller to rename into place.
 fn private_file(directory: &Path, text: &[u8]) -> io::Result<tempfile::NamedTempFile> {
-    let written = tempfile::NamedTempFile::new_in(directory).and_then(|mut file| {
+    let result = tempfile::NamedTempFile::new_in(directory).and_then(|mut file| {
         file.write_all(text)?;
         file.write_all(b"\n")?;
         file.as_file().sync_all()?;
         Ok(file)
     });
-    written.map_err(|error| unmade(&directory.join(FILE), &error))
+    result.map_err(|error| write_error(&directory.join(FILE), &error))
 }
 
 /// Reads a secret without surrounding whitespace, which editors and `echo` add.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let refuse = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
-    let bytes = fs::metadata(path).map_err(|error| named(path, &error))?.len();
+    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidInput, message);
+    let bytes = fs::metadata(path).map_err(|error| with_path(path, &error))?.len();
     if bytes > BYTES_MAX {
-        let why = format!(
+        let message = format!(
             "{}: the secret has {bytes} bytes; at most {BYTES_MAX} are allowed",
             path.display()
         );
-        return Err(refuse(why));
+        return Err(invalid(message));
     }
-    let text = fs::read(path).map_err(|error| named(path, &error))?.trim_ascii().to_vec();
+    let text = fs::read(path).map_err(|error| with_path(path, &error))?.trim_ascii().to_vec();
     if text.len() < BYTES_MIN {
-        let have = text.len();
-        let why = format!(
-            "{}: the secret has {have} bytes; at least {BYTES_MIN} are required",
+        let length = text.len();
+        let message = format!(
+            "{}: the secret has {length} bytes; at least {BYTES_MIN} are required",
             path.display()
         );
-        return Err(refuse(why));
+        return Err(invalid(message));
     }
     Ok(text)
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cluster secret {}: {error}", path.display()))
 }
 
-fn unmade(path: &Path, error: &io::Error) -> io::Error {
-    let why = format!(
+fn write_error(path: &Path, error: &io::Error) -> io::Error {
+    let message = format!(
         "cluster secret {} cannot be written: {error}; specify an existing file with \
          --cluster-secret-file",
         path.display()
     );
-    io::Error::new(error.kind(), why)
+    io::Error::new(error.kind(), message)
 }
 
 #[cfg(test)]
@@ -166,8 +166,8 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
-    fn text(found: &ResolvedClusterSecret) -> Vec<u8> {
-        found.unkept.as_ref().map(|unkept| unkept.text.clone()).unwrap_or_default()
+    fn unsaved_text(resolved: &ResolvedClusterSecret) -> Vec<u8> {
+        resolved.unsaved.as_ref().map(|unsaved| unsaved.text.clone()).unwrap_or_default()
     }
 
     #[test]
@@ -176,41 +176,41 @@ mod tests {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let first = find_with(None, one.path(), Some(home.path())).unwrap();
         let second = find_with(None, two.path(), Some(home.path())).unwrap();
-        assert_eq!(text(&first).len(), 44);
-        assert_eq!(text(&first), text(&second));
+        assert_eq!(unsaved_text(&first).len(), 44);
+        assert_eq!(unsaved_text(&first), unsaved_text(&second));
         let mode = |path: PathBuf| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(home.path().join(".ottla/cluster.secret")), 0o600);
 
-        first.unkept.unwrap().keep().unwrap();
+        first.unsaved.unwrap().save().unwrap();
         assert_eq!(mode(one.path().join("cluster.secret")), 0o600);
         let again = find_with(None, one.path(), None).unwrap();
-        assert!(again.unkept.is_none(), "the data directory has it");
+        assert!(again.unsaved.is_none(), "the data directory has it");
     }
 
     #[test]
     fn an_explicit_secret_file_overrides_the_stored_secret() {
         let data = tempfile::tempdir().unwrap();
-        let given = data.path().join("given");
-        fs::write(&given, "  a secret of some length\n\n").unwrap();
-        let found = find_with(Some(&given), data.path(), None).unwrap();
-        assert_eq!(text(&found), b"a secret of some length");
-        found.unkept.unwrap().keep().unwrap();
-        assert!(find_with(Some(&given), data.path(), None).unwrap().unkept.is_none());
-        fs::write(&given, "another secret of some length").unwrap();
-        assert!(find_with(Some(&given), data.path(), None).unwrap().unkept.is_some());
+        let secret_file = data.path().join("given");
+        fs::write(&secret_file, "  a secret of some length\n\n").unwrap();
+        let resolved = find_with(Some(&secret_file), data.path(), None).unwrap();
+        assert_eq!(unsaved_text(&resolved), b"a secret of some length");
+        resolved.unsaved.unwrap().save().unwrap();
+        assert!(find_with(Some(&secret_file), data.path(), None).unwrap().unsaved.is_none());
+        fs::write(&secret_file, "another secret of some length").unwrap();
+        assert!(find_with(Some(&secret_file), data.path(), None).unwrap().unsaved.is_some());
     }
 
     #[test]
     fn an_invalid_secret_file_is_named_in_the_error() {
         let data = tempfile::tempdir().unwrap();
-        let given = data.path().join("given");
-        let refusal = || find_with(Some(&given), data.path(), None).unwrap_err().to_string();
-        assert!(refusal().contains("given"), "{}", refusal());
-        fs::write(&given, "short").unwrap();
-        assert!(refusal().contains("5 bytes; at least 16"), "{}", refusal());
-        fs::write(&given, vec![b'x'; 5000]).unwrap();
-        assert!(refusal().contains("at most 4096"), "{}", refusal());
-        let homeless = find_with(None, data.path(), None).unwrap_err().to_string();
-        assert!(homeless.contains("--cluster-secret-file"), "{homeless}");
+        let secret_file = data.path().join("given");
+        let error = || find_with(Some(&secret_file), data.path(), None).unwrap_err().to_string();
+        assert!(error().contains("given"), "{}", error());
+        fs::write(&secret_file, "short").unwrap();
+        assert!(error().contains("5 bytes; at least 16"), "{}", error());
+        fs::write(&secret_file, vec![b'x'; 5000]).unwrap();
+        assert!(error().contains("at most 4096"), "{}", error());
+        let no_home_error = find_with(None, data.path(), None).unwrap_err().to_string();
+        assert!(no_home_error.contains("--cluster-secret-file"), "{no_home_error}");
     }
 }

@@ -76,12 +76,12 @@ stages! {
 
 impl Stage {
     /// Returns whether a wait in this stage is intentional, however long it lasts.
-    pub(crate) const fn is_by_design(self) -> bool {
+    pub(crate) const fn is_intentional(self) -> bool {
         matches!(self, Self::Quota | Self::Wait)
     }
 
     /// Returns whether this stage can enclose other stages, in which case only the remaining time is attributed to it.
-    const fn is_around(self) -> bool {
+    const fn is_enclosing(self) -> bool {
         matches!(self, Self::Serve | Self::Forward | Self::Answer)
     }
 }
@@ -148,7 +148,7 @@ impl Stages {
     }
 
     /// Returns the trace if it is sampled, in which case short parts are recorded too.
-    pub(crate) fn recorded(&self) -> Option<&Trace> {
+    pub(crate) fn sampled_trace(&self) -> Option<&Trace> {
         self.trace().filter(|trace| trace.is_sampled)
     }
 
@@ -158,12 +158,12 @@ impl Stages {
     }
 
     /// Wraps a future so that it records its parts in this list.
-    pub(crate) fn follow<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(crate) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), work)
     }
 
     /// Runs a function so that it records its parts in this list.
-    pub(crate) fn within<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn sync_scope<T>(&self, work: impl FnOnce() -> T) -> T {
         CURRENT.sync_scope(self.clone(), work)
     }
 
@@ -173,28 +173,36 @@ impl Stages {
     }
 
     /// Records a completed part that involves no Raft group.
-    pub(crate) fn note(&self, stage: Stage, time: (Instant, Instant)) {
-        self.note_about(stage, None, None, time);
+    pub(crate) fn record(&self, stage: Stage, time: (Instant, Instant)) {
+        self.record_part(stage, None, None, time);
     }
 
-    fn note_about(
+    fn record_part(
         &self,
         stage: Stage,
         group: Option<GroupId>,
         peer: Option<NodeId>,
         (began, ended): (Instant, Instant),
     ) {
-        let took = ended.saturating_duration_since(began);
-        if took >= PART_MIN || self.recorded().is_some() {
+        let duration = ended.saturating_duration_since(began);
+        if duration >= PART_MIN || self.sampled_trace().is_some() {
             let began = began.saturating_duration_since(self.0.began);
-            self.push([StageInterval { stage, group, node: None, peer, span: None, began, took }]);
+            self.push([StageInterval {
+                stage,
+                group,
+                node: None,
+                peer,
+                span: None,
+                began,
+                took: duration,
+            }]);
         }
     }
 
-    fn push(&self, more: impl IntoIterator<Item = StageInterval>) {
+    fn push(&self, new_parts: impl IntoIterator<Item = StageInterval>) {
         let mut parts = self.0.parts.lock();
-        let room = PARTS_MAX - parts.len();
-        parts.extend(more.into_iter().take(room));
+        let capacity = PARTS_MAX - parts.len();
+        parts.extend(new_parts.into_iter().take(capacity));
     }
 }
 
@@ -221,64 +229,69 @@ impl StageTimer {
     }
 
     /// Ends the part and records it under a different stage than it started with.
-    pub(crate) fn turned_out(mut self, stage: Stage) {
+    pub(crate) fn finish_as(mut self, stage: Stage) {
         self.stage = stage;
     }
 }
 
 impl Drop for StageTimer {
     fn drop(&mut self) {
-        note(self.stage, self.group, self.peer, (self.began, Instant::now()));
+        record_current(self.stage, self.group, self.peer, (self.began, Instant::now()));
     }
 }
 
 /// Records a part of the current task's request, if there is one.
-fn note(stage: Stage, group: Option<GroupId>, peer: Option<NodeId>, time: (Instant, Instant)) {
+fn record_current(
+    stage: Stage,
+    group: Option<GroupId>,
+    peer: Option<NodeId>,
+    time: (Instant, Instant),
+) {
     // Other tasks, such as maintenance tasks, have no list.
-    CURRENT.try_with(|stages| stages.note_about(stage, group, peer, time)).ok();
+    CURRENT.try_with(|stages| stages.record_part(stage, group, peer, time)).ok();
 }
 
 /// Returns the trace id of the current task's request, if its trace is sampled.
-pub(crate) fn recorded_trace() -> Option<u128> {
-    CURRENT.try_with(|stages| Some(stages.recorded()?.id)).ok().flatten()
+pub(crate) fn sampled_trace_id() -> Option<u128> {
+    CURRENT.try_with(|stages| Some(stages.sampled_trace()?.id)).ok().flatten()
 }
 
 /// Returns the `traceparent` value that the client sent with the current task's request.
-pub(crate) fn named_trace() -> Option<Arc<str>> {
+pub(crate) fn client_traceparent() -> Option<Arc<str>> {
     CURRENT.try_with(|stages| stages.trace()?.text.clone()).ok().flatten()
 }
 
 /// Attaches the current task's request to a trace.
-pub(crate) fn join(trace: Trace) {
+pub(crate) fn join_trace(trace: Trace) {
     // A request belongs to at most one trace.
     CURRENT.try_with(|stages| stages.0.trace.set(trace).ok()).ok();
 }
 
 /// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
 /// so the network time is assumed to be equal in both directions.
-pub(crate) fn note_elsewhere(node: NodeId, group: GroupId, asked: Instant, there: &RemoteStages) {
-    let take_over = |stages: &Stages| {
-        let on_the_way = asked.elapsed().saturating_sub(there.took);
-        let arrived = asked.saturating_duration_since(stages.0.began) + on_the_way / 2;
+pub(crate) fn merge_remote(node: NodeId, group: GroupId, asked: Instant, remote: &RemoteStages) {
+    let merge = |stages: &Stages| {
+        let network_time = asked.elapsed().saturating_sub(remote.took);
+        let arrived = asked.saturating_duration_since(stages.0.began) + network_time / 2;
         let part = |part: &StageInterval| StageInterval {
             node: part.node.or(Some(node)),
             began: arrived.saturating_add(part.began),
             ..*part
         };
-        if !there.is_empty() {
-            let all = StageInterval {
+        if !remote.is_empty() {
+            let serve = StageInterval {
                 stage: Stage::Serve,
                 group: Some(group),
                 node: Some(node),
                 peer: None,
-                span: there.span,
+                span: remote.span,
                 began: arrived,
-                took: there.took,
+                took: remote.took,
             };
-            stages.push(std::iter::once(all).chain(there.parts.iter().map(part)));
+            stages.push(std::iter::once(serve).chain(remote.parts.iter().map(part)));
         }
     };
-    CURRENT.try_with(take_over).ok();
+    CURRENT.try_with(merge).ok();
 }
 
 /// The parts that a node recorded while it handled a forwarded request.
@@ -293,7 +306,7 @@ pub(crate) struct RemoteStages {
 
 impl From<&Stages> for RemoteStages {
     fn from(stages: &Stages) -> Self {
-        let span = stages.recorded().map(|trace| trace.span);
+        let span = stages.sampled_trace().map(|trace| trace.span);
         Self { took: stages.0.began.elapsed(), span, parts: stages.parts() }
     }
 }
@@ -309,14 +322,14 @@ impl RemoteStages {
 /// is cancelled.
 struct ProposalTimer<'a> {
     group: &'a Group,
-    asked: Instant,
+    proposed_at: Instant,
     progress: ProposalProgress,
 }
 
 impl Drop for ProposalTimer<'_> {
     fn drop(&mut self) {
         let (group, timeline, ended) = (self.group, self.progress.timeline(), Instant::now());
-        for (stage, began, ended) in parts_of(timeline, self.asked, ended) {
+        for (stage, began, ended) in parts_of(timeline, self.proposed_at, ended) {
             let peer = if stage != Stage::Replicate {
                 None
             } else if timeline.committed.is_some() {
@@ -324,7 +337,7 @@ impl Drop for ProposalTimer<'_> {
             } else {
                 missing_follower(group)
             };
-            note(stage, Some(group.id()), peer, (began, ended));
+            record_current(stage, Some(group.id()), peer, (began, ended));
         }
     }
 }
@@ -344,33 +357,34 @@ pub(crate) async fn propose(
     ordered: Option<Ordered>,
     deadline: tokio::time::Instant,
 ) -> Outcome {
-    let followers = CURRENT.try_with(|stages| stages.recorded()?.followers.clone()).ok().flatten();
+    let followers =
+        CURRENT.try_with(|stages| stages.sampled_trace()?.followers.clone()).ok().flatten();
     let progress = ProposalProgress::new(followers);
-    let proposing = ProposalTimer { group, asked: Instant::now(), progress };
-    group.propose_followed(proposal, ordered, deadline, &proposing.progress).await
+    let timer = ProposalTimer { group, proposed_at: Instant::now(), progress };
+    group.propose_with_progress(proposal, ordered, deadline, &timer.progress).await
 }
 
 /// Splits a proposal's timeline into stages. The leader replicates while its own disk flushes, so a quorum can form
 /// without the leader. In that case the time is attributed only to replication.
 fn parts_of(
     timeline: Timeline,
-    asked: Instant,
+    proposed_at: Instant,
     ended: Instant,
 ) -> impl Iterator<Item = (Stage, Instant, Instant)> {
     let Timeline { submitted, flushed, committed, follower: _ } = timeline;
-    let taken = submitted.unwrap_or(ended);
-    let until = committed.unwrap_or(ended);
+    let submitted_at = submitted.unwrap_or(ended);
+    let committed_at = committed.unwrap_or(ended);
     let flushed = match flushed {
-        Some(flushed) if flushed <= until => flushed,
-        Some(_) => taken,
-        None if committed.is_some() => taken,
-        None => until,
+        Some(flushed) if flushed <= committed_at => flushed,
+        Some(_) => submitted_at,
+        None if committed.is_some() => submitted_at,
+        None => committed_at,
     };
     let parts = [
-        (Stage::Turn, asked, taken),
-        (Stage::Log, taken, flushed),
-        (Stage::Replicate, flushed, until),
-        (Stage::Apply, until, ended),
+        (Stage::Turn, proposed_at, submitted_at),
+        (Stage::Log, submitted_at, flushed),
+        (Stage::Replicate, flushed, committed_at),
+        (Stage::Apply, committed_at, ended),
     ];
     parts.into_iter().filter(|(_, began, ended)| began < ended)
 }
@@ -381,49 +395,50 @@ mod tests {
 
     /// Returns the parts of a proposal that started at 0 ms and ended at 100 ms.
     fn split(submitted: u64, flushed: Option<u64>, committed: Option<u64>) -> Vec<(Stage, u64)> {
-        let asked = Instant::now();
-        let at = |ms: u64| asked + Duration::from_millis(ms);
+        let proposed_at = Instant::now();
+        let at = |ms: u64| proposed_at + Duration::from_millis(ms);
         let timeline = Timeline {
             submitted: Some(at(submitted)),
             flushed: flushed.map(at),
             committed: committed.map(at),
             follower: None,
         };
-        let parts = parts_of(timeline, asked, at(100));
-        let took = |began: Instant, ended: Instant| (ended - began).as_millis().try_into().unwrap();
-        parts.map(|(stage, began, ended)| (stage, took(began, ended))).collect()
+        let parts = parts_of(timeline, proposed_at, at(100));
+        let millis =
+            |began: Instant, ended: Instant| (ended - began).as_millis().try_into().unwrap();
+        parts.map(|(stage, began, ended)| (stage, millis(began, ended))).collect()
     }
 
     #[test]
     fn proposal_latency_is_attributed_to_the_stage_that_finished_last() {
         use Stage::{Apply, Log, Replicate, Turn};
-        let usual = split(10, Some(30), Some(90));
-        assert_eq!(usual, [(Turn, 10), (Log, 20), (Replicate, 60), (Apply, 10)]);
+        let typical = split(10, Some(30), Some(90));
+        assert_eq!(typical, [(Turn, 10), (Log, 20), (Replicate, 60), (Apply, 10)]);
         // A quorum had the entry before the leader flushed it, so the flush does not count.
         assert_eq!(split(0, Some(95), Some(90)), [(Replicate, 90), (Apply, 10)]);
         assert_eq!(split(0, None, Some(100)), [(Replicate, 100)]);
         // The deadline passed because the disk or the followers stalled.
         assert_eq!(split(0, None, None), [(Log, 100)]);
         assert_eq!(split(0, Some(5), None), [(Log, 5), (Replicate, 95)]);
-        let mut never = parts_of(Timeline::default(), Instant::now(), Instant::now());
-        assert!(never.all(|(stage, ..)| stage == Turn));
+        let mut unsubmitted = parts_of(Timeline::default(), Instant::now(), Instant::now());
+        assert!(unsubmitted.all(|(stage, ..)| stage == Turn));
     }
 
     #[tokio::test]
     async fn a_request_records_only_slow_stages_unless_it_is_traced() {
         let stages = Stages::since(Instant::now());
-        stages.follow(async { drop(begin(Stage::Read, None)) }).await;
+        stages.scope(async { drop(begin(Stage::Read, None)) }).await;
         assert_eq!(stages.parts(), []);
         let traced = async {
-            join(Trace::new());
+            join_trace(Trace::new());
             drop(begin(Stage::Read, Some(GroupId::new(7))));
         };
-        stages.follow(traced).await;
-        let noted = stages.parts();
-        assert_eq!(noted.iter().map(|part| part.stage).collect::<Vec<_>>(), [Stage::Read]);
+        stages.scope(traced).await;
+        let recorded = stages.parts();
+        assert_eq!(recorded.iter().map(|part| part.stage).collect::<Vec<_>>(), [Stage::Read]);
         // Outside a request, nothing is recorded and nothing fails.
         drop(begin(Stage::Read, None));
-        let many = (0..PARTS_MAX * 2).map(|_| noted[0]);
+        let many = (0..PARTS_MAX * 2).map(|_| recorded[0]);
         stages.push(many);
         assert_eq!(stages.parts().len(), PARTS_MAX);
     }
@@ -441,11 +456,11 @@ mod tests {
             began: Duration::from_millis(1),
             took: Duration::from_millis(2),
         };
-        let there = RemoteStages { took: Duration::ZERO, span: Some(7), parts: vec![part] };
-        stages.within(|| note_elsewhere(NodeId(3), GroupId::new(7), began, &there));
+        let remote = RemoteStages { took: Duration::ZERO, span: Some(7), parts: vec![part] };
+        stages.sync_scope(|| merge_remote(NodeId(3), GroupId::new(7), began, &remote));
         assert_eq!((stages.parts()[0].stage, stages.parts()[0].span), (Stage::Serve, Some(7)));
-        let noted = stages.parts()[1];
-        assert_eq!((noted.node, noted.took), (Some(NodeId(3)), part.took));
-        assert!(noted.began >= part.began && noted.began <= part.began + began.elapsed());
+        let recorded = stages.parts()[1];
+        assert_eq!((recorded.node, recorded.took), (Some(NodeId(3)), part.took));
+        assert!(recorded.began >= part.began && recorded.began <= part.began + began.elapsed());
     }
 }

@@ -10,7 +10,7 @@ pub(crate) struct CriticalPathShare {
     /// The part that the request waited for.
     pub(crate) part: StageInterval,
     /// The time on the critical path, which excludes time attributed to other parts.
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
 }
 
 /// Returns the parts on the critical path, latest first. An enclosing stage, such as forwarding or sending the
@@ -19,14 +19,15 @@ pub(crate) fn critical_path(parts: &[StageInterval], total: Duration) -> Vec<Cri
     let mut path: Vec<CriticalPathShare> = Vec::new();
     let mut end = total;
     while end > Duration::ZERO {
-        let known = parts.iter().filter(|part| !part.stage.is_around() && part.began < end);
-        let last = path.last().and_then(|share| share.part.group);
+        let candidates = parts.iter().filter(|part| !part.stage.is_enclosing() && part.began < end);
+        let last_group = path.last().and_then(|share| share.part.group);
         // If several parts end at the same time, prefer the one of the same partition as the part that follows.
-        let next = known.max_by_key(|part| (part.ended().min(end), part.group == last, part.took));
+        let next = candidates
+            .max_by_key(|part| (part.ended().min(end), part.group == last_group, part.took));
         let ended = next.map_or(Duration::ZERO, |part| part.ended().min(end));
         fill_gap(parts, ended, end, &mut path);
         let Some(part) = next else { break };
-        path.push(CriticalPathShare { part: *part, took: ended.saturating_sub(part.began) });
+        path.push(CriticalPathShare { part: *part, duration: ended.saturating_sub(part.began) });
         end = part.began;
     }
     path
@@ -40,17 +41,17 @@ fn fill_gap(
     path: &mut Vec<CriticalPathShare>,
 ) {
     let within = |part: &StageInterval| {
-        let took = part.ended().min(ended).saturating_sub(part.began.max(began));
-        CriticalPathShare { part: *part, took }
+        let duration = part.ended().min(ended).saturating_sub(part.began.max(began));
+        CriticalPathShare { part: *part, duration }
     };
     let mut filled = Duration::ZERO;
     for stage in [Stage::Serve, Stage::Forward, Stage::Answer] {
-        let around = parts.iter().filter(|part| part.stage == stage).map(within);
-        let Some(longest) = around.max_by_key(|share| share.took) else { continue };
-        let took = longest.took.saturating_sub(filled);
-        if !took.is_zero() {
-            path.push(CriticalPathShare { took, ..longest });
-            filled += took;
+        let enclosing = parts.iter().filter(|part| part.stage == stage).map(within);
+        let Some(longest) = enclosing.max_by_key(|share| share.duration) else { continue };
+        let duration = longest.duration.saturating_sub(filled);
+        if !duration.is_zero() {
+            path.push(CriticalPathShare { duration, ..longest });
+            filled += duration;
         }
     }
 }
@@ -69,7 +70,7 @@ mod tests {
 
     fn path(parts: &[StageInterval], total: u64) -> Vec<(Stage, u128)> {
         let path = critical_path(parts, Duration::from_millis(total));
-        path.iter().map(|share| (share.part.stage, share.took.as_millis())).collect()
+        path.iter().map(|share| (share.part.stage, share.duration.as_millis())).collect()
     }
 
     #[test]

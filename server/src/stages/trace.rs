@@ -30,19 +30,19 @@ pub(crate) struct Trace {
 impl Trace {
     /// Starts a new, sampled trace.
     pub(crate) fn new() -> Self {
-        Self::part_of(rand::random::<u128>().max(1))
+        Self::within_trace(rand::random::<u128>().max(1))
     }
 
     /// Creates the context for a request within the sampled trace `id`.
-    pub(crate) fn part_of(id: u128) -> Self {
+    pub(crate) fn within_trace(id: u128) -> Self {
         let (span, is_sampled) = (new_span(), true);
         Self { id, parent: None, span, is_sampled, text: None, followers: None }
     }
 
     /// Parses a `traceparent` header. An invalid header is treated as absent, as the standard requires.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (known, rest) = text.split_at_checked(LENGTH)?;
-        let mut fields = known.split('-');
+        let (prefix, rest) = text.split_at_checked(LENGTH)?;
+        let mut fields = prefix.split('-');
         let mut field = |digits: usize| {
             let field = fields.next().filter(|field| field.len() == digits)?;
             let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -52,12 +52,12 @@ impl Trace {
         let id = u128::from_str_radix(field(32)?, 16).ok()?;
         let parent = u64::from_str_radix(field(16)?, 16).ok()?;
         let flags = u8::from_str_radix(field(2)?, 16).ok()?;
-        let has_end = rest.is_empty() || (version > 0 && rest.starts_with('-'));
-        if version == u8::MAX || id == 0 || parent == 0 || !has_end {
+        let has_valid_end = rest.is_empty() || (version > 0 && rest.starts_with('-'));
+        if version == u8::MAX || id == 0 || parent == 0 || !has_valid_end {
             return None;
         }
-        let (is_sampled, text) = (flags & SAMPLED != 0, Some(known.into()));
-        Some(Self { parent: Some(parent), is_sampled, text, ..Self::part_of(id) })
+        let (is_sampled, text) = (flags & SAMPLED != 0, Some(prefix.into()));
+        Some(Self { parent: Some(parent), is_sampled, text, ..Self::within_trace(id) })
     }
 }
 
@@ -70,34 +70,34 @@ pub(crate) fn new_span() -> u64 {
 mod tests {
     use super::*;
 
-    const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    const VALID: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
     fn a_traceparent_header_is_parsed_per_the_w3c_standard() {
-        let trace = Trace::parse(GIVEN).unwrap();
+        let trace = Trace::parse(VALID).unwrap();
         assert_eq!(trace.id, 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736);
         assert_eq!((trace.parent, trace.is_sampled), (Some(0x00f0_67aa_0ba9_02b7), true));
-        assert_eq!(trace.text.as_deref(), Some(GIVEN));
-        assert!(!Trace::parse(&GIVEN.replace("-01", "-00")).unwrap().is_sampled);
-        let later = format!("{}-more", GIVEN.replace("00-4", "01-4"));
+        assert_eq!(trace.text.as_deref(), Some(VALID));
+        assert!(!Trace::parse(&VALID.replace("-01", "-00")).unwrap().is_sampled);
+        let later = format!("{}-more", VALID.replace("00-4", "01-4"));
         assert_eq!(Trace::parse(&later).unwrap().id, trace.id);
     }
 
     #[test]
     fn an_invalid_traceparent_header_is_ignored() {
-        let wrong = [
+        let invalid = [
             String::new(),
-            GIVEN.to_uppercase(),
-            GIVEN.replace("00-4", "ff-4"),
-            format!("{GIVEN}-more"),
-            format!("{GIVEN}0"),
-            GIVEN.replace("00f067aa0ba902b7", "0000000000000000"),
-            GIVEN.replace("4bf92f3577b34da6a3ce929d0e0e4736", &"0".repeat(32)),
-            GIVEN.replace('-', "_"),
+            VALID.to_uppercase(),
+            VALID.replace("00-4", "ff-4"),
+            format!("{VALID}-more"),
+            format!("{VALID}0"),
+            VALID.replace("00f067aa0ba902b7", "0000000000000000"),
+            VALID.replace("4bf92f3577b34da6a3ce929d0e0e4736", &"0".repeat(32)),
+            VALID.replace('-', "_"),
             "é".repeat(30),
         ];
-        for wrong in wrong {
-            assert!(Trace::parse(&wrong).is_none(), "{wrong}");
+        for invalid in invalid {
+            assert!(Trace::parse(&invalid).is_none(), "{invalid}");
         }
     }
 }

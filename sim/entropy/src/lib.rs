@@ -25,54 +25,54 @@ thread_local! {
     /// This thread's simulated time, or `None` if it uses the real clock.
     static TIME: Cell<Option<Duration>> = const { Cell::new(None) };
     /// The offset of this thread's wall clock from its simulated time, in seconds.
-    static AHEAD: Cell<i32> = const { Cell::new(0) };
+    static WALL_CLOCK_OFFSET: Cell<i32> = const { Cell::new(0) };
 }
 
 /// The start of simulated time, 2026-01-01, relative to the Unix epoch. Monotonic clocks start at the same value.
 const EPOCH: Duration = Duration::from_hours(20_454 * 24);
 
-/// Sets this thread's clock to `since_beginning` after the start of simulated time. The clock stays there until the
+/// Sets this thread's clock to `elapsed` after the start of simulated time. The clock stays there until the
 /// next call.
-pub fn set_time(since_beginning: Duration) {
-    TIME.set(Some(since_beginning));
+pub fn set_time(elapsed: Duration) {
+    TIME.set(Some(elapsed));
 }
 
-/// Shifts this thread's wall clock by `ahead` seconds, which may be negative. Monotonic clocks are not affected.
-pub fn set_time_of_day(ahead: i32) {
-    AHEAD.set(ahead);
+/// Shifts this thread's wall clock by `offset` seconds, which may be negative. Monotonic clocks are not affected.
+pub fn set_wall_clock_offset(offset: i32) {
+    WALL_CLOCK_OFFSET.set(offset);
 }
 
 /// Returns the CPU time that this process has used.
 #[must_use]
 pub fn processor_time() -> Duration {
     let mut time = timespec { tv_sec: 0, tv_nsec: 0 };
-    ask_system(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time);
+    real_clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time);
     let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
     Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
 /// Reads the real clock through the raw system call.
 #[expect(unsafe_code, reason = "a raw system call is unsafe")]
-fn ask_system(clock: clockid_t, to: *mut timespec) -> c_int {
+fn real_clock_gettime(clock: clockid_t, out: *mut timespec) -> c_int {
     // SAFETY: the call writes one `timespec`, and every caller passes a valid pointer to one.
-    let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, to) };
-    c_int::try_from(answer).unwrap_or(-1)
+    let status = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) };
+    c_int::try_from(status).unwrap_or(-1)
 }
 
 /// Overrides the C library's `clock_gettime(2)` in any program that links this crate.
 ///
 /// # Safety
-/// `to` must point to a writable `timespec`.
+/// `out` must point to a writable `timespec`.
 #[expect(unsafe_code, reason = "overrides a C library symbol that takes a raw pointer")]
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn clock_gettime(clock: clockid_t, to: *mut timespec) -> c_int {
-    let Some(time) = TIME.get() else { return ask_system(clock, to) };
+pub unsafe extern "C" fn clock_gettime(clock: clockid_t, out: *mut timespec) -> c_int {
+    let Some(time) = TIME.get() else { return real_clock_gettime(clock, out) };
     let time = EPOCH + time;
     let seconds = time.as_secs().try_into().unwrap_or(libc::time_t::MAX);
-    let ahead = if clock == libc::CLOCK_REALTIME { AHEAD.get() } else { 0 };
-    let seconds = seconds.saturating_add(ahead.into());
-    // SAFETY: the caller guarantees that `to` is writable, as `clock_gettime` requires.
-    unsafe { to.write(timespec { tv_sec: seconds, tv_nsec: time.subsec_nanos().into() }) };
+    let offset = if clock == libc::CLOCK_REALTIME { WALL_CLOCK_OFFSET.get() } else { 0 };
+    let seconds = seconds.saturating_add(offset.into());
+    // SAFETY: the caller guarantees that `out` is writable, as `clock_gettime` requires.
+    unsafe { out.write(timespec { tv_sec: seconds, tv_nsec: time.subsec_nanos().into() }) };
     0
 }
 
@@ -146,9 +146,9 @@ pub unsafe extern "C" fn syscall(
 /// Fills `bytes` from this thread's sequence, using `SplitMix64` (Steele, Lea and Flood, 2014).
 fn fill(seed: u64, bytes: &mut [u8]) -> bool {
     for chunk in bytes.chunks_mut(8) {
-        let at = POSITION.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        POSITION.set(at);
-        let mut mixed = seed.wrapping_mul(0xd6e8_feb8_6659_fd93) ^ at;
+        let position = POSITION.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+        POSITION.set(position);
+        let mut mixed = seed.wrapping_mul(0xd6e8_feb8_6659_fd93) ^ position;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
@@ -158,6 +158,10 @@ fn fill(seed: u64, bytes: &mut [u8]) -> bool {
     }
     true
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::set_wall_clock_offset as set_time_of_day;
 
 #[cfg(test)]
 mod tests {
@@ -171,12 +175,12 @@ mod tests {
         scope(|scope| {
             scope.spawn(|| {
                 set_time(Duration::ZERO);
-                let began = Instant::now();
+                let started = Instant::now();
                 assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "std calls the override");
                 set_time(Duration::from_hours(1));
-                set_time_of_day(-60);
+                set_wall_clock_offset(-60);
                 assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH + Duration::from_mins(59));
-                assert_eq!(began.elapsed(), Duration::from_hours(1));
+                assert_eq!(started.elapsed(), Duration::from_hours(1));
                 assert!(processor_time() > Duration::ZERO);
             });
         });

@@ -2,7 +2,7 @@
 
 use jepsen::client::payload;
 use jepsen::history::{Key, Replica, TermStart};
-use jepsen::run::Copy;
+use jepsen::run::DumpedReplica;
 use protocol::batch::{RecordBatch, is_empty};
 use std::io;
 use storage::{EntryKind, GroupId, Index, Store};
@@ -13,7 +13,12 @@ const READ_BYTES: usize = 1 << 20;
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Reads a node's replica of a partition.
-pub fn copy(node: &str, key: Key, store: &Store, group: GroupId) -> io::Result<Copy> {
+pub fn read_replica(
+    node: &str,
+    key: Key,
+    store: &Store,
+    group: GroupId,
+) -> io::Result<DumpedReplica> {
     let log = store.log(group)?;
     let state = log.state();
     let first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
@@ -28,14 +33,14 @@ pub fn copy(node: &str, key: Key, store: &Store, group: GroupId) -> io::Result<C
         complete: true,
         ..Replica::default()
     };
-    let mut begins = first;
+    let mut term_start = first;
     for (term, last) in log.terms() {
-        let offset = match begins.get().checked_sub(1) {
+        let offset = match term_start.get().checked_sub(1) {
             None => 0,
             Some(before) => log.next_offset_after(Index::new(before))?.get(),
         };
         replica.terms.push(TermStart { term: term.get(), offset });
-        begins = last.next();
+        term_start = last.next();
     }
     let (mut next, mut aliens) = (first, Vec::new());
     while state.last.is_some_and(|last| next <= last.index) {

@@ -61,14 +61,14 @@ fn main() -> ExitCode {
 async fn simulate(run: Run) -> Summary {
     let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
     jepsen::patience::simulate_time();
-    let mut chance = StdRng::seed_from_u64(seed);
-    let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][chance.random_range(0..4)]).map(NodeId).collect();
-    let mut cluster = Cluster::new(chance.random(), nodes, &run);
+    let mut rng = StdRng::seed_from_u64(seed);
+    let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][rng.random_range(0..4)]).map(NodeId).collect();
+    let mut cluster = Cluster::new(rng.random(), nodes, &run);
     cluster.start_all().await;
     cluster.settle().await;
     let mut totals = round::Totals::default();
     while trace.seconds() < time.as_secs_f64() {
-        Round::draw(&mut chance, totals.rounds).play(&mut cluster, &mut totals).await;
+        Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
     }
     Summary { nodes: cluster.nodes().len(), figures: totals.figures(), coverage: cluster.coverage }
 }

@@ -5,10 +5,10 @@ use raft::transport::Endpoint;
 use raft::{NodeId, Timing};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use server::config::{Config, Founder, KafkaListener};
+use server::config::{Config, InitialMember, KafkaListener};
 use server::security::folder::ClusterFolder;
 use server::{Endpoints, Failure, Server};
-use simulation::{End, Life, Machine, StoreSizes, Wires, address_of};
+use simulation::{Machine, ProcessResources, SimNetwork, StoreSizes, Termination, address_of};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -25,18 +25,18 @@ pub const KAFKA_PORT: u16 = 9092;
 /// Minimal segment and cache sizes, so that logs have many segments and most older records are read from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
 /// How long the tasks of a killed process may take to shut down in the background.
-const AFTERLIFE: Duration = Duration::from_mins(1);
+const BACKGROUND_SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a node that the cluster rejects may take to exit.
-const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The range of clock rates, as the length of a second in percent. The leader lease tolerates a drift of one sixth.
-const SECONDS: RangeInclusive<u32> = 93..=107;
+const CLOCK_RATES: RangeInclusive<u32> = 93..=107;
 /// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
 /// A running server process.
 pub struct Process {
     pub server: Server,
-    pub life: Life,
+    pub life: ProcessResources,
 }
 
 /// A machine, and the process on it.
@@ -46,12 +46,12 @@ pub struct Member {
     /// The feature level of the version that is installed.
     pub level: u32,
     /// The length of a second on this node's clock, in percent. Only the Raft timeouts are scaled by it.
-    second: u32,
+    clock_rate: u32,
 }
 
 /// The cluster layout that each node's configuration is derived from.
 pub struct Topology {
-    pub founders: Vec<NodeId>,
+    pub initial_members: Vec<NodeId>,
     /// The nodes that belong to the cluster now.
     pub nodes: Vec<NodeId>,
     /// The port of every node's peer listener.
@@ -72,11 +72,12 @@ pub fn kafka_of(node: NodeId) -> SocketAddr {
 
 /// Builds a node's configuration.
 fn config(member: &Member, topology: &Topology) -> Config {
-    let (machine, Topology { founders, nodes, peer_port, security }) = (&member.machine, topology);
+    let (machine, Topology { initial_members, nodes, peer_port, security }) =
+        (&member.machine, topology);
     let peer_of = |node: NodeId| address_of(node, *peer_port).to_string();
-    let founder = |node: &NodeId| Founder { id: node.0, peer: peer_of(*node) };
-    let (initial, join) = if founders.contains(&machine.id) {
-        (founders.iter().map(founder).collect(), Vec::new())
+    let initial_member = |node: &NodeId| InitialMember { id: node.0, peer: peer_of(*node) };
+    let (initial, join) = if initial_members.contains(&machine.id) {
+        (initial_members.iter().map(initial_member).collect(), Vec::new())
     } else {
         (
             Vec::new(),
@@ -84,7 +85,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
         )
     };
     let hosts = [http_of(machine.id).ip().to_string()];
-    let (timing, by_its_clock) = (Timing::default(), |time: Duration| time * member.second / 100);
+    let (timing, scaled) = (Timing::default(), |time: Duration| time * member.clock_rate / 100);
     Config {
         node_id: machine.id.0,
         data: machine.dir(),
@@ -94,9 +95,9 @@ fn config(member: &Member, topology: &Topology) -> Config {
         initial,
         join,
         feature_level: member.level,
-        heartbeat: by_its_clock(timing.heartbeat),
-        election_min: by_its_clock(timing.election_min),
-        election_max: by_its_clock(timing.election_max),
+        heartbeat: scaled(timing.heartbeat),
+        election_min: scaled(timing.election_min),
+        election_max: scaled(timing.election_max),
         // Most faults end within this time, but some outlast it and trigger a repair.
         repair_after: Duration::from_secs(10),
         // Each process has a new certificate.
@@ -115,22 +116,22 @@ fn config(member: &Member, topology: &Topology) -> Config {
 
 impl Member {
     pub fn new(id: NodeId, engine: EngineKind, seed: u64, level: u32) -> Self {
-        let second = StdRng::seed_from_u64(seed).random_range(SECONDS);
-        Self { machine: Machine::new(id, engine, seed), process: None, level, second }
+        let clock_rate = StdRng::seed_from_u64(seed).random_range(CLOCK_RATES);
+        Self { machine: Machine::new(id, engine, seed), process: None, level, clock_rate }
     }
 
     /// Starts a process.
     pub async fn start(
         &mut self,
         topology: &Topology,
-        wires: &Wires,
+        wires: &SimNetwork,
         tasks: &TaskTracker,
     ) -> io::Result<()> {
         let id = self.machine.id;
         assert!(self.process.is_none(), "node {id} is already running");
         let config = config(self, topology);
         config.check().unwrap();
-        let life = self.machine.begin(SIZES, tasks)?;
+        let life = self.machine.start_process(SIZES, tasks)?;
         // Provide the secret file that a node stores at its first start.
         fs::write(self.machine.dir().join("cluster.secret"), SECRET)?;
         wires.join(id, &life.death);
@@ -145,7 +146,7 @@ impl Member {
         let server = match started {
             Ok(server) => server,
             Err(error) => {
-                self.machine.end(&life, End::Killed, true);
+                self.machine.terminate_process(&life, Termination::Killed, true);
                 wires.leave(id, true);
                 life.ended.cancel();
                 return Err(error);
@@ -156,19 +157,18 @@ impl Member {
     }
 
     /// Starts a process temporarily, and returns whether it failed to start or exited on its own.
-    pub async fn is_refused(
+    pub async fn is_rejected(
         &mut self,
         topology: &Topology,
-        wires: &Wires,
+        wires: &SimNetwork,
         tasks: &TaskTracker,
     ) -> bool {
         if self.start(topology, wires, tasks).await.is_err() {
             return true;
         }
-        let ended =
-            timeout(REFUSAL_PATIENCE, self.process.as_ref().unwrap().server.failure()).await;
-        self.end(End::PowerCut, false, wires, tasks);
-        ended.is_ok()
+        let exited = timeout(EXIT_TIMEOUT, self.process.as_ref().unwrap().server.failure()).await;
+        self.end(Termination::PowerCut, false, wires, tasks);
+        exited.is_ok()
     }
 
     /// Returns the fatal failure that would make a real process exit, if there is one.
@@ -177,23 +177,29 @@ impl Member {
     }
 
     /// Kills the process immediately.
-    pub fn end(&mut self, end: End, is_flushed: bool, wires: &Wires, tasks: &TaskTracker) {
+    pub fn end(
+        &mut self,
+        end: Termination,
+        is_flushed: bool,
+        wires: &SimNetwork,
+        tasks: &TaskTracker,
+    ) {
         let Some(Process { server, life }) = self.process.take() else { return };
-        self.machine.end(&life, end, is_flushed);
-        wires.leave(self.machine.id, end == End::Killed);
+        self.machine.terminate_process(&life, end, is_flushed);
+        wires.leave(self.machine.id, end == Termination::Killed);
         tasks.spawn(async move {
-            drop(timeout(AFTERLIFE, server.shutdown()).await);
-            let Life { store, ended, .. } = life;
+            drop(timeout(BACKGROUND_SHUTDOWN_TIMEOUT, server.shutdown()).await);
+            let ProcessResources { store, ended, .. } = life;
             drop(store);
             ended.cancel();
         });
     }
 
     /// Shuts the process down gracefully.
-    pub async fn stop(&mut self, wires: &Wires) -> io::Result<()> {
+    pub async fn stop(&mut self, wires: &SimNetwork) -> io::Result<()> {
         let Some(Process { server, life }) = self.process.take() else { return Ok(()) };
         let stopped = server.shutdown().await;
-        self.machine.end(&life, End::Killed, false);
+        self.machine.terminate_process(&life, Termination::Killed, false);
         wires.leave(self.machine.id, true);
         life.ended.cancel();
         stopped

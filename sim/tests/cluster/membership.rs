@@ -10,7 +10,7 @@ pub struct Memberships {
     /// The highest metadata revision seen so far.
     revision: u64,
     present: BTreeSet<(GroupId, Member)>,
-    gone: BTreeSet<(GroupId, Member)>,
+    removed: BTreeSet<(GroupId, Member)>,
 }
 
 impl Memberships {
@@ -27,13 +27,15 @@ impl Memberships {
         }
         let mut present = BTreeSet::new();
         for node in image.brokers().map(|broker| broker.id) {
-            let placed =
-                image.hosted_by(node).map(|(_, placed)| placed).chain(image.coordinators_on(node));
-            present.extend(placed.map(|it| (it.group, image.member(it.group, node))));
+            let placement = image
+                .hosted_by(node)
+                .map(|(_, placement)| placement)
+                .chain(image.coordinators_on(node));
+            present.extend(placement.map(|it| (it.group, image.member(it.group, node))));
         }
-        let returned = present.intersection(&self.gone).next();
+        let returned = present.intersection(&self.removed).next();
         assert!(returned.is_none(), "a deleted member has reappeared: {returned:?}");
-        self.gone.extend(self.present.difference(&present));
+        self.removed.extend(self.present.difference(&present));
         (self.revision, self.present) = (image.revision(), present);
     }
 }

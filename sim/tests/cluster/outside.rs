@@ -1,21 +1,21 @@
 //! Access to the cluster from the clients' machine, with TLS and authentication if the cluster is secured.
 
 use crate::member::{SECRET, http_of};
-use crate::sasl::LoggedIn;
+use crate::sasl::SaslNetwork;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
-use jepsen::fault::{Attacked, Login};
-use raft::transport::{Hello, Lane, Network, PeerTls, Probe, Stream};
+use jepsen::fault::{AttackTarget, Login};
+use raft::transport::{ConnectionClass, Hello, Network, PeerTls, Probe, Stream};
 use raft::{ClusterSecret, NodeId};
 use reqwest::{Body, Method, Response, StatusCode};
 use serde_json::Value;
 use server::security::UserName;
 use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
 use server::security::tls::provider;
-use simulation::{Place, address_of};
+use simulation::{SimEndpoint, address_of};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -28,59 +28,59 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tokio_util::task::TaskTracker;
 
 /// The directory that holds the certificates of a secured cluster.
-pub const SECURITY: &str = "security";
+pub const SECURITY_DIR: &str = "security";
 
 /// The networks that connect the clients' machine to the nodes.
-pub struct Outside {
-    place: Arc<Place>,
+pub struct ClientNetworks {
+    endpoint: Arc<SimEndpoint>,
     /// Authenticates as the administrator, by certificate or by password.
     pub as_admin: Arc<dyn Network>,
     /// Presents no client certificate.
-    as_anybody: Arc<dyn Network>,
+    anonymous: Arc<dyn Network>,
     connections: TaskTracker,
 }
 
 /// A network endpoint that wraps every outgoing connection in TLS.
 #[derive(Debug)]
-struct Encrypted(Arc<Place>, Arc<ClientConfig>);
+struct TlsNetwork(Arc<SimEndpoint>, Arc<ClientConfig>);
 
 /// Access to the cluster for an attack, with the current addresses that it needs.
-pub struct Ports<'a> {
-    pub outside: &'a Outside,
+pub struct AttackPorts<'a> {
+    pub outside: &'a ClientNetworks,
     /// The node that receives the administrator's requests.
     pub node: NodeId,
     pub peer_port: u16,
 }
 
-impl Outside {
-    pub fn new(place: Arc<Place>, security: Option<&ClusterFolder>) -> Self {
+impl ClientNetworks {
+    pub fn new(endpoint: Arc<SimEndpoint>, security: Option<&ClusterFolder>) -> Self {
         let configs = security.map_or([None, None], |folder| client_configs(folder).map(Some));
-        let [as_admin, as_anybody] = configs.map(|config| -> Arc<dyn Network> {
+        let [as_admin, anonymous] = configs.map(|config| -> Arc<dyn Network> {
             match config {
-                Some(config) => Arc::new(Encrypted(Arc::clone(&place), Arc::new(config))),
-                None => Arc::<Place>::clone(&place),
+                Some(config) => Arc::new(TlsNetwork(Arc::clone(&endpoint), Arc::new(config))),
+                None => Arc::<SimEndpoint>::clone(&endpoint),
             }
         });
-        Self { place, as_admin, as_anybody, connections: TaskTracker::new() }
+        Self { endpoint, as_admin, anonymous, connections: TaskTracker::new() }
     }
 
     /// Makes clients of a secured cluster authenticate with SASL on the Kafka port.
     pub fn with_sasl(self) -> Self {
-        let login = fs::read_to_string(Path::new(SECURITY).join(ADMIN_PASSWORD)).unwrap();
-        let logged_in = LoggedIn::new(self.as_admin, Arc::clone(&self.as_anybody), login.trim());
-        Self { as_admin: Arc::new(logged_in), ..self }
+        let login = fs::read_to_string(Path::new(SECURITY_DIR).join(ADMIN_PASSWORD)).unwrap();
+        let sasl = SaslNetwork::new(self.as_admin, Arc::clone(&self.anonymous), login.trim());
+        Self { as_admin: Arc::new(sasl), ..self }
     }
 
     /// Sends a request on a new connection. No fault is active at this point, so it must get a response.
     async fn send(
         &self,
-        by: &dyn Network,
+        network: &dyn Network,
         node: NodeId,
         request: Request,
         body: &Value,
     ) -> Response {
         let address = http_of(node).to_string();
-        let stream = TokioIo::new(by.dial(&address).await.unwrap());
+        let stream = TokioIo::new(network.dial(&address).await.unwrap());
         let (mut sender, connection) = handshake(stream).await.unwrap();
         self.connections.spawn(connection);
         let is_read = request.method_ref() == Some(&Method::GET);
@@ -103,7 +103,9 @@ fn request(method: Method, path: &str, login: Option<Login<'_>>) -> Request {
 /// Returns two TLS configurations: one with the administrator's certificate, and one without a client certificate.
 fn client_configs(folder: &ClusterFolder) -> [ClientConfig; 2] {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(Path::new(SECURITY).join(AUTHORITY)).unwrap()).unwrap();
+    roots
+        .add(CertificateDer::from_pem_file(Path::new(SECURITY_DIR).join(AUTHORITY)).unwrap())
+        .unwrap();
     let config = ClientConfig::builder_with_provider(provider());
     let config =
         config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
@@ -113,20 +115,20 @@ fn client_configs(folder: &ClusterFolder) -> [ClientConfig; 2] {
     [config.clone().with_client_auth_cert(chain, key).unwrap(), config.with_no_client_auth()]
 }
 
-impl Network for Encrypted {
+impl Network for TlsNetwork {
     fn local_addr(&self) -> SocketAddr {
         self.0.local_addr()
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
-        let Self(place, config) = self;
-        let dialling = async {
+        let Self(endpoint, config) = self;
+        let connecting = async {
             let name = address.parse::<SocketAddr>().unwrap().ip().into();
             let connector = TlsConnector::from(Arc::clone(config));
-            let stream = connector.connect(name, place.dial(address).await?).await?;
+            let stream = connector.connect(name, endpoint.dial(address).await?).await?;
             Ok(Box::new(stream) as Box<dyn Stream>)
         };
-        dialling.boxed()
+        connecting.boxed()
     }
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
@@ -134,11 +136,11 @@ impl Network for Encrypted {
     }
 }
 
-impl Attacked for Ports<'_> {
+impl AttackTarget for AttackPorts<'_> {
     async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String> {
         let (Self { outside, node, .. }, request) = (self, request(method, path, None));
-        let answer = outside.send(&*outside.as_admin, *node, request, body).await;
-        if answer.status().is_success() { Ok(()) } else { Err(answer.text().await.unwrap()) }
+        let response = outside.send(&*outside.as_admin, *node, request, body).await;
+        if response.status().is_success() { Ok(()) } else { Err(response.text().await.unwrap()) }
     }
 
     async fn status(
@@ -148,31 +150,31 @@ impl Attacked for Ports<'_> {
         (method, path): (Method, &str),
         body: &Value,
     ) -> io::Result<Result<StatusCode, String>> {
-        let (by, request) = (&*self.outside.as_anybody, request(method, path, login));
-        Ok(Ok(self.outside.send(by, NodeId(node.into()), request, body).await.status()))
+        let (network, request) = (&*self.outside.anonymous, request(method, path, login));
+        Ok(Ok(self.outside.send(network, NodeId(node.into()), request, body).await.status()))
     }
 
     async fn follow(&self, login: Login<'_>, node: u8, path: &str) -> Result<Response, String> {
         let request = request(Method::GET, path, Some(login)).header("accept", "text/event-stream");
-        let by = &*self.outside.as_anybody;
-        let answer = self.outside.send(by, NodeId(node.into()), request, &Value::Null).await;
-        answer.error_for_status().map_err(|error| error.to_string())
+        let network = &*self.outside.anonymous;
+        let response = self.outside.send(network, NodeId(node.into()), request, &Value::Null).await;
+        response.error_for_status().map_err(|error| error.to_string())
     }
 
     async fn greet(
         &self,
         node: u8,
-        lane: Lane,
+        class: ConnectionClass,
         hello: &Hello,
         tls: Option<&Arc<dyn PeerTls>>,
     ) -> io::Result<Result<Probe, String>> {
         let address = address_of(NodeId(node.into()), self.peer_port).to_string();
-        let (place, secret) =
-            (Arc::clone(&self.outside.place), ClusterSecret::new(SECRET.as_bytes()));
-        Probe::greet_from(place, tls, (&address, lane), hello, &secret).await
+        let (endpoint, secret) =
+            (Arc::clone(&self.outside.endpoint), ClusterSecret::new(SECRET.as_bytes()));
+        Probe::connect_simulated(endpoint, tls, (&address, class), hello, &secret).await
     }
 
     fn certificates_of(&self, node: u8) -> PathBuf {
-        Path::new(SECURITY).join(format!("node-{node}"))
+        Path::new(SECURITY_DIR).join(format!("node-{node}"))
     }
 }

@@ -1,16 +1,16 @@
 //! One round of the simulation: creates a topic, runs clients under faults, and checks their history.
 
 use crate::cluster::{Cluster, Operation};
-use crate::copies::copy;
+use crate::copies::read_replica;
 use crate::member::{http_of, kafka_of};
 use jepsen::check::{Summary, Verdict, check};
-use jepsen::client::{Client, Failure, Share};
+use jepsen::client::{Client, Failure, MemberAssignment};
 use jepsen::cluster::name_of;
 use jepsen::history::{Header, Key, Partition, Reader};
 use jepsen::index::Index;
 use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
-use jepsen::workload::{Load, Rules, Workload};
+use jepsen::workload::{Load, LoadConfig, Workload};
 use protocol::TopicName;
 use raft::NodeId;
 use rand::RngExt;
@@ -28,14 +28,14 @@ use uuid::Uuid;
 /// The file that a round's history is written to.
 const HISTORY: &str = "history.ndjson";
 /// The broker-side timeout of each request, which matches that of real runs.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the clients continue after all faults are repaired.
-const AFTERMATH: Duration = Duration::from_secs(2);
+const COOLDOWN: Duration = Duration::from_secs(2);
 /// How long a healthy consumer group may take to assign all partitions to a new member. The sessions of the old members
 /// must expire first.
-const MEMBER_PATIENCE: Duration = Duration::from_mins(1);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_mins(1);
 /// The session timeout of a group member.
-const SESSION: Duration = Duration::from_secs(5);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum failover time for an unresponsive node, even after many recent elections.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of examples shown per anomaly.
@@ -44,11 +44,11 @@ const SHOWN_MAX: usize = 5;
 /// The parameters of a round.
 pub struct Round {
     number: u64,
-    rules: Rules,
+    config: LoadConfig,
     partitions: u32,
     time: Duration,
     /// Whether the round ends with a power cut of all machines, followed by another full read.
-    ends_dark: bool,
+    ends_with_blackout: bool,
     operation: Option<Operation>,
 }
 
@@ -82,7 +82,7 @@ impl Totals {
 }
 
 impl Round {
-    pub fn draw(chance: &mut StdRng, number: u64) -> Self {
+    pub fn random(rng: &mut StdRng, number: u64) -> Self {
         let workloads = [
             Workload::Log,
             Workload::Idempotent,
@@ -91,17 +91,15 @@ impl Round {
             Workload::Compacted,
             Workload::Topics,
         ];
-        let workload = workloads[chance.random_range(0..workloads.len())];
+        let workload = workloads[rng.random_range(0..workloads.len())];
         Self {
             number,
-            rules: Rules { workload, clients: 8, rate: 40, seed: chance.random() },
-            partitions: chance.random_range(1..=3),
-            time: Duration::from_secs(chance.random_range(10..40)),
-            ends_dark: chance.random_range(0..3) == 0,
+            config: LoadConfig { workload, clients: 8, rate: 40, seed: rng.random() },
+            partitions: rng.random_range(1..=3),
+            time: Duration::from_secs(rng.random_range(10..40)),
+            ends_with_blackout: rng.random_range(0..3) == 0,
             // Half of all rounds have an operation.
-            operation: Operation::ALL
-                .get(chance.random_range(0..2 * Operation::ALL.len()))
-                .copied(),
+            operation: Operation::ALL.get(rng.random_range(0..2 * Operation::ALL.len())).copied(),
         }
     }
 
@@ -110,24 +108,24 @@ impl Round {
     }
 
     fn header(&self, topic: &TopicName, nodes: &[NodeId]) -> Header {
-        let place = |key: &Key| Partition { topic: topic.to_string(), partition: key.0 };
+        let partition = |key: &Key| Partition { topic: topic.to_string(), partition: key.0 };
         let mut header = Header {
-            seed: self.rules.seed,
+            seed: self.config.seed,
             nodes: nodes.iter().map(|node| name(*node)).collect(),
-            keys: self.keys().iter().map(|key| (*key, place(key))).collect(),
+            keys: self.keys().iter().map(|key| (*key, partition(key))).collect(),
             final_replicas: u32::try_from(nodes.len()).unwrap(),
             ..Header::default()
         };
-        self.rules.workload.describe(&mut header);
+        self.config.workload.describe(&mut header);
         header
     }
 
     /// Runs the round. The cluster must be healthy beforehand, and is healthy afterwards.
-    pub async fn play(self, cluster: &mut Cluster, totals: &mut Totals) {
-        let Self { rules, time, .. } = &self;
+    pub async fn run(self, cluster: &mut Cluster, totals: &mut Totals) {
+        let Self { config, time, .. } = &self;
         let topic = TopicName::new(&format!("round-{}", self.number)).unwrap();
-        cluster.trace.note(format_args!("{topic}: {} for {time:?}", rules.workload));
-        let is_compacted = rules.workload.record_keys().is_some();
+        cluster.trace.record(format_args!("{topic}: {} for {time:?}", config.workload));
+        let is_compacted = config.workload.record_keys().is_some();
         let setting = is_compacted.then_some(("cleanup.policy", "compact"));
         cluster.create_topic(&topic, self.partitions, setting).await;
 
@@ -136,29 +134,30 @@ impl Round {
         let recorder = Arc::new(Recorder::begin(Path::new(HISTORY), &header).unwrap());
         let (http, kafka) = self.clients(&topic, &nodes, cluster);
         let keys = self.keys();
-        let load = Load::start(*rules, (&http, &kafka), None, &keys, &recorder).unwrap();
-        cluster.trouble(*time).await;
-        sleep(AFTERMATH).await;
+        let load = Load::start(*config, (&http, &kafka), None, &keys, &recorder).unwrap();
+        cluster.inject_faults(*time).await;
+        sleep(COOLDOWN).await;
         let values = load.stop().await;
         cluster.settle().await;
 
         let (http, kafka) = self.clients(&topic, cluster.nodes(), cluster);
-        let reading = Arc::clone(&recorder);
-        let (seed, of) = (rules.seed, (keys, rules.workload.groups()));
-        let mut reader = FinalReader::new(seed, (http.clone(), None), of, values, reading);
-        reader.accept_all().await.unwrap();
+        let final_recorder = Arc::clone(&recorder);
+        let (seed, targets) = (config.seed, (keys, config.workload.groups()));
+        let mut reader =
+            FinalReader::new(seed, (http.clone(), None), targets, values, final_recorder);
+        reader.write_all().await.unwrap();
         reader.read_all(0).await.unwrap();
         self.compare_disks(&topic, cluster, &mut reader);
-        if self.ends_dark {
+        if self.ends_with_blackout {
             cluster.lose_quorum().await;
             cluster.blackout();
             cluster.settle().await;
             reader.read_all(1).await.unwrap();
         }
         recorder.finish().unwrap();
-        totals.add(&judge(cluster));
+        totals.add(&check_history(cluster));
         self.admit_members(&[&http, &kafka]).await;
-        cluster.refuse_the_removed().await;
+        cluster.assert_removed_node_rejected().await;
         self.fail_over(&topic, cluster, &http).await;
         cluster.delete_topic(&topic).await;
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
@@ -170,8 +169,8 @@ impl Round {
         let nodes = || nodes.iter();
         let addresses = nodes().map(|node| (number(node), http_of(*node))).collect();
         let client =
-            Client::simulated(addresses, topic.as_str(), cluster.clients(), REQUEST_PATIENCE);
-        let client = client.unwrap().with_keys(self.rules.workload.record_keys());
+            Client::simulated(addresses, topic.as_str(), cluster.clients(), REQUEST_TIMEOUT);
+        let client = client.unwrap().with_keys(self.config.workload.record_keys());
         let kafka = nodes().map(|node| (number(node), kafka_of(*node))).collect();
         (client.clone(), client.with_kafka(kafka))
     }
@@ -181,10 +180,11 @@ impl Round {
         for (node, process) in cluster.processes() {
             let image = process.server.broker().cluster().metadata();
             let placed = &image.topic(topic).unwrap().partitions;
-            let here = self.keys().into_iter().zip(placed);
-            let here = here.filter(|(_, placed)| placed.replicas.contains(&node));
+            let hosted = self.keys().into_iter().zip(placed);
+            let hosted = hosted.filter(|(_, placed)| placed.replicas.contains(&node));
             let store = &process.life.store;
-            let copies = here.map(|(key, it)| copy(&name(node), key, store, it.group).unwrap());
+            let copies =
+                hosted.map(|(key, it)| read_replica(&name(node), key, store, it.group).unwrap());
             reader.record_dumps(u8::try_from(node.0).unwrap(), copies.collect());
         }
     }
@@ -197,10 +197,10 @@ impl Round {
         for (node, process) in cluster.processes() {
             let (node, image) =
                 (u8::try_from(node.0).unwrap(), process.server.broker().cluster().metadata());
-            for (key, placed) in
+            for (key, placement) in
                 self.keys().into_iter().zip(&image.topic(topic).unwrap().partitions)
             {
-                if placed.replicas != [off] {
+                if placement.replicas != [off] {
                     let end = client.latest(node, key).await;
                     assert!(
                         end.is_ok(),
@@ -208,7 +208,7 @@ impl Round {
                     );
                 }
             }
-            for group in self.rules.workload.groups() {
+            for group in self.config.workload.groups() {
                 let offsets = client.committed(node, group, &self.keys()).await;
                 assert!(
                     offsets.is_ok(),
@@ -221,27 +221,27 @@ impl Round {
 
     /// Checks that every group admits a new member, and assigns it all partitions once the other members have expired.
     async fn admit_members(&self, clients: &[&Client]) {
-        for (group, client) in self.rules.workload.groups().iter().zip(clients) {
-            let deadline = Instant::now() + MEMBER_PATIENCE;
+        for (group, client) in self.config.workload.groups().iter().zip(clients) {
+            let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
             let mut nodes = client.nodes().into_iter().cycle();
             let mut member = None;
             loop {
                 let node = client.coordinator().or_else(|| nodes.next()).unwrap();
-                let why = match ask_for_share(client, node, group, member.take()).await {
-                    Ok((name, share)) if share.assigned.len() == self.keys().len() => {
+                let reason = match request_assignment(client, node, group, member.take()).await {
+                    Ok((name, assignment)) if assignment.assigned.len() == self.keys().len() => {
                         client.leave(node, group, &name).await.unwrap();
                         break;
                     }
-                    Ok((name, share)) => {
-                        let why = format!("it was assigned only {:?}", share.assigned);
-                        member = Some((name, share.generation));
-                        why
+                    Ok((name, assignment)) => {
+                        let reason = format!("it was assigned only {:?}", assignment.assigned);
+                        member = Some((name, assignment.generation));
+                        reason
                     }
-                    Err(failure) => failure.into_words(),
+                    Err(failure) => failure.into_message(),
                 };
                 assert!(
                     Instant::now() < deadline,
-                    "a new member of {group} did not get all partitions in {MEMBER_PATIENCE:?}: {why}"
+                    "a new member of {group} did not get all partitions in {ASSIGNMENT_TIMEOUT:?}: {reason}"
                 );
                 sleep(Duration::from_millis(500)).await;
             }
@@ -250,22 +250,22 @@ impl Round {
 }
 
 /// Returns a member's name and assignment, joining first if needed. Over the Kafka protocol, it rejoins every time.
-async fn ask_for_share(
+async fn request_assignment(
     client: &Client,
     node: u8,
     group: &str,
     member: Option<(String, u64)>,
-) -> Result<(String, Share), Failure> {
-    let name = match (member, client.is_of_kafka()) {
+) -> Result<(String, MemberAssignment), Failure> {
+    let name = match (member, client.uses_kafka()) {
         (Some((name, generation)), false) => {
-            let share = client.heartbeat(node, group, &name, generation).await?;
-            return Ok((name, share.unwrap()));
+            let assignment = client.heartbeat(node, group, &name, generation).await?;
+            return Ok((name, assignment.unwrap()));
         }
         (Some((name, _)), true) => name,
         (None, true) => String::new(),
         (None, false) => Uuid::new_v4().to_string(),
     };
-    client.join(node, group, &name, SESSION).await
+    client.join(node, group, &name, SESSION_TIMEOUT).await
 }
 
 /// Returns the name that histories use for a node.
@@ -274,9 +274,9 @@ fn name(node: NodeId) -> String {
 }
 
 /// Checks the round's history with the harness's checker, and panics if it is invalid.
-fn judge(cluster: &Cluster) -> Summary {
+fn check_history(cluster: &Cluster) -> Summary {
     let bytes = fs::read(HISTORY).unwrap();
-    cluster.trace.note(format_args!(
+    cluster.trace.record(format_args!(
         "a history of {} bytes, {:08x}",
         bytes.len(),
         crc32c::crc32c(&bytes)
@@ -285,10 +285,10 @@ fn judge(cluster: &Cluster) -> Summary {
     let index = Index::read(reader).unwrap();
     let summary = check(&index);
     if summary.verdict == Verdict::Invalid {
-        let kept = std::env::temp_dir().join(format!("history-{}.ndjson", index.header.seed));
-        fs::copy(HISTORY, &kept).unwrap();
+        let saved = std::env::temp_dir().join(format!("history-{}.ndjson", index.header.seed));
+        fs::copy(HISTORY, &saved).unwrap();
         let names: Vec<_> = summary.anomalies.keys().map(|name| name.word()).collect();
-        let mut text = format!("the clients saw {}, in {}", names.join(", "), kept.display());
+        let mut text = format!("the clients saw {}, in {}", names.join(", "), saved.display());
         for (name, count) in &summary.anomalies {
             write!(text, "\n  {}: {count} ({})", name.word(), name.meaning()).unwrap();
             let shown = summary.shown.iter().filter(|anomaly| anomaly.name == *name);

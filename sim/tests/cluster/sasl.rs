@@ -22,10 +22,10 @@ const VERSION: i16 = 1;
 
 /// A network that authenticates each connection to the Kafka port with a random SASL mechanism.
 #[derive(Debug)]
-pub struct LoggedIn {
+pub struct SaslNetwork {
     /// The network for connections to all other ports.
     as_admin: Arc<dyn Network>,
-    as_anybody: Arc<dyn Network>,
+    anonymous: Arc<dyn Network>,
     name: String,
     password: String,
     /// A cache of salted passwords by salt, as real clients keep one.
@@ -35,24 +35,24 @@ pub struct LoggedIn {
 /// A SCRAM mechanism: its name and its hash algorithms.
 struct Scram(&'static str, hmac::Algorithm, pbkdf2::Algorithm);
 
-impl LoggedIn {
+impl SaslNetwork {
     /// Creates the network. `login` has the form `name:password`.
-    pub fn new(as_admin: Arc<dyn Network>, as_anybody: Arc<dyn Network>, login: &str) -> Self {
+    pub fn new(as_admin: Arc<dyn Network>, anonymous: Arc<dyn Network>, login: &str) -> Self {
         let (name, password) = login.split_once(':').unwrap();
         let (name, password) = (name.to_owned(), password.to_owned());
-        Self { as_admin, as_anybody, name, password, salted: Mutex::default() }
+        Self { as_admin, anonymous, name, password, salted: Mutex::default() }
     }
 
     /// Authenticates with `PLAIN` (RFC 4616).
     async fn plain(&self, stream: &mut dyn Stream) -> io::Result<()> {
-        begin(stream, "PLAIN").await?;
+        sasl_start(stream, "PLAIN").await?;
         authenticate(stream, format!("\0{}\0{}", self.name, self.password)).await.map(drop)
     }
 
     /// Authenticates with SCRAM (RFC 5802, section 3).
     async fn scram(&self, stream: &mut dyn Stream, scram: Scram) -> io::Result<()> {
         let Scram(mechanism, hash, derivation) = scram;
-        begin(stream, mechanism).await?;
+        sasl_start(stream, mechanism).await?;
         let first = format!("n={},r={}", self.name, Uuid::new_v4());
         let challenge = authenticate(stream, format!("n,,{first}")).await?;
         let field = |name| challenge.split(',').find_map(|it| it.strip_prefix(name)).unwrap();
@@ -68,21 +68,24 @@ impl LoggedIn {
 
         let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hash, key), text.as_bytes());
         let last = format!("c=biws,r={}", field("r="));
-        let all = format!("{first},{challenge},{last}");
+        let auth_message = format!("{first},{challenge},{last}");
         let client_key = sign(&salted, "Client Key");
-        let signature =
-            sign(digest::digest(hash.digest_algorithm(), client_key.as_ref()).as_ref(), &all);
+        let signature = sign(
+            digest::digest(hash.digest_algorithm(), client_key.as_ref()).as_ref(),
+            &auth_message,
+        );
         let proof: Vec<u8> =
             client_key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
-        let answer =
+        let response =
             authenticate(stream, format!("{last},p={}", BASE64_STANDARD.encode(proof))).await?;
-        let expected = BASE64_STANDARD.encode(sign(sign(&salted, "Server Key").as_ref(), &all));
-        assert_eq!(answer, format!("v={expected}"), "the server signature is wrong");
+        let expected =
+            BASE64_STANDARD.encode(sign(sign(&salted, "Server Key").as_ref(), &auth_message));
+        assert_eq!(response, format!("v={expected}"), "the server signature is wrong");
         Ok(())
     }
 }
 
-impl Network for LoggedIn {
+impl Network for SaslNetwork {
     fn local_addr(&self) -> SocketAddr {
         self.as_admin.local_addr()
     }
@@ -92,7 +95,7 @@ impl Network for LoggedIn {
             return self.as_admin.dial(address);
         }
         Box::pin(async move {
-            let mut stream = self.as_anybody.dial(address).await?;
+            let mut stream = self.anonymous.dial(address).await?;
             let scram = match rand::random_range(0..3) {
                 0 => Some(Scram("SCRAM-SHA-256", hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256)),
                 1 => Some(Scram("SCRAM-SHA-512", hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512)),
@@ -111,28 +114,33 @@ impl Network for LoggedIn {
     }
 }
 
-async fn begin(stream: &mut dyn Stream, mechanism: &str) -> io::Result<()> {
-    let answer = ask(stream, &sasl_handshake::Request { mechanism: mechanism.to_owned() }).await?;
-    assert_eq!(answer.error_code, 0, "{mechanism} is not among {:?}", answer.mechanisms);
+async fn sasl_start(stream: &mut dyn Stream, mechanism: &str) -> io::Result<()> {
+    let response =
+        call(stream, &sasl_handshake::Request { mechanism: mechanism.to_owned() }).await?;
+    assert_eq!(response.error_code, 0, "{mechanism} is not among {:?}", response.mechanisms);
     Ok(())
 }
 
 /// Sends one SASL message and returns the response. A node may close the connection, but must never reject a correct
 /// password, because Kafka clients treat that error as fatal.
 async fn authenticate(stream: &mut dyn Stream, message: String) -> io::Result<String> {
-    let answer = ask(stream, &sasl_authenticate::Request { auth_bytes: message.into() }).await?;
-    assert_eq!(answer.error_code, 0, "a correct password was rejected: {:?}", answer.error_message);
-    Ok(String::from_utf8(answer.auth_bytes.into()).unwrap())
+    let response = call(stream, &sasl_authenticate::Request { auth_bytes: message.into() }).await?;
+    assert_eq!(
+        response.error_code, 0,
+        "a correct password was rejected: {:?}",
+        response.error_message
+    );
+    Ok(String::from_utf8(response.auth_bytes.into()).unwrap())
 }
 
-async fn ask<R: Request>(stream: &mut dyn Stream, request: &R) -> io::Result<R::Response> {
+async fn call<R: Request>(stream: &mut dyn Stream, request: &R) -> io::Result<R::Response> {
     let header =
         RequestHeader { key: R::KEY, version: VERSION, correlation_id: 0, client_id: None };
     let frame = header.encode(find_api(R::KEY).unwrap(), encode(request, VERSION, false));
     stream.write_all(&frame.concat()).await?;
     stream.flush().await?;
-    let mut answer = vec![0; stream.read_u32().await? as usize];
-    stream.read_exact(&mut answer).await?;
+    let mut response = vec![0; stream.read_u32().await? as usize];
+    stream.read_exact(&mut response).await?;
     // Skip the correlation id at the start of the response.
-    Ok(R::decode_response(Bytes::from(answer).slice(4..), VERSION).unwrap())
+    Ok(R::decode_response(Bytes::from(response).slice(4..), VERSION).unwrap())
 }

@@ -1,16 +1,18 @@
 //! The simulated cluster: runs its nodes, injects and repairs faults, and checks that the replicas converge.
 
-use crate::clients::{Client, Service};
+use crate::clients::{Client, ClientContext};
 use crate::faults::{Fault, State};
 use crate::ledger::read_all;
-use crate::member::{Member, Surroundings};
+use crate::member::{Environment, SimNode};
 use crate::placement::{Change, Placement};
 use raft::{Group, GroupHealth, GroupId, GroupSpec, Index, NodeId, Role, Step};
 use raft_testkit::invariants::{dense_offsets, election_safety, log_matching, watermark_order};
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
-use simulation::{Breakage, Coverage, Due, End, Repair, Schedule, Strike};
+use simulation::{
+    Coverage, InfraFault, Repair, Schedule, ScheduledEvent, ScheduledFault, Termination,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,21 +22,21 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// The time allowed after all faults are repaired for the cluster to serve again with every replica up to date.
-const PATIENCE: Duration = Duration::from_mins(5);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(5);
 /// The timeout for one reassignment step, kept short so that other maintenance is not delayed.
-const MOVE_STEP: Duration = Duration::from_millis(500);
+const REASSIGN_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Long enough for groups to become quiescent, and for any election to be over.
-const REST: Duration = Duration::from_secs(15);
+const IDLE_PERIOD: Duration = Duration::from_secs(15);
 /// The number of concurrent clients.
 const CLIENTS: usize = 5;
 
 /// The simulated cluster under test.
 pub struct Cluster {
-    around: Surroundings,
-    members: BTreeMap<NodeId, Member>,
+    env: Environment,
+    members: BTreeMap<NodeId, SimNode>,
     groups: Vec<Placement>,
-    service: Arc<Service>,
-    chance: StdRng,
+    context: Arc<ClientContext>,
+    rng: StdRng,
     schedule: Schedule,
     /// The purge point of each replica at the last maintenance pass.
     purged: BTreeMap<(NodeId, GroupId), Option<Index>>,
@@ -43,31 +45,31 @@ pub struct Cluster {
 
 /// Creates `count` groups, numbered from 1, with `voters` voters each and preferred leaders rotating over the nodes.
 pub fn groups(nodes: &[NodeId], count: u64, voters: usize) -> Vec<Placement> {
-    let placed = |id: u64| {
+    let placement = |id: u64| {
         let first = usize::try_from(id).unwrap() % nodes.len();
         let mut nodes = nodes.to_vec();
         nodes.rotate_left(first);
         nodes.truncate(voters);
         Placement::new(id, nodes)
     };
-    (1..=count).map(placed).collect()
+    (1..=count).map(placement).collect()
 }
 
 impl Cluster {
     pub fn new(
         seed: u64,
         groups: Vec<Placement>,
-        service: Arc<Service>,
-        around: Surroundings,
+        context: Arc<ClientContext>,
+        env: Environment,
         schedule: Schedule,
     ) -> Self {
-        let member = |id: &NodeId| (*id, Member::new(*id, around.engine, seed ^ (id.0 << 48)));
+        let member = |id: &NodeId| (*id, SimNode::new(*id, env.engine, seed ^ (id.0 << 48)));
         Self {
-            members: around.nodes.iter().map(member).collect(),
-            around,
+            members: env.nodes.iter().map(member).collect(),
+            env,
             groups,
-            service,
-            chance: StdRng::seed_from_u64(seed),
+            context,
+            rng: StdRng::seed_from_u64(seed),
             schedule,
             purged: BTreeMap::new(),
             coverage: Coverage::default(),
@@ -76,154 +78,155 @@ impl Cluster {
 
     /// Starts every node that is not running.
     pub async fn start_all(&mut self) {
-        for id in self.around.nodes.clone() {
+        for id in self.env.nodes.clone() {
             self.start(id).await;
         }
     }
 
-    /// Runs clients and injects faults for `time`, then repairs all faults, waits for the replicas to converge, and
+    /// Runs clients and injects faults for `duration`, then repairs all faults, waits for the replicas to converge, and
     /// checks them.
-    pub async fn round(&mut self, number: u64, time: Duration) {
-        self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
+    pub async fn run_round(&mut self, number: u64, duration: Duration) {
+        self.rng = StdRng::seed_from_u64(self.schedule.begin_round());
         // In some rounds clients are so rare that groups become quiescent between them.
-        let pause_ms_max = if self.chance.random_range(0..3) == 0 { 30_000 } else { 150 };
-        let (ending, mut clients) = (CancellationToken::new(), JoinSet::new());
+        let pause_ms_max = if self.rng.random_range(0..3) == 0 { 30_000 } else { 150 };
+        let (stop, mut clients) = (CancellationToken::new(), JoinSet::new());
         for client in 0..CLIENTS {
             let name = format!("r{number}c{client}");
-            let client = Client::new(name, Arc::clone(&self.service), self.chance.random());
-            clients.spawn(client.run(pause_ms_max, ending.clone()));
+            let client = Client::new(name, Arc::clone(&self.context), self.rng.random());
+            clients.spawn(client.run(pause_ms_max, stop.clone()));
         }
-        self.trouble(Instant::now() + time).await;
-        self.mend().await;
+        self.inject_faults(Instant::now() + duration).await;
+        self.repair_all().await;
         // Keep the clients running briefly, to exercise a cluster that has just been repaired.
         sleep(Duration::from_secs(2)).await;
-        ending.cancel();
-        while let Some(ended) = clients.join_next().await {
-            ended.unwrap();
+        stop.cancel();
+        while let Some(joined) = clients.join_next().await {
+            joined.unwrap();
         }
-        self.settle().await;
+        self.wait_converged().await;
         self.check().await;
     }
 
     /// Leaves a healthy cluster idle until its groups are quiescent, then cuts the link between two nodes. No group may
     /// change its leader, because each leader still reaches a quorum.
-    pub async fn rest(&mut self) {
-        sleep(REST).await;
+    pub async fn check_idle(&mut self) {
+        sleep(IDLE_PERIOD).await;
         let roles = |cluster: &Self| -> Vec<_> {
             let leaders = cluster.groups.iter().map(|group| cluster.leader(group.id()).unwrap());
             leaders.map(|it| (it.id(), it.role(), it.is_quiescent(), it.has_quorum())).collect()
         };
         let before = roles(self);
         assert!(
-            before.iter().all(|(.., quiet, has_quorum)| *quiet && *has_quorum),
+            before.iter().all(|(.., is_quiescent, has_quorum)| *is_quiescent && *has_quorum),
             "groups of an idle cluster must be quiescent with a quorum: {before:?}"
         );
-        let pair = self.around.nodes.iter().copied().sample(&mut self.chance, 2);
+        let pair = self.env.nodes.iter().copied().sample(&mut self.rng, 2);
         for is_cut in [true, false] {
-            self.around.wires.cut(pair[0], pair[1], is_cut);
-            self.around.wires.cut(pair[1], pair[0], is_cut);
-            sleep(REST).await;
+            self.env.wires.cut(pair[0], pair[1], is_cut);
+            self.env.wires.cut(pair[1], pair[0], is_cut);
+            sleep(IDLE_PERIOD).await;
         }
         assert_eq!(roles(self), before, "the link between {pair:?} was cut while idle");
     }
 
-    async fn trouble(&mut self, until: Instant) {
-        while let Some(due) = self.schedule.next(until).await {
+    async fn inject_faults(&mut self, deadline: Instant) {
+        while let Some(due) = self.schedule.next(deadline).await {
             match due {
-                Due::Repair(repair) => self.repair(repair).await,
-                Due::Fault(strike) => self.fault(strike).await,
-                Due::Care => {
-                    self.care().await;
-                    self.go_on_moving().await;
+                ScheduledEvent::Repair(repair) => self.repair(repair).await,
+                ScheduledEvent::Fault(draw) => self.inject(draw).await,
+                ScheduledEvent::Care => {
+                    self.maintain().await;
+                    self.advance_reassignments().await;
                 }
             }
         }
     }
 
-    /// Schedules `repair` after a random delay from the range `within`, in milliseconds.
-    fn schedule(&mut self, repair: Repair, within: Range<u64>) {
-        self.schedule.mend_within(within, repair, &mut self.chance);
+    /// Schedules `repair` after a random delay from the range `delay_ms`, in milliseconds.
+    fn schedule(&mut self, repair: Repair, delay_ms: Range<u64>) {
+        self.schedule.schedule_repair(delay_ms, repair, &mut self.rng);
     }
 
-    async fn fault(&mut self, Strike { node, seed }: Strike) {
-        self.chance = StdRng::seed_from_u64(seed);
-        let fault = Fault::draw(&mut self.chance).with(self.members[&node].machine.engine);
+    async fn inject(&mut self, ScheduledFault { node, seed }: ScheduledFault) {
+        self.rng = StdRng::seed_from_u64(seed);
+        let fault = Fault::draw(&mut self.rng).with(self.members[&node].machine.engine);
         let states = self.states();
         let names: Vec<&str> = states.iter().map(|state| state.name()).collect();
-        self.schedule.note(fault.name(), &names);
-        self.coverage.count(fault.name(), &names);
+        self.schedule.record_fault(fault.name(), &names);
+        self.coverage.record(fault.name(), &names);
         match fault {
-            Fault::Kill => self.strike(node, End::Killed).await,
-            Fault::PowerCut => self.strike(node, End::PowerCut).await,
+            Fault::Kill => self.crash(node, Termination::Killed).await,
+            Fault::PowerCut => self.crash(node, Termination::PowerCut).await,
             Fault::Blackout => {
-                for node in self.around.nodes.clone() {
-                    self.end(node, End::PowerCut);
+                for node in self.env.nodes.clone() {
+                    self.terminate(node, Termination::PowerCut);
                 }
             }
             Fault::Restart => self.restart(node).await,
-            Fault::Reset => self.around.wires.reset(),
+            Fault::Reset => self.env.wires.reset(),
             Fault::Transfer => self.transfer(node),
-            Fault::Move => self.begin_move(),
-            Fault::Isolate => self.break_down(node, Breakage::Isolate),
-            Fault::OneWay => self.break_down(node, Breakage::OneWay),
-            Fault::PairCut => self.break_down(node, Breakage::PairCut),
-            Fault::SlowLinks => self.break_down(node, Breakage::SlowLinks),
-            Fault::SlowDisk => self.break_down(node, Breakage::SlowDisk),
-            Fault::FailedSync => self.break_down(node, Breakage::FailedSync),
-            Fault::FailedWrite => self.break_down(node, Breakage::FailedWrite),
-            Fault::FailedRead => self.break_down(node, Breakage::FailedRead),
-            Fault::FullDisk => self.break_down(node, Breakage::FullDisk),
+            Fault::Move => self.start_reassignment(),
+            Fault::Isolate => self.inject_breakage(node, InfraFault::Isolate),
+            Fault::OneWay => self.inject_breakage(node, InfraFault::OneWay),
+            Fault::PairCut => self.inject_breakage(node, InfraFault::PairCut),
+            Fault::SlowLinks => self.inject_breakage(node, InfraFault::SlowLinks),
+            Fault::SlowDisk => self.inject_breakage(node, InfraFault::SlowDisk),
+            Fault::FailedSync => self.inject_breakage(node, InfraFault::FailedSync),
+            Fault::FailedWrite => self.inject_breakage(node, InfraFault::FailedWrite),
+            Fault::FailedRead => self.inject_breakage(node, InfraFault::FailedRead),
+            Fault::FullDisk => self.inject_breakage(node, InfraFault::FullDisk),
         }
     }
 
     /// Injects a network or disk fault and schedules its repair.
-    fn break_down(&mut self, node: NodeId, breakage: Breakage) {
+    fn inject_breakage(&mut self, node: NodeId, breakage: InfraFault) {
         let others: Vec<NodeId> =
-            self.around.nodes.iter().copied().filter(|other| *other != node).collect();
+            self.env.nodes.iter().copied().filter(|other| *other != node).collect();
         let machine = &self.members[&node].machine;
-        let (mending, within) =
-            breakage.strike(machine, &others, &self.around.wires, &mut self.chance);
-        self.schedule(Repair::Mend(mending), within);
+        let (repair, delay_ms) = breakage.inject(machine, &others, &self.env.wires, &mut self.rng);
+        self.schedule(Repair::Mend(repair), delay_ms);
     }
 
     fn transfer(&mut self, to: NodeId) {
-        let group = self.groups[self.chance.random_range(0..self.groups.len())].id();
+        let group = self.groups[self.rng.random_range(0..self.groups.len())].id();
         let Some(leader) = self.leader(group) else { return };
-        self.around.tasks.spawn(async move {
+        self.env.tasks.spawn(async move {
             // The transfer is rejected if the target is not in sync, which is fine.
             drop(leader.transfer_leader(to).await);
         });
     }
 
     /// Reassigns a random group to one, three or five random nodes, even if it is already being reassigned.
-    fn begin_move(&mut self) {
-        let mut nodes = self.around.nodes.clone();
-        nodes.shuffle(&mut self.chance);
+    fn start_reassignment(&mut self) {
+        let mut nodes = self.env.nodes.clone();
+        nodes.shuffle(&mut self.rng);
         let counts = [1, 3, 5].into_iter().filter(|count| *count <= nodes.len());
-        nodes.truncate(counts.choose(&mut self.chance).unwrap());
-        let at = self.chance.random_range(0..self.groups.len());
-        self.groups[at].begin_move(&nodes);
-        self.around
+        nodes.truncate(counts.choose(&mut self.rng).unwrap());
+        let index = self.rng.random_range(0..self.groups.len());
+        self.groups[index].start_reassignment(&nodes);
+        self.env
             .trace
-            .note(format_args!("group {} is reassigned to {nodes:?}", self.groups[at].id()));
+            .record(format_args!("group {} is reassigned to {nodes:?}", self.groups[index].id()));
     }
 
-    /// Takes the next step of every move.
-    async fn go_on_moving(&mut self) {
-        for at in 0..self.groups.len() {
-            let id = self.groups[at].id();
-            let (Some(wanted), Some(leader)) = (self.groups[at].wanted(), self.leader(id)) else {
+    /// Takes the next step of every reassignment.
+    async fn advance_reassignments(&mut self) {
+        for index in 0..self.groups.len() {
+            let id = self.groups[index].id();
+            let (Some(target), Some(leader)) =
+                (self.groups[index].target_membership(), self.leader(id))
+            else {
                 continue;
             };
-            let step = leader.approach(&wanted, Instant::now() + MOVE_STEP).await;
-            self.around.trace.note(format_args!("group {id} moves: {step:?}"));
+            let step = leader.step_towards(&target, Instant::now() + REASSIGN_STEP_TIMEOUT).await;
+            self.env.trace.record(format_args!("group {id} moves: {step:?}"));
             match step {
-                Ok(Step::Done) => self.groups[at].end_move(),
+                Ok(Step::Done) => self.groups[index].finish_reassignment(),
                 Ok(Step::Replace(voters) | Step::Conclude(voters)) => {
-                    let least = self.groups[at].voters_min;
+                    let voters_min = self.groups[index].voters_min;
                     assert!(
-                        voters.len() >= least,
-                        "group {id}: only {voters:?} vote during a reassignment; at least {least} are required"
+                        voters.len() >= voters_min,
+                        "group {id}: only {voters:?} vote during a reassignment; at least {voters_min} are required"
                     );
                 }
                 Ok(_) | Err(_) => {}
@@ -233,24 +236,26 @@ impl Cluster {
 
     /// Opens and removes a node's replicas to match the placement. A node that cannot reach a majority of the nodes
     /// does not learn of placement changes.
-    async fn follow_moves(&mut self, node: NodeId) {
-        let hears = |other: &&NodeId| {
-            let wires = &self.around.wires;
+    async fn reconcile_replicas(&mut self, node: NodeId) {
+        let is_reachable = |other: &&NodeId| {
+            let wires = &self.env.wires;
             wires.is_open(node, **other) && wires.is_open(**other, node)
         };
-        if self.around.nodes.iter().filter(hears).count() <= self.around.nodes.len() / 2 {
+        if self.env.nodes.iter().filter(is_reachable).count() <= self.env.nodes.len() / 2 {
             return;
         }
-        for at in 0..self.groups.len() {
-            while let Some(change) = self.groups[at].change_of(node) {
+        for index in 0..self.groups.len() {
+            while let Some(change) = self.groups[index].pending_change(node) {
                 let Some(process) = &self.members[&node].process else { return };
                 match change {
                     Change::Open(spec) => {
-                        self.groups[at].note(node, Some(spec.incarnation));
+                        self.groups[index].set_hosted(node, Some(spec.incarnation));
                         self.open(node, spec).await;
                     }
-                    Change::Remove if process.node.remove(self.groups[at].id()).await.is_ok() => {
-                        self.groups[at].note(node, None);
+                    Change::Remove
+                        if process.node.remove(self.groups[index].id()).await.is_ok() =>
+                    {
+                        self.groups[index].set_hosted(node, None);
                     }
                     // The removal failed because of a disk fault.
                     Change::Remove => break,
@@ -260,20 +265,20 @@ impl Cluster {
     }
 
     /// Kills a process, either immediately or partway through its next disk operations.
-    async fn strike(&mut self, node: NodeId, end: End) {
+    async fn crash(&mut self, node: NodeId, end: Termination) {
         let member = &self.members[&node];
         if member.process.is_some() {
-            member.machine.stop_midway(&mut self.chance).await;
+            member.machine.stop_midway(&mut self.rng).await;
         }
-        self.end(node, end);
+        self.terminate(node, end);
     }
 
-    fn end(&mut self, node: NodeId, end: End) {
-        self.service.nodes.lock().unwrap().remove(&node);
-        let is_flushed = self.chance.random_range(0..2) == 0;
+    fn terminate(&mut self, node: NodeId, end: Termination) {
+        self.context.nodes.lock().unwrap().remove(&node);
+        let is_flushed = self.rng.random_range(0..2) == 0;
         let member = self.members.get_mut(&node).unwrap();
         if member.process.is_some() {
-            member.end(end, is_flushed, &self.around);
+            member.terminate(end, is_flushed, &self.env);
             self.schedule(Repair::Start(node), 0..8000);
         }
     }
@@ -282,12 +287,12 @@ impl Cluster {
         if self.members[&node].process.is_none() {
             return;
         }
-        let stopped = self.members.get_mut(&node).unwrap().stop(&self.around).await;
+        let stopped = self.members.get_mut(&node).unwrap().stop(&self.env).await;
         if let Err(error) = stopped {
             // Its disk may have failed.
-            self.around.trace.note(format_args!("{node} did not stop cleanly: {error}"));
+            self.env.trace.record(format_args!("{node} did not stop cleanly: {error}"));
         }
-        self.service.nodes.lock().unwrap().remove(&node);
+        self.context.nodes.lock().unwrap().remove(&node);
         self.schedule(Repair::Start(node), 0..3000);
     }
 
@@ -296,68 +301,69 @@ impl Cluster {
         if member.process.is_some() {
             return;
         }
-        if let Err(error) = member.start(&self.around) {
-            self.around.trace.note(format_args!("{node} failed to start: {error}"));
+        if let Err(error) = member.start(&self.env) {
+            self.env.trace.record(format_args!("{node} failed to start: {error}"));
             self.schedule(Repair::Start(node), 500..1000);
             return;
         }
         let process = member.process.as_ref().unwrap();
         let running = (process.node.clone(), process.life.death.clone());
-        self.service.nodes.lock().unwrap().insert(node, running);
-        let specs: Vec<GroupSpec> = self.groups.iter().filter_map(|group| group.on(node)).collect();
+        self.context.nodes.lock().unwrap().insert(node, running);
+        let specs: Vec<GroupSpec> =
+            self.groups.iter().filter_map(|group| group.hosted_spec(node)).collect();
         for spec in specs {
             self.open(node, spec).await;
         }
     }
 
     async fn open(&self, node: NodeId, spec: GroupSpec) {
-        if let Err(error) = self.members[&node].open(spec, &self.around).await {
-            self.around.trace.note(format_args!("{node} failed to open a group: {error}"));
+        if let Err(error) = self.members[&node].open(spec, &self.env).await {
+            self.env.trace.record(format_args!("{node} failed to open a group: {error}"));
         }
     }
 
     async fn repair(&mut self, repair: Repair) {
         match repair {
             Repair::Start(node) => self.start(node).await,
-            Repair::Mend(mending) => {
-                mending.carry_out(&self.around.wires, |node| &self.members[&node].machine);
+            Repair::Mend(action) => {
+                action.apply(&self.env.wires, |node| &self.members[&node].machine);
             }
         }
     }
 
     /// Repairs every fault.
-    async fn mend(&mut self) {
-        for repair in self.schedule.all_repairs() {
+    async fn repair_all(&mut self) {
+        for repair in self.schedule.drain_repairs() {
             self.repair(repair).await;
         }
     }
 
     /// Performs the maintenance that a broker's upper layers would: reopens groups that stopped because of a resource
     /// shortage, and restarts nodes whose disk failed.
-    async fn care(&mut self) {
-        for node in self.around.nodes.clone() {
+    async fn maintain(&mut self) {
+        for node in self.env.nodes.clone() {
             let Some(process) = &self.members[&node].process else { continue };
             // If the disk space check fails, the previous result stays in effect.
             drop(process.life.store.survey());
             let broken = process.node.broken();
-            let is_shortage = |id: &GroupId| {
+            let is_transient = |id: &GroupId| {
                 let fault = process.node.group(*id).and_then(|group| group.fault());
-                fault.is_none_or(storage::Fault::passes)
+                fault.is_none_or(storage::Fault::is_transient)
             };
             let has_failed = process.life.store.failure().is_some()
                 || !process.node.damaged().is_empty()
-                || !broken.iter().all(|(id, _)| is_shortage(id));
+                || !broken.iter().all(|(id, _)| is_transient(id));
             if has_failed {
-                self.around.trace.note(format_args!("{node} has failed: {broken:?}"));
-                self.end(node, End::Killed);
+                self.env.trace.record(format_args!("{node} has failed: {broken:?}"));
+                self.terminate(node, Termination::Killed);
                 continue;
             }
             let is_broken = |spec: &GroupSpec| broken.iter().any(|(id, _)| *id == spec.id);
-            let here = self.groups.iter().filter_map(|group| group.on(node));
-            for spec in here.filter(is_broken).collect::<Vec<_>>() {
+            let hosted = self.groups.iter().filter_map(|group| group.hosted_spec(node));
+            for spec in hosted.filter(is_broken).collect::<Vec<_>>() {
                 self.open(node, spec).await;
             }
-            self.follow_moves(node).await;
+            self.reconcile_replicas(node).await;
             for group in self.replicas_of(node) {
                 let purged = group.log().state().purged.map(|marker| marker.position.index);
                 self.purged.insert((node, group.id()), purged);
@@ -377,8 +383,8 @@ impl Cluster {
 
     /// Returns the replica that serves as leader.
     fn leader(&self, group: GroupId) -> Option<Group> {
-        let leads = |group: &Group| matches!(group.role(), Role::Leading { .. });
-        self.replicas(group).into_iter().filter(leads).max_by_key(|group| group.role().term())
+        let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
+        self.replicas(group).into_iter().filter(is_leader).max_by_key(|group| group.role().term())
     }
 
     fn states(&self) -> Vec<State> {
@@ -387,45 +393,45 @@ impl Cluster {
             let applied: Vec<_> =
                 self.replicas(id).iter().map(|group| group.watermark().applied).collect();
             let end = |index: &Option<Index>| index.map_or(0, Index::get);
-            let (least, most) = (applied.iter().map(end).min(), applied.iter().map(end).max());
-            least.zip(most).is_some_and(|(least, most)| most - least > 10)
+            let (min, max) = (applied.iter().map(end).min(), applied.iter().map(end).max());
+            min.zip(max).is_some_and(|(min, max)| max - min > 10)
         };
-        let purges = |node: &NodeId| {
+        let is_purging = |node: &NodeId| {
             self.replicas_of(*node).iter().any(|group| {
-                let now = group.log().state().purged.map(|marker| marker.position.index);
-                self.purged.get(&(*node, group.id())).is_some_and(|before| *before != now)
+                let current = group.log().state().purged.map(|marker| marker.position.index);
+                self.purged.get(&(*node, group.id())).is_some_and(|previous| *previous != current)
             })
         };
-        let found = [
+        let conditions = [
             (State::OtherFault, self.schedule.has_repairs()),
             (State::NoLeader, ids().any(|id| self.leader(id).is_none())),
             (State::CatchingUp, ids().any(is_behind)),
-            (State::Purging, self.around.nodes.iter().any(purges)),
+            (State::Purging, self.env.nodes.iter().any(is_purging)),
             (State::Quiescent, ids().any(|id| self.replicas(id).iter().any(Group::is_quiescent))),
         ];
         let states: Vec<State> =
-            found.iter().filter(|(_, is)| *is).map(|(state, _)| *state).collect();
+            conditions.iter().filter(|(_, holds)| *holds).map(|(state, _)| *state).collect();
         if states.is_empty() { vec![State::Calm] } else { states }
     }
 
     /// Waits until every replica is running and fully caught up.
-    async fn settle(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+    async fn wait_converged(&mut self) {
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         loop {
-            self.care().await;
-            self.go_on_moving().await;
-            self.mend().await;
-            let Some(why) = self.unsettled().await else { return };
+            self.maintain().await;
+            self.advance_reassignments().await;
+            self.repair_all().await;
+            let Some(reason) = self.divergence().await else { return };
             assert!(
                 Instant::now() < deadline,
-                "not converged {PATIENCE:?} after all faults were repaired: {why}"
+                "not converged {CONVERGENCE_TIMEOUT:?} after all faults were repaired: {reason}"
             );
             sleep(Duration::from_millis(500)).await;
         }
     }
 
     /// Returns the reason why the cluster has not converged, if any.
-    async fn unsettled(&self) -> Option<String> {
+    async fn divergence(&self) -> Option<String> {
         for group in &self.groups {
             let id = group.id();
             if !group.is_settled() {
@@ -436,7 +442,7 @@ impl Cluster {
             };
             let end = match leader.linearize(Instant::now() + Duration::from_secs(1)).await {
                 Ok(end) => end,
-                Err(why) => return Some(format!("group {id} serves no reads: {why}")),
+                Err(error) => return Some(format!("group {id} serves no reads: {error}")),
             };
             let replicas = self.replicas(id);
             let voters: BTreeSet<NodeId> = leader.members().0.into_iter().collect();
@@ -448,9 +454,9 @@ impl Cluster {
             }
             for replica in replicas {
                 if replica.health() != GroupHealth::Running || replica.watermark() != end {
-                    let (health, now) = (replica.health(), replica.watermark());
+                    let (health, watermark) = (replica.health(), replica.watermark());
                     return Some(format!(
-                        "a replica of group {id} is {health:?} at {now:?}, not {end:?}"
+                        "a replica of group {id} is {health:?} at {watermark:?}, not {end:?}"
                     ));
                 }
             }
@@ -459,29 +465,29 @@ impl Cluster {
     }
 
     async fn check(&self) {
-        self.around.trace.note(format_args!("check"));
-        let history = &self.around.history;
+        self.env.trace.record(format_args!("check"));
+        let history = &self.env.history;
         election_safety::check(history);
         watermark_order::check(history);
-        history.forget_watermarks();
+        history.clear_watermarks();
         for id in self.groups.iter().map(Placement::id) {
             let replicas = self.replicas(id);
             for replica in &replicas {
                 let (watermark, values) = read_all(replica).await.unwrap();
-                let mut ledger = self.service.ledgers[&id].lock().unwrap();
+                let mut observed = self.context.ledgers[&id].lock().unwrap();
                 for (offset, value) in values {
-                    ledger.see(offset, value);
+                    observed.record_read(offset, value);
                 }
                 let end = watermark.high_watermark.get();
                 assert_eq!(
                     end,
-                    ledger.complete(),
+                    observed.first_unread(),
                     "group {id}: the high watermark differs from the end of the records that were read"
                 );
                 dense_offsets::check(replica);
             }
             log_matching::check(&replicas);
-            self.service.ledgers[&id].lock().unwrap().check();
+            self.context.ledgers[&id].lock().unwrap().check();
         }
     }
 }

@@ -11,46 +11,46 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The client-observed history of a group.
 #[derive(Default)]
-pub struct Ledger {
+pub struct ClientHistory {
     /// The value at each offset, once a client has read it.
-    seen: Vec<Option<String>>,
+    values: Vec<Option<String>>,
     /// Below this offset every value was read.
-    complete: usize,
+    first_unread: usize,
     /// Below this offset everything was checked.
     checked: usize,
     /// Each value proposed since the last check, with its reported outcome and offset.
-    said: Vec<(String, Outcome)>,
+    outcomes: Vec<(String, Outcome)>,
     /// The offset after the last record that was acknowledged.
     acknowledged: u64,
     /// The highest command count that the state machine has returned to any client.
     pub commands: u64,
 }
 
-impl Ledger {
+impl ClientHistory {
     /// Records the outcome of a proposal of `values`.
-    pub fn say(&mut self, values: Vec<String>, outcome: &Outcome) {
-        for (at, value) in (0..).zip(values) {
+    pub fn record_outcome(&mut self, values: Vec<String>, outcome: &Outcome) {
+        for (delta, value) in (0..).zip(values) {
             let mut outcome = outcome.clone();
             if let Outcome::Appended(appended) = &mut outcome {
-                appended.base_offset = Offset::new(appended.base_offset.get() + at);
+                appended.base_offset = Offset::new(appended.base_offset.get() + delta);
                 self.acknowledged = self.acknowledged.max(appended.base_offset.get() + 1);
             }
-            self.said.push((value, outcome));
+            self.outcomes.push((value, outcome));
         }
     }
 
     /// Records the value read at an offset, and asserts that it matches every earlier read of that offset.
-    pub fn see(&mut self, offset: u64, value: String) {
-        let at = usize::try_from(offset).unwrap();
-        if self.seen.len() <= at {
-            self.seen.resize(at + 1, None);
+    pub fn record_read(&mut self, offset: u64, value: String) {
+        let index = usize::try_from(offset).unwrap();
+        if self.values.len() <= index {
+            self.values.resize(index + 1, None);
         }
-        match &self.seen[at] {
-            Some(before) => assert_eq!(*before, value, "offset {offset} was read before"),
-            None => self.seen[at] = Some(value),
+        match &self.values[index] {
+            Some(previous) => assert_eq!(*previous, value, "offset {offset} was read before"),
+            None => self.values[index] = Some(value),
         }
-        while self.seen.get(self.complete).is_some_and(Option::is_some) {
-            self.complete += 1;
+        while self.values.get(self.first_unread).is_some_and(Option::is_some) {
+            self.first_unread += 1;
         }
     }
 
@@ -60,23 +60,27 @@ impl Ledger {
     }
 
     /// Returns the first offset that no client has read.
-    pub fn complete(&self) -> u64 {
-        u64::try_from(self.complete).unwrap()
+    pub fn first_unread(&self) -> u64 {
+        u64::try_from(self.first_unread).unwrap()
     }
 
     /// Checks all reported outcomes against the log. Every committed record must have been read first.
     pub fn check(&mut self) {
-        assert_eq!(self.complete, self.seen.len(), "an offset was served after a hole");
-        let log: Vec<String> = self.seen[self.checked..].iter().flatten().cloned().collect();
-        acknowledged::check(&self.said, &log);
-        for (value, outcome) in &self.said {
+        assert_eq!(self.first_unread, self.values.len(), "an offset was served after a hole");
+        let log: Vec<String> = self.values[self.checked..].iter().flatten().cloned().collect();
+        acknowledged::check(&self.outcomes, &log);
+        for (value, outcome) in &self.outcomes {
             if let Outcome::Appended(appended) = outcome {
-                let at = usize::try_from(appended.base_offset.get()).unwrap();
-                assert_eq!(self.seen[at].as_ref(), Some(value), "acknowledged at offset {at}");
+                let offset = usize::try_from(appended.base_offset.get()).unwrap();
+                assert_eq!(
+                    self.values[offset].as_ref(),
+                    Some(value),
+                    "acknowledged at offset {offset}"
+                );
             }
         }
-        self.checked = self.seen.len();
-        self.said.clear();
+        self.checked = self.values.len();
+        self.outcomes.clear();
     }
 }
 
@@ -104,9 +108,9 @@ pub async fn read_all(group: &Group) -> io::Result<(Watermark, Vec<(u64, String)
     while next < watermark.high_watermark.get() {
         let page = read(group, next).await?;
         let Some((last, _)) = page.last() else {
-            let why =
+            let message =
                 format!("group {}: nothing to read at offset {next} of {watermark:?}", group.id());
-            return Err(io::Error::other(why));
+            return Err(io::Error::other(message));
         };
         next = last + 1;
         values.extend(page);

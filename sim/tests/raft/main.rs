@@ -30,17 +30,17 @@ mod ledger;
 mod member;
 mod placement;
 
-use clients::{Counts, Service};
+use clients::{ClientContext, OperationCounts};
 use cluster::Cluster;
 use faults::State;
 use futures::FutureExt;
-use ledger::Ledger;
-use member::Surroundings;
+use ledger::ClientHistory;
+use member::Environment;
 use raft::{NodeId, Role};
 use raft_testkit::invariants::History;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use simulation::{Run, Schedule, Simulation, Summary, Wires};
+use simulation::{Run, Schedule, SimNetwork, Simulation, Summary};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -59,42 +59,45 @@ fn main() -> ExitCode {
 
 async fn simulate(run: Run) -> Summary {
     let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
-    let mut chance = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     // With more nodes than voters replicas can move.
-    let (count, voters) = [(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)][chance.random_range(0..5)];
+    let (count, voters) = [(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)][rng.random_range(0..5)];
     let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
-    let groups = cluster::groups(&nodes, chance.random_range(1..=4), voters);
-    let around = Surroundings {
-        wires: Wires::new(chance.random(), &nodes, Arc::clone(&trace)),
+    let groups = cluster::groups(&nodes, rng.random_range(1..=4), voters);
+    let env = Environment {
+        wires: SimNetwork::new(rng.random(), &nodes, Arc::clone(&trace)),
         trace: Arc::clone(&trace),
         history: History::default(),
         tasks: TaskTracker::new(),
         engine: run.engine,
         nodes,
     };
-    let service = Arc::new(Service {
+    let context = Arc::new(ClientContext {
         nodes: Mutex::default(),
-        ledgers: groups.iter().map(|group| (group.id(), Mutex::new(Ledger::default()))).collect(),
-        trims: chance.random_range(0..3) > 0,
+        ledgers: groups
+            .iter()
+            .map(|group| (group.id(), Mutex::new(ClientHistory::default())))
+            .collect(),
+        trims: rng.random_range(0..3) > 0,
         counts: Mutex::default(),
         trace: Arc::clone(&trace),
     });
-    let schedule = Schedule::new(&run, &around.nodes);
+    let schedule = Schedule::new(&run, &env.nodes);
     let mut cluster =
-        Cluster::new(chance.random(), groups, Arc::clone(&service), around.clone(), schedule);
+        Cluster::new(rng.random(), groups, Arc::clone(&context), env.clone(), schedule);
     cluster.start_all().await;
     let mut round = 0;
     while trace.seconds() < time.as_secs_f64() {
         round += 1;
-        cluster.round(round, Duration::from_secs(chance.random_range(10..60))).await;
+        cluster.run_round(round, Duration::from_secs(rng.random_range(10..60))).await;
     }
-    cluster.rest().await;
-    let leads = |role: &Role| matches!(role, Role::Leading { .. });
-    let leaders = around.history.roles().iter().filter(|(.., role)| leads(role)).count();
-    let Counts { appended, refused, unknown, read, linearized, trimmed } =
-        *service.counts.lock().unwrap();
+    cluster.check_idle().await;
+    let is_leader = |role: &Role| matches!(role, Role::Leading { .. });
+    let leaders = env.history.roles().iter().filter(|(.., role)| is_leader(role)).count();
+    let OperationCounts { appended, refused, unknown, read, linearized, trimmed } =
+        *context.counts.lock().unwrap();
     Summary {
-        nodes: around.nodes.len(),
+        nodes: env.nodes.len(),
         figures: vec![
             ("appended", appended),
             ("refused", refused),

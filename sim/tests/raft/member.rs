@@ -1,10 +1,12 @@
 //! A node of the simulated cluster: a machine and the process that currently runs on it.
 
 use futures::future::{BoxFuture, FutureExt};
-use raft::transport::{Answer, Endpoint, Handler, Hello, Request};
+use raft::transport::{Endpoint, Handler, HandlerResult, Hello, Request};
 use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use raft_testkit::invariants::History;
-use simulation::{End, Life, Machine, PEER_PORT, StoreSizes, Trace, Wires, address_of};
+use simulation::{
+    Machine, PEER_PORT, ProcessResources, SimNetwork, StoreSizes, Termination, Trace, address_of,
+};
 use std::io;
 use std::sync::Arc;
 use storage::EngineKind;
@@ -17,9 +19,9 @@ const SIZES: StoreSizes = StoreSizes { segment_bytes: 32 << 10, tail_cache_bytes
 
 /// The environment shared by all nodes.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct Environment {
     pub trace: Arc<Trace>,
-    pub wires: Wires,
+    pub wires: SimNetwork,
     pub history: History,
     pub tasks: TaskTracker,
     pub nodes: Vec<NodeId>,
@@ -29,36 +31,36 @@ pub struct Surroundings {
 /// A running node process.
 pub struct Process {
     pub node: Node,
-    pub life: Life,
+    pub life: ProcessResources,
 }
 
 /// A machine, and the process on it.
-pub struct Member {
+pub struct SimNode {
     pub machine: Machine,
     pub process: Option<Process>,
 }
 
-struct Everyone;
+struct EchoHandler;
 
-impl Handler for Everyone {
+impl Handler for EchoHandler {
     fn admit(&self, _hello: &Hello) -> Result<(), String> {
         Ok(())
     }
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer> {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {
         async move { Ok(vec![request.body]) }.boxed()
     }
 }
 
-impl Member {
+impl SimNode {
     pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
         Self { machine: Machine::new(id, engine, seed), process: None }
     }
 
     /// Starts a process, without groups.
-    pub fn start(&mut self, around: &Surroundings) -> io::Result<()> {
+    pub fn start(&mut self, env: &Environment) -> io::Result<()> {
         let id = self.machine.id;
         assert!(self.process.is_none(), "node {id} is already running");
-        let life = self.machine.begin(SIZES, &around.tasks)?;
+        let life = self.machine.start_process(SIZES, &env.tasks)?;
         let address = |node| address_of(node, PEER_PORT).to_string();
         let options = NodeOptions {
             id,
@@ -74,10 +76,10 @@ impl Member {
             proposal_bytes_max: 1 << 20,
             catch_up_bytes_per_second: 0,
         };
-        around.wires.join(id, &life.death);
-        let place = around.wires.listen(id, PEER_PORT);
-        let node = Node::start(options, Endpoint::Simulated(place), Arc::new(Everyone))?;
-        for peer in around.nodes.iter().filter(|peer| **peer != id) {
+        env.wires.join(id, &life.death);
+        let network = env.wires.listen(id, PEER_PORT);
+        let node = Node::start(options, Endpoint::Simulated(network), Arc::new(EchoHandler))?;
+        for peer in env.nodes.iter().filter(|peer| **peer != id) {
             node.set_peer(*peer, &address(*peer));
         }
         self.process = Some(Process { node, life });
@@ -85,58 +87,58 @@ impl Member {
     }
 
     /// Opens a group that is not open, or has stopped.
-    pub async fn open(&self, spec: GroupSpec, around: &Surroundings) -> io::Result<()> {
+    pub async fn open(&self, spec: GroupSpec, env: &Environment) -> io::Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
-        let machine = Box::<raft_testkit::workload::Words>::default();
+        let machine = Box::<raft_testkit::workload::RecordingMachine>::default();
         let group = process.node.open(spec, machine).await?;
-        record(self.machine.id, &group, &process.life.death, around);
+        record_history(self.machine.id, &group, &process.life.death, env);
         Ok(())
     }
 
     /// Kills the process. If `is_flushed` is set, its writes to the state store since the last flush survive.
-    pub fn end(&mut self, end: End, is_flushed: bool, around: &Surroundings) {
+    pub fn terminate(&mut self, end: Termination, is_flushed: bool, env: &Environment) {
         let Some(Process { node, life }) = self.process.take() else { return };
-        self.machine.end(&life, end, is_flushed);
-        around.wires.leave(self.machine.id, end == End::Killed);
-        around.tasks.spawn(async move {
+        self.machine.terminate_process(&life, end, is_flushed);
+        env.wires.leave(self.machine.id, end == Termination::Killed);
+        env.tasks.spawn(async move {
             node.shutdown().await;
-            let Life { store, ended, .. } = life;
+            let ProcessResources { store, ended, .. } = life;
             drop((node, store));
             ended.cancel();
         });
     }
 
     /// Stops the process gracefully.
-    pub async fn stop(&mut self, around: &Surroundings) -> io::Result<()> {
+    pub async fn stop(&mut self, env: &Environment) -> io::Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
         process.node.shutdown().await;
         let closed = process.life.store.close();
-        self.end(End::Killed, false, around);
+        self.terminate(Termination::Killed, false, env);
         closed
     }
 }
 
 /// Records a replica's roles and watermarks until its process dies.
-fn record(node: NodeId, group: &Group, death: &CancellationToken, around: &Surroundings) {
+fn record_history(node: NodeId, group: &Group, killed: &CancellationToken, env: &Environment) {
     let (mut roles, id) = (group.watch_role(), group.id());
-    let (history, trace, dead) = (around.history.clone(), Arc::clone(&around.trace), death.clone());
-    around.tasks.spawn(async move {
+    let (history, trace, token) = (env.history.clone(), Arc::clone(&env.trace), killed.clone());
+    env.tasks.spawn(async move {
         loop {
             let role = *roles.borrow_and_update();
-            trace.note(format_args!("{node}, group {id}: {role:?}"));
-            history.role(id, node, role);
-            if !matches!(dead.run_until_cancelled(roles.changed()).await, Some(Ok(()))) {
+            trace.record(format_args!("{node}, group {id}: {role:?}"));
+            history.record_role(id, node, role);
+            if !matches!(token.run_until_cancelled(roles.changed()).await, Some(Ok(()))) {
                 return;
             }
         }
     });
-    let (history, dead) = (around.history.clone(), death.clone());
+    let (history, token) = (env.history.clone(), killed.clone());
     let (mut watermarks, run) = (group.watch_watermark(), history.new_run());
-    around.tasks.spawn(async move {
+    env.tasks.spawn(async move {
         loop {
             let watermark = *watermarks.borrow_and_update();
-            history.watermark(id, node, run, watermark);
-            if !matches!(dead.run_until_cancelled(watermarks.changed()).await, Some(Ok(()))) {
+            history.record_watermark(id, node, run, watermark);
+            if !matches!(token.run_until_cancelled(watermarks.changed()).await, Some(Ok(()))) {
                 return;
             }
         }

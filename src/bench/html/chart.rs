@@ -3,7 +3,7 @@
 //! `plotters` escapes the text that it draws, but cannot write accessible names or tooltips. [`figure`] nests its output
 //! in an element that adds them. The page's stylesheet sets the text colour, so that charts follow dark mode.
 
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use maud::{Markup, PreEscaped, Render, html};
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
@@ -142,7 +142,7 @@ impl Render for BarChart<'_> {
         let bars = groups().flat_map(|((name, values), colour)| {
             values.iter().map(move |&value| (*name, colour, value))
         });
-        let bars: Vec<_> = (1..).map(rounded).zip(bars).filter(|it| is_plottable(it.1.2)).collect();
+        let bars: Vec<_> = (1..).map(to_f64).zip(bars).filter(|it| is_plottable(it.1.2)).collect();
         let Some((last, _)) = bars.last() else { return html! {} };
         let y = from_zero(extent(bars.iter().map(|(_, (_, _, value))| *value)).end);
         let legend: Vec<_> = groups().map(|((name, _), colour)| (*name, colour)).collect();

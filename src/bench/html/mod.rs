@@ -9,7 +9,7 @@ use super::measure::meter::Tick;
 use super::report::Report;
 use super::scenarios::failover::FailoverReport;
 use crate::cli::failure::Failure;
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use chart::{BarChart, COLOURS, Line, LineChart, Scale, XAxis};
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use serde::Serialize;
@@ -28,7 +28,7 @@ pub(super) fn check(path: Option<&Path>) -> Result<(), Failure> {
 }
 
 /// Writes the HTML report of a run.
-pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
+pub(super) fn write_run(report: &Report, path: &Path) -> Result<(), Failure> {
     let flows = [("Writes", &report.written), ("Reads", &report.read)];
     let flows: Vec<(&str, &TrafficStats)> =
         flows.into_iter().filter_map(|(name, flow)| Some((name, flow.as_ref()?))).collect();
@@ -36,12 +36,12 @@ pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
         benchmark: report.bench,
         description: report.title(),
         is_verified: report.comparison.equal,
-        verification: report.comparison.shown(),
+        verification: report.comparison.summary(),
         charts: html! {
-            (throughput(&flows))
+            (throughput_plot(&flows))
             @for (name, flow) in &flows { (latency(name, flow)) }
-            (percentiles(&flows))
-            (usage(&report.cost.timeline))
+            (percentile_plot(&flows))
+            (usage_plots(&report.cost.timeline))
         },
         tables: report.figures(),
     };
@@ -49,7 +49,7 @@ pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
 }
 
 /// Writes the HTML report of the failover benchmark.
-pub(super) fn of_failover(report: &FailoverReport, path: &Path) -> Result<(), Failure> {
+pub(super) fn write_failover(report: &FailoverReport, path: &Path) -> Result<(), Failure> {
     let groups: Vec<(&str, &[f64])> = report.bars().collect();
     let title = "Gap between acknowledgements, per fault";
     let is_verified = report.check().is_ok();
@@ -61,7 +61,7 @@ pub(super) fn of_failover(report: &FailoverReport, path: &Path) -> Result<(), Fa
         is_verified,
         verification: verification.to_owned(),
         charts: BarChart { title, unit: "ms", groups: &groups }.render(),
-        tables: report.figures(),
+        tables: report.format_results(),
     };
     write(path, &page, report)
 }
@@ -70,7 +70,7 @@ fn over_time(title: &str, y_title: &str, scale: Scale, lines: Vec<Line>) -> Mark
     LineChart { title, x_axis: XAxis::Seconds, y_title, scale, lines }.render()
 }
 
-fn throughput(flows: &[(&str, &TrafficStats)]) -> Markup {
+fn throughput_plot(flows: &[(&str, &TrafficStats)]) -> Markup {
     let lines = flows.iter().zip(COLOURS).map(|((name, flow), colour)| {
         let points = flow.timeline.iter().map(|tick| (tick.second, tick.records_per_second));
         Line { name: (*name).to_owned(), colour, points: points.collect() }
@@ -86,20 +86,20 @@ fn latency(name: &str, flow: &TrafficStats) -> Markup {
     };
     let [blue, orange, green, red] = COLOURS;
     let lines = vec![
-        line("p50", green, |latency| latency.p50),
-        line("p99", blue, |latency| latency.p99),
-        line("p99.9", orange, |latency| latency.p999),
-        line("max", red, |latency| latency.max),
+        line("p50", green, |latency_plot| latency_plot.p50),
+        line("p99", blue, |latency_plot| latency_plot.p99),
+        line("p99.9", orange, |latency_plot| latency_plot.p999),
+        line("max", red, |latency_plot| latency_plot.max),
     ];
     over_time(&format!("Latency of {}", name.to_lowercase()), "ms", Scale::Logarithmic, lines)
 }
 
 /// Plots latency by percentile. The x axis counts nines, so that 90 %, 99 % and 99.9 % are evenly spaced.
-fn percentiles(flows: &[(&str, &TrafficStats)]) -> Markup {
+fn percentile_plot(flows: &[(&str, &TrafficStats)]) -> Markup {
     let nines = |percent: f64| (1.0 - percent / 100.0).max(1e-6).recip().log10();
     let lines = flows.iter().zip(COLOURS).map(|((name, flow), colour)| {
         // The 100th percentile has infinitely many nines, so it is drawn at the position of the preceding one.
-        let below = flow.percentiles.iter().map(|at| at.0).filter(|percent| *percent < 100.0);
+        let below = flow.percentiles.iter().map(|point| point.0).filter(|percent| *percent < 100.0);
         let last = below.fold(0.0, f64::max);
         let points = flow.percentiles.iter();
         let points = points.map(|&(percent, ms)| (nines(percent.min(last)), ms)).collect();
@@ -116,25 +116,26 @@ fn percentiles(flows: &[(&str, &TrafficStats)]) -> Markup {
 }
 
 /// Plots memory, CPU and disk usage over time.
-fn usage(samples: &[Sample]) -> Markup {
+fn usage_plots(samples: &[Sample]) -> Markup {
     let [blue, orange, green, red] = COLOURS;
     let line = |name: &str, colour, value: &dyn Fn(&Sample) -> Option<f64>| {
-        let points = samples.iter().filter_map(|at| Some((at.second, value(at)?))).collect();
+        let points =
+            samples.iter().filter_map(|sample| Some((sample.second, value(sample)?))).collect();
         Line { name: name.to_owned(), colour, points }
     };
-    let mebibytes = |bytes: u64| rounded(bytes) / f64::from(1 << 20);
+    let mebibytes = |bytes: u64| to_f64(bytes) / f64::from(1 << 20);
     let brokers = samples.first().map_or(0, |sample| sample.broker_resident_bytes.len());
     let brokers = (0..brokers).zip([blue, orange, green]).map(|(broker, colour)| {
         let resident = |sample: &Sample| sample.broker_resident_bytes.get(broker).copied();
         line(&format!("broker {}", broker + 1), colour, &|sample| resident(sample).map(mebibytes))
     });
     let mut memory: Vec<Line> = brokers.collect();
-    memory.push(line("client", red, &|at| Some(mebibytes(at.client_resident_bytes))));
+    memory.push(line("client", red, &|sample| Some(mebibytes(sample.client_resident_bytes))));
     let cpu = vec![
-        line("brokers", blue, &|at| at.broker_cpu_percent),
-        line("client", red, &|at| Some(at.client_cpu_percent)),
+        line("brokers", blue, &|sample| sample.broker_cpu_percent),
+        line("client", red, &|index| Some(index.client_cpu_percent)),
     ];
-    let disk = vec![line("brokers", blue, &|at| at.disk_megabytes_per_second)];
+    let disk = vec![line("brokers", blue, &|sample| sample.disk_megabytes_per_second)];
     html! {
         (over_time("Resident memory", "MiB", Scale::Linear, memory))
         (over_time("CPU usage", "% of one core", Scale::Linear, cpu))

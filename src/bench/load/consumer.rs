@@ -5,7 +5,7 @@ use super::recorder::Recorder;
 use super::schedule::Schedule;
 use crate::bench::options::WritePath;
 use crate::bench::verify::readback::{
-    BatchChecksum, INFLATED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest,
+    BatchChecksum, DECOMPRESSED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest,
 };
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::record::{self, Tally};
@@ -18,12 +18,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long a broker may wait for a record. The consumer then checks the final end offsets again.
-const WAIT: Duration = Duration::from_millis(500);
+const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// The memory budget for pages across all partitions. Each partition's page gets an equal share.
-const TAILS_BYTES_MAX: u64 = 512 << 20;
+const TAIL_PAGES_BYTES_MAX: u64 = 512 << 20;
 /// A scan verifies the checksums of one page in this many. For the other pages it compares only the batch headers and
 /// their stored checksums. The final read-back verifies every byte.
-const SUMMED_EVERY: usize = 16;
+const CHECKSUM_SAMPLE_PAGES: usize = 16;
 
 /// The final end offset of each partition, available once all producers have stopped.
 pub(in crate::bench) type FinalEndOffsets = watch::Receiver<Option<Arc<[u64]>>>;
@@ -47,7 +47,7 @@ pub(in crate::bench) struct ScanConsumer {
     pub(in crate::bench) path: WritePath,
     pub(in crate::bench) schedule: Schedule,
     /// The expected contents of each partition.
-    pub(in crate::bench) shelves: Arc<[PartitionDigest]>,
+    pub(in crate::bench) digests: Arc<[PartitionDigest]>,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 
@@ -56,8 +56,8 @@ pub(in crate::bench) struct ScanConsumer {
 pub(in crate::bench) struct ScanTotals {
     pub(in crate::bench) records: u64,
     /// The number of complete passes over a partition, and how many of them found unexpected contents.
-    pub(in crate::bench) whole: u64,
-    pub(in crate::bench) different: u64,
+    pub(in crate::bench) passes: u64,
+    pub(in crate::bench) mismatches: u64,
     pages: usize,
 }
 
@@ -65,8 +65,8 @@ impl ScanTotals {
     /// Adds the totals of another consumer's scan.
     pub(in crate::bench) fn add(&mut self, other: Self) {
         self.records += other.records;
-        self.whole += other.whole;
-        self.different += other.different;
+        self.passes += other.passes;
+        self.mismatches += other.mismatches;
         self.pages += other.pages;
     }
 }
@@ -74,7 +74,7 @@ impl ScanTotals {
 impl TailConsumer {
     /// Reads until the final end offsets are known and reached. Returns the tally of the records read.
     pub(in crate::bench) async fn run(self) -> Result<Tally, Failure> {
-        let partitions = self.partitions.iter().map(|&partition| self.partition(partition));
+        let partitions = self.partitions.iter().map(|&partition| self.tail_partition(partition));
         let mut partitions: FuturesUnordered<_> = partitions.collect();
         let mut sum = Tally::default();
         while let Some(tally) = partitions.next().await {
@@ -83,27 +83,30 @@ impl TailConsumer {
         Ok(sum)
     }
 
-    async fn partition(&self, partition: u32) -> Result<Tally, Failure> {
+    async fn tail_partition(&self, partition: u32) -> Result<Tally, Failure> {
         let (mut next, mut sum) = (0, Tally::default());
-        let all = u64::try_from(self.target.http.leaders.len()).unwrap_or(u64::MAX).max(1);
-        let bytes_max = PAGE_BYTES_MAX.min(TAILS_BYTES_MAX / all);
-        let mut fetcher = Fetcher::new(&self.target, bytes_max).like_writers(self.path);
-        while self.end(partition).is_none_or(|end| next < end) {
-            let page = fetcher.page(partition, next, WAIT).await?;
-            let (came, end) = (Instant::now(), page.next);
-            let damaged = |error| fetcher.damaged(partition, next, &error);
+        let partition_count =
+            u64::try_from(self.target.http.leaders.len()).unwrap_or(u64::MAX).max(1);
+        let bytes_max = PAGE_BYTES_MAX.min(TAIL_PAGES_BYTES_MAX / partition_count);
+        let mut fetcher = Fetcher::new(&self.target, bytes_max).with_write_path(self.path);
+        while self.final_end_offset(partition).is_none_or(|end| next < end) {
+            let page = fetcher.fetch_page(partition, next, FETCH_WAIT).await?;
+            let (received_at, end) = (Instant::now(), page.next);
+            let damaged = |error| fetcher.corruption_failure(partition, next, &error);
             let (mut tally, mut latencies) = (Tally::default(), Vec::new());
-            for batch in page.checked().map_err(damaged)? {
-                let records = batch.decode(INFLATED_BYTES_MAX).map_err(damaged)?;
+            for batch in page.checked_batches().map_err(damaged)? {
+                let records = batch.decode(DECOMPRESSED_BYTES_MAX).map_err(damaged)?;
                 for record in &records {
                     let value = record.map_err(damaged)?.value.unwrap_or_default();
                     tally += Tally::of(value);
-                    let due = Duration::from_micros(record::due_us(value).unwrap_or_default());
-                    latencies.push(came.saturating_duration_since(self.schedule.began + due));
+                    let due =
+                        Duration::from_micros(record::parse_due_us(value).unwrap_or_default());
+                    latencies
+                        .push(received_at.saturating_duration_since(self.schedule.start + due));
                 }
             }
             if tally.records > 0 {
-                self.recorder.page(tally.bytes, latencies);
+                self.recorder.record_page(tally.bytes, latencies);
                 sum += tally;
             }
             next = end;
@@ -111,7 +114,7 @@ impl TailConsumer {
         Ok(sum)
     }
 
-    fn end(&self, partition: u32) -> Option<u64> {
+    fn final_end_offset(&self, partition: u32) -> Option<u64> {
         let ends = self.ends.borrow();
         ends.as_ref()?.get(usize::try_from(partition).ok()?).copied()
     }
@@ -121,52 +124,52 @@ impl ScanConsumer {
     /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded records.
     pub(in crate::bench) async fn run(self) -> Result<ScanTotals, Failure> {
         let mut scanned = ScanTotals::default();
-        let held = |&partition: &u32| {
-            let held = self.shelves.get(usize::try_from(partition).ok()?)?;
-            (held.end > 0).then_some((partition, *held))
+        let digest = |&partition: &u32| {
+            let digest = self.digests.get(usize::try_from(partition).ok()?)?;
+            (digest.end > 0).then_some((partition, *digest))
         };
-        let shelves: Vec<(u32, PartitionDigest)> =
-            self.partitions.iter().filter_map(held).collect();
-        let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX).like_writers(self.path);
-        for &(partition, held) in shelves.iter().cycle() {
-            if Instant::now() >= self.schedule.until {
+        let preloaded: Vec<(u32, PartitionDigest)> =
+            self.partitions.iter().filter_map(digest).collect();
+        let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX).with_write_path(self.path);
+        for &(partition, digest) in preloaded.iter().cycle() {
+            if Instant::now() >= self.schedule.end {
                 break;
             }
-            self.partition(partition, held, &mut fetcher, &mut scanned).await?;
+            self.scan_partition(partition, digest, &mut fetcher, &mut scanned).await?;
         }
         Ok(scanned)
     }
 
-    async fn partition(
+    async fn scan_partition(
         &self,
         partition: u32,
-        held: PartitionDigest,
+        digest: PartitionDigest,
         fetcher: &mut Fetcher<'_>,
         scanned: &mut ScanTotals,
     ) -> Result<(), Failure> {
         let (mut next, mut sum) = (0, BatchChecksum::default());
-        while next < held.end {
-            let asked = Instant::now();
-            if asked >= self.schedule.until {
+        while next < digest.end {
+            let sent_at = Instant::now();
+            if sent_at >= self.schedule.end {
                 return Ok(());
             }
-            let page = fetcher.page(partition, next, Duration::ZERO).await?;
-            let took = asked.elapsed();
-            let damaged = |error| fetcher.damaged(partition, next, &error);
+            let page = fetcher.fetch_page(partition, next, Duration::ZERO).await?;
+            let latency = sent_at.elapsed();
+            let damaged = |error| fetcher.corruption_failure(partition, next, &error);
             let (end, bytes) = (page.next, u64::try_from(page.batches.len()).unwrap_or(u64::MAX));
-            if scanned.pages.is_multiple_of(SUMMED_EVERY) {
-                page.clone().checked().map_err(damaged)?;
+            if scanned.pages.is_multiple_of(CHECKSUM_SAMPLE_PAGES) {
+                page.clone().checked_batches().map_err(damaged)?;
             }
             let mut records = 0;
-            for batch in page.heads() {
+            for batch in page.unchecked_batches() {
                 let batch = batch.map_err(damaged)?;
                 // Records written after the preload are not part of the digest.
-                if batch.base_offset() < held.end.cast_signed() {
+                if batch.base_offset() < digest.end.cast_signed() {
                     sum.add(&batch);
                 }
                 records += u64::from(batch.record_count());
             }
-            self.recorder.request(took, records, bytes);
+            self.recorder.record_request(latency, records, bytes);
             scanned.records += records;
             scanned.pages += 1;
             if end <= next {
@@ -174,8 +177,8 @@ impl ScanConsumer {
             }
             next = end;
         }
-        scanned.whole += 1;
-        scanned.different += u64::from(sum != held.sum);
+        scanned.passes += 1;
+        scanned.mismatches += u64::from(sum != digest.checksum);
         Ok(())
     }
 }

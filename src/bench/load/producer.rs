@@ -28,13 +28,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The delay before retrying a rejected request.
-const TURNED_AWAY: Duration = Duration::from_millis(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 /// The delay before trying the next broker after a failed connection attempt.
-const NEXT_BROKER: Duration = Duration::from_millis(10);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(10);
 /// The interval at which a producer that is too far ahead of verification checks again.
-const FAR_AHEAD: Duration = Duration::from_millis(20);
+const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much longer than the broker's timeout the producer waits, so that it receives the broker's error.
-const SLACK: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The condition under which a producer stops.
 #[derive(Debug, Clone, Copy)]
@@ -52,15 +52,15 @@ pub(in crate::bench) struct Producer {
     pub(in crate::bench) number: u32,
     pub(in crate::bench) target: Arc<Target>,
     pub(in crate::bench) path: WritePath,
-    pub(in crate::bench) writer: RequestEncoder,
+    pub(in crate::bench) encoder: RequestEncoder,
     pub(in crate::bench) pace: Pace,
     pub(in crate::bench) schedule: Schedule,
-    pub(in crate::bench) goal: ProducerStopCondition,
+    pub(in crate::bench) stop_condition: ProducerStopCondition,
     /// The producer pauses while more than this many bytes are acknowledged but not yet verified.
     pub(in crate::bench) ahead_bytes_max: Option<u64>,
     /// The partitions that the producer writes to, in round-robin order.
     pub(in crate::bench) partitions: Vec<u32>,
-    pub(in crate::bench) ledger: Arc<WriteOutcomeTracker>,
+    pub(in crate::bench) outcomes: Arc<WriteOutcomeTracker>,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 
@@ -71,49 +71,49 @@ pub(in crate::bench) enum RequestOutcome {
     /// Whether the records were appended is not known.
     Unknown,
     /// The records were certainly not appended, and the request may be retried.
-    Refused,
+    Rejected,
 }
 
 impl Producer {
-    /// Sends requests until the goal is reached. Returns the number of records that were scheduled but not sent.
+    /// Sends requests until the stop condition is met. Returns the number of records that were scheduled but not sent.
     pub(in crate::bench) async fn run(mut self) -> Result<u64, Failure> {
         let mut connections = HashMap::new();
         let mut sent = 0;
-        let turns = self.partitions.clone();
+        let partitions = self.partitions.clone();
         let mut records = 0;
-        for partition in turns.into_iter().cycle() {
-            self.wait_for_comparison().await;
+        for partition in partitions.into_iter().cycle() {
+            self.wait_for_verification().await;
             let due = match self.pace.due(sent) {
-                Some(after) => self.schedule.began + after,
+                Some(delay) => self.schedule.start + delay,
                 None => Instant::now(),
             };
-            let is_over = match self.goal {
-                ProducerStopCondition::Time => due.max(Instant::now()) >= self.schedule.until,
+            let should_stop = match self.stop_condition {
+                ProducerStopCondition::Time => due.max(Instant::now()) >= self.schedule.end,
                 ProducerStopCondition::Requests(requests) => sent >= requests,
             };
-            if is_over {
+            if should_stop {
                 break;
             }
             // Skip the sleep if the time has passed, because even an expired timer can take up to a millisecond.
             if due > Instant::now() {
                 sleep_until(due).await;
             }
-            let request = self.writer.request(partition, self.schedule.us(due));
+            let request =
+                self.encoder.next_request(partition, self.schedule.micros_since_start(due));
             records = request.tally.records;
             self.send(&request, partition, due, &mut connections).await?;
             sent += 1;
         }
-        let due = self
-            .pace
-            .due_within(self.schedule.until.saturating_duration_since(self.schedule.began));
+        let due =
+            self.pace.due_within(self.schedule.end.saturating_duration_since(self.schedule.start));
         Ok(due.saturating_sub(sent) * records)
     }
 
-    async fn wait_for_comparison(&self) {
-        let Some(most) = self.ahead_bytes_max else { return };
-        while self.ledger.ahead_bytes() > most && Instant::now() < self.schedule.until {
-            self.recorder.held_back(FAR_AHEAD);
-            sleep(FAR_AHEAD).await;
+    async fn wait_for_verification(&self) {
+        let Some(limit) = self.ahead_bytes_max else { return };
+        while self.outcomes.unverified_bytes() > limit && Instant::now() < self.schedule.end {
+            self.recorder.record_verify_wait(VERIFY_POLL_INTERVAL);
+            sleep(VERIFY_POLL_INTERVAL).await;
         }
     }
 
@@ -125,57 +125,58 @@ impl Producer {
         connections: &mut HashMap<String, Connection>,
     ) -> Result<(), Failure> {
         let deadline = Instant::now() + self.target.client.timeout();
-        let mut turn = usize::try_from(self.number).unwrap_or_default();
+        let mut broker_index = usize::try_from(self.number).unwrap_or_default();
         let addresses = self.target.addresses(self.path);
         let mut broker = match self.path {
             WritePath::Raw | WritePath::Kafka => addresses.leader(partition),
             WritePath::Json | WritePath::Ndjson | WritePath::Single | WritePath::Keyless => {
-                addresses.broker(turn)
+                addresses.broker(broker_index)
             }
         };
         while Instant::now() < deadline {
-            let kept = connections.remove(broker);
+            let pooled = connections.remove(broker);
             let opened = async { self.target.connect(broker, self.path).await.ok() };
-            let Some(connection) = (match kept {
-                Some(kept) => Some(kept),
+            let Some(connection) = (match pooled {
+                Some(pooled) => Some(pooled),
                 None => opened.await,
             }) else {
-                turn += 1;
-                broker = addresses.broker(turn);
-                sleep(NEXT_BROKER).await;
+                broker_index += 1;
+                broker = addresses.broker(broker_index);
+                sleep(RECONNECT_BACKOFF).await;
                 continue;
             };
-            let left = deadline.saturating_duration_since(Instant::now()) + SLACK;
-            let answer = timeout(left, self.exchange(connection, &request.bytes)).await;
-            let fate = match answer {
-                Ok(Ok((fate, connection))) => {
-                    connections.extend(connection.map(|kept| (broker.to_owned(), kept)));
-                    fate.map_err(|why| refused(broker, &why))?
+            let remaining = deadline.saturating_duration_since(Instant::now()) + TIMEOUT_MARGIN;
+            let result = timeout(remaining, self.exchange(connection, &request.bytes)).await;
+            let outcome = match result {
+                Ok(Ok((outcome, connection))) => {
+                    connections.extend(connection.map(|pooled| (broker.to_owned(), pooled)));
+                    outcome.map_err(|reason| broker_failure(broker, &reason))?
                 }
                 Ok(Err(_)) | Err(_) => RequestOutcome::Unknown,
             };
-            match fate {
+            match outcome {
                 RequestOutcome::Acknowledged => {
-                    self.ledger.acknowledged(request.tally, &request.numbers);
+                    self.outcomes.record_acknowledged(request.tally, &request.numbers);
                     let tally = request.tally;
-                    self.recorder.request(due.elapsed(), tally.records, tally.bytes);
+                    self.recorder.record_request(due.elapsed(), tally.records, tally.bytes);
                     return Ok(());
                 }
-                RequestOutcome::Unknown => return self.ledger.unknown(&request.numbers),
-                RequestOutcome::Refused => {
-                    self.recorder.refusal();
-                    sleep(TURNED_AWAY).await;
+                RequestOutcome::Unknown => return self.outcomes.record_unknown(&request.numbers),
+                RequestOutcome::Rejected => {
+                    self.recorder.record_rejection();
+                    sleep(RETRY_BACKOFF).await;
                     if self.path == WritePath::Kafka {
                         // Another broker is the leader, and brokers do not forward Kafka protocol requests.
-                        turn += 1;
-                        broker = addresses.broker(turn);
+                        broker_index += 1;
+                        broker = addresses.broker(broker_index);
                     }
                 }
             }
         }
         let seconds = self.target.client.timeout().as_secs();
-        let why = format!("producer {}: no broker accepted a request for {seconds} s", self.number);
-        Err(Failure::new(Exit::Unavailable, why))
+        let message =
+            format!("producer {}: no broker accepted a request for {seconds} s", self.number);
+        Err(Failure::new(Exit::Unavailable, message))
     }
 
     /// Sends a request. Returns its outcome or a fatal error message, and the connection if it can be reused.
@@ -185,56 +186,58 @@ impl Producer {
         request: &[u8],
     ) -> io::Result<(Result<RequestOutcome, String>, Option<Connection>)> {
         if self.path == WritePath::Kafka {
-            let (answer, connection) = kafka::send(connection, request).await?;
-            return Ok((judge_partition(&answer), Some(connection)));
+            let (response, connection) = kafka::send(connection, request).await?;
+            return Ok((classify_kafka_response(&response), Some(connection)));
         }
-        let (answer, connection) = connection.exchange(request).await?;
-        Ok((judge(&answer), connection))
+        let (response, connection) = connection.exchange(request).await?;
+        Ok((classify_response(&response), connection))
     }
 
     /// Returns the request timeout to pass to the broker, given the client's timeout.
-    pub(in crate::bench) fn broker_timeout(patience: Duration) -> Duration {
-        patience.min(Duration::from_mins(2)).max(SLACK)
+    pub(in crate::bench) fn broker_timeout(client_timeout: Duration) -> Duration {
+        client_timeout.min(Duration::from_mins(2)).max(TIMEOUT_MARGIN)
     }
 }
 
 /// Classifies an HTTP response according to the table in the module documentation. A fatal error is returned as its
 /// message.
-pub(in crate::bench) fn judge(answer: &BrokerResponse) -> Result<RequestOutcome, String> {
-    match answer.status {
+pub(in crate::bench) fn classify_response(
+    response: &BrokerResponse,
+) -> Result<RequestOutcome, String> {
+    match response.status {
         200 | 202 => return Ok(RequestOutcome::Acknowledged),
         207 => return Ok(RequestOutcome::Unknown),
         _ => {}
     }
-    let status = answer.status;
-    let error: ErrorBody = serde_json::from_slice(&answer.body).map_err(|error| {
-        let start: String = String::from_utf8_lossy(&answer.body).chars().take(80).collect();
-        format!("HTTP {status}: {error}: {start:?}")
+    let status = response.status;
+    let error: ErrorBody = serde_json::from_slice(&response.body).map_err(|error| {
+        let excerpt: String = String::from_utf8_lossy(&response.body).chars().take(80).collect();
+        format!("HTTP {status}: {error}: {excerpt:?}")
     })?;
     match (error.outcome, error.retriable) {
         (Some(WriteOutcome::Unknown), _) => Ok(RequestOutcome::Unknown),
-        (_, true) => Ok(RequestOutcome::Refused),
+        (_, true) => Ok(RequestOutcome::Rejected),
         (_, false) => Err(format!("HTTP {status}: {}", error.message)),
     }
 }
 
 /// Classifies a Kafka protocol produce response. A fatal error is returned as its message.
-fn judge_partition(answer: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
-    match ErrorCode(answer.error_code) {
+fn classify_kafka_response(response: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
+    match ErrorCode(response.error_code) {
         ErrorCode::NONE => Ok(RequestOutcome::Acknowledged),
         ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => {
             Ok(RequestOutcome::Unknown)
         }
         ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS => {
-            Ok(RequestOutcome::Refused)
+            Ok(RequestOutcome::Rejected)
         }
         error => {
-            let message = answer.error_message.as_deref().unwrap_or_default();
+            let message = response.error_message.as_deref().unwrap_or_default();
             Err(format!("{}: {message}", error.name().unwrap_or("an unknown error")))
         }
     }
 }
 
-fn refused(broker: &str, why: &str) -> Failure {
-    Failure::new(Exit::Failed, format!("{broker}: {why}"))
+fn broker_failure(broker: &str, reason: &str) -> Failure {
+    Failure::new(Exit::Failed, format!("{broker}: {reason}"))
 }

@@ -20,9 +20,9 @@ pub(in crate::bench) struct Interval {
     pub(in crate::bench) bytes: u64,
     pub(in crate::bench) requests: u64,
     /// The number of requests that were rejected without being appended, and then retried.
-    pub(in crate::bench) refused: u64,
+    pub(in crate::bench) rejected: u64,
     /// The total time that all producers waited for verification.
-    pub(in crate::bench) held_back: Duration,
+    pub(in crate::bench) verify_wait: Duration,
     latency_us: Histogram<u64>,
 }
 
@@ -39,7 +39,7 @@ pub(in crate::bench) struct Latency {
 
 impl Recorder {
     /// Records a completed request with its latency, record count and size.
-    pub(in crate::bench) fn request(&self, latency: Duration, records: u64, bytes: u64) {
+    pub(in crate::bench) fn record_request(&self, latency: Duration, records: u64, bytes: u64) {
         self.with(|interval| {
             interval.requests += 1;
             interval.records += records;
@@ -49,7 +49,11 @@ impl Recorder {
     }
 
     /// Records a received page, with the latency of each of its records.
-    pub(in crate::bench) fn page(&self, bytes: u64, latencies: impl IntoIterator<Item = Duration>) {
+    pub(in crate::bench) fn record_page(
+        &self,
+        bytes: u64,
+        latencies: impl IntoIterator<Item = Duration>,
+    ) {
         self.with(|interval| {
             interval.requests += 1;
             interval.bytes += bytes;
@@ -61,13 +65,13 @@ impl Recorder {
     }
 
     /// Counts a rejected request that will be retried.
-    pub(in crate::bench) fn refusal(&self) {
-        self.with(|interval| interval.refused += 1);
+    pub(in crate::bench) fn record_rejection(&self) {
+        self.with(|interval| interval.rejected += 1);
     }
 
     /// Adds time that a producer spent waiting for verification.
-    pub(in crate::bench) fn held_back(&self, time: Duration) {
-        self.with(|interval| interval.held_back += time);
+    pub(in crate::bench) fn record_verify_wait(&self, time: Duration) {
+        self.with(|interval| interval.verify_wait += time);
     }
 
     /// Returns the counts since the previous call, and resets them.
@@ -86,8 +90,8 @@ impl Interval {
         self.records += other.records;
         self.bytes += other.bytes;
         self.requests += other.requests;
-        self.refused += other.refused;
-        self.held_back += other.held_back;
+        self.rejected += other.rejected;
+        self.verify_wait += other.verify_wait;
         self.latency_us.add(&other.latency_us).expect("both have the same bounds");
     }
 
@@ -97,13 +101,13 @@ impl Interval {
         if us.is_empty() {
             return None;
         }
-        let at = |part| ms(us.value_at_quantile(part));
+        let quantile_ms = |quantile| ms(us.value_at_quantile(quantile));
         Some(Latency {
             mean: us.mean() / 1e3,
-            p50: at(0.5),
-            p90: at(0.9),
-            p99: at(0.99),
-            p999: at(0.999),
+            p50: quantile_ms(0.5),
+            p90: quantile_ms(0.9),
+            p99: quantile_ms(0.99),
+            p999: quantile_ms(0.999),
             max: ms(us.max()),
         })
     }
@@ -112,7 +116,7 @@ impl Interval {
     pub(in crate::bench) fn percentiles(&self) -> Vec<(f64, f64)> {
         let quantiles = self.latency_us.iter_quantiles(5);
         quantiles
-            .map(|at| (at.quantile_iterated_to() * 100.0, ms(at.value_iterated_to())))
+            .map(|step| (step.quantile_iterated_to() * 100.0, ms(step.value_iterated_to())))
             .collect()
     }
 }
@@ -121,14 +125,14 @@ impl Default for Interval {
     fn default() -> Self {
         let latency_us = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS);
         let latency_us = latency_us.expect("these bounds are fixed and valid");
-        let held_back = Duration::ZERO;
-        Self { records: 0, bytes: 0, requests: 0, refused: 0, held_back, latency_us }
+        let verify_wait = Duration::ZERO;
+        Self { records: 0, bytes: 0, requests: 0, rejected: 0, verify_wait, latency_us }
     }
 }
 
 impl Latency {
     /// Formats the latencies for display, as in `p50 1.2  p99 3.4  p99.9 5.6 ms`.
-    pub(in crate::bench) fn shown(&self) -> String {
+    pub(in crate::bench) fn summary(&self) -> String {
         let Self { p50, p99, p999, .. } = self;
         format!("p50 {p50:.2}  p99 {p99:.2}  p99.9 {p999:.2} ms")
     }
@@ -139,7 +143,7 @@ fn micros(latency: Duration) -> u64 {
 }
 
 fn ms(us: u64) -> f64 {
-    crate::cli::size::rounded(us) / 1e3
+    crate::cli::size::to_f64(us) / 1e3
 }
 
 #[cfg(test)]
@@ -149,15 +153,15 @@ mod tests {
     #[test]
     fn taking_the_recorded_samples_resets_the_recorder() {
         let recorder = Recorder::default();
-        recorder.request(Duration::from_millis(2), 10, 1000);
-        recorder.page(500, [Duration::from_millis(4), Duration::from_hours(2)]);
-        let mut all = recorder.take();
-        assert_eq!((all.requests, all.records, all.bytes), (2, 12, 1500));
+        recorder.record_request(Duration::from_millis(2), 10, 1000);
+        recorder.record_page(500, [Duration::from_millis(4), Duration::from_hours(2)]);
+        let mut total = recorder.take();
+        assert_eq!((total.requests, total.records, total.bytes), (2, 12, 1500));
         assert_eq!(recorder.take().records, 0);
-        recorder.refusal();
-        all.add(&recorder.take());
-        assert_eq!((all.records, all.refused), (12, 1));
-        let latency = all.latency().unwrap();
+        recorder.record_rejection();
+        total.add(&recorder.take());
+        assert_eq!((total.records, total.rejected), (12, 1));
+        let latency = total.latency().unwrap();
         assert!((3.9..4.1).contains(&latency.p50), "{latency:?}");
         assert!(
             latency.max >= 3.5e6,

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-const EVENTS: &str = "text/event-stream";
+const EVENT_STREAM: &str = "text/event-stream";
 /// The text that precedes a record's value in its event. Benchmark values contain only letters and digits, which JSON
 /// does not escape.
-const VALUE: &str = "\"value\":\"";
-const FAILED: &str = "event: error\n";
+const VALUE_PREFIX: &str = "\"value\":\"";
+const ERROR_EVENT: &str = "event: error\n";
 
 /// The configuration and state of one subscriber.
 #[derive(Debug)]
@@ -38,21 +38,22 @@ impl Subscriber {
     pub(in crate::bench) async fn run(mut self) -> Result<Tally, Failure> {
         let broker = usize::try_from(self.number).unwrap_or_default();
         let broker = self.target.http.broker(broker).to_owned();
-        let failed = |sum: Tally, why: &str| {
+        let failed = |sum: Tally, reason: &str| {
             let (number, records) = (self.number, sum.records);
-            let why = format!("subscriber {number} at {broker}, after {records} records: {why}");
-            Failure::new(Exit::Unavailable, why)
+            let reason =
+                format!("subscriber {number} at {broker}, after {records} records: {reason}");
+            Failure::new(Exit::Unavailable, reason)
         };
-        let (mut sum, patience) = (Tally::default(), self.target.client.timeout());
+        let (mut sum, idle_timeout) = (Tally::default(), self.target.client.timeout());
         let mut connection =
             self.open(&broker).await.map_err(|error| failed(sum, &error.to_string()))?;
-        let mut last = Instant::now();
+        let mut last_record_at = Instant::now();
         loop {
             let has_all = |ends: &Option<Arc<[u64]>>| {
                 ends.as_ref().is_some_and(|ends| ends.iter().sum::<u64>() <= sum.records)
             };
             let chunk = tokio::select! {
-                chunk = connection.chunk() => chunk,
+                chunk = connection.next_chunk() => chunk,
                 _all_or_ended = self.ends.wait_for(has_all) => return Ok(sum),
             };
             let chunk = match chunk {
@@ -60,11 +61,11 @@ impl Subscriber {
                 Ok(None) => return Err(failed(sum, "the stream ended")),
                 Err(error) => return Err(failed(sum, &error.to_string())),
             };
-            let got = self.take(&chunk).map_err(|why| failed(sum, &why))?;
-            sum += got;
-            if got.records > 0 {
-                last = Instant::now();
-            } else if self.ends.borrow().is_some() && last.elapsed() > patience {
+            let received = self.count_records(&chunk).map_err(|reason| failed(sum, &reason))?;
+            sum += received;
+            if received.records > 0 {
+                last_record_at = Instant::now();
+            } else if self.ends.borrow().is_some() && last_record_at.elapsed() > idle_timeout {
                 return Err(failed(sum, "timed out waiting for the remaining records"));
             }
         }
@@ -72,7 +73,7 @@ impl Subscriber {
 
     async fn open(&self, broker: &str) -> io::Result<Connection> {
         let target = format!("/v1/topics/{}/records?offset=earliest", self.target.topic);
-        let request = request::get(&target, EVENTS, &self.target.login.header());
+        let request = request::get(&target, EVENT_STREAM, &self.target.login.auth_header());
         let opening = async {
             let mut connection = Connection::open(broker, &self.target.login).await?;
             connection.subscribe(&request).await?;
@@ -82,20 +83,20 @@ impl Subscriber {
     }
 
     /// Counts the records in a chunk. A broker writes only complete events into each chunk.
-    fn take(&self, events: &Bytes) -> Result<Tally, String> {
-        let came = Instant::now();
+    fn count_records(&self, events: &Bytes) -> Result<Tally, String> {
+        let received_at = Instant::now();
         let text = str::from_utf8(events).map_err(|error| error.to_string())?;
-        if let Some((_, why)) = text.split_once(FAILED) {
-            return Err(why.trim().to_owned());
+        if let Some((_, reason)) = text.split_once(ERROR_EVENT) {
+            return Err(reason.trim().to_owned());
         }
         let (mut sum, mut latencies) = (Tally::default(), Vec::new());
         for value in values(text, self.record_bytes) {
             sum += Tally::of(value);
-            let due = Duration::from_micros(record::due_us(value).unwrap_or_default());
-            latencies.push(came.saturating_duration_since(self.schedule.began + due));
+            let due = Duration::from_micros(record::parse_due_us(value).unwrap_or_default());
+            latencies.push(received_at.saturating_duration_since(self.schedule.start + due));
         }
         if sum.records > 0 {
-            self.recorder.page(sum.bytes, latencies);
+            self.recorder.record_page(sum.bytes, latencies);
         }
         Ok(sum)
     }
@@ -104,8 +105,8 @@ impl Subscriber {
 /// Extracts the record values from a sequence of events. A truncated value is returned as is, and so fails
 /// verification.
 fn values(events: &str, record_bytes: usize) -> impl Iterator<Item = &[u8]> {
-    let after = events.split(VALUE).skip(1).map(str::as_bytes);
-    after.map(move |rest| rest.get(..record_bytes).unwrap_or(rest))
+    let remainders = events.split(VALUE_PREFIX).skip(1).map(str::as_bytes);
+    remainders.map(move |rest| rest.get(..record_bytes).unwrap_or(rest))
 }
 
 #[cfg(test)]

@@ -27,9 +27,9 @@ pub(in crate::bench) struct Workers {
     load: Arc<Load>,
     schedule: Schedule,
     tasks: JoinSet<Result<WorkerOutcome, Failure>>,
-    producing: u32,
+    running_producers: u32,
     /// The combined results of the tasks that have finished.
-    pub(in crate::bench) came_to: WorkerTotals,
+    pub(in crate::bench) totals: WorkerTotals,
 }
 
 /// The combined results of a run's tasks.
@@ -63,27 +63,28 @@ impl Workers {
             load,
             schedule,
             tasks: JoinSet::new(),
-            producing: 0,
-            came_to: WorkerTotals::default(),
+            running_producers: 0,
+            totals: WorkerTotals::default(),
         }
     }
 
     /// Starts the producers. Their record numbers use producer numbers starting at `first`.
-    pub(in crate::bench) fn produce(
+    pub(in crate::bench) fn spawn_producers(
         &mut self,
         first: u32,
-        goal: ProducerStopCondition,
+        stop_condition: ProducerStopCondition,
         ahead_bytes_max: Option<u64>,
-        ledger: &Arc<WriteOutcomeTracker>,
+        outcomes: &Arc<WriteOutcomeTracker>,
         recorder: &Arc<Recorder>,
     ) {
         let Self { target, load, schedule, .. } = self;
         let filler = RecordWriter::filler(load.record_bytes);
         for number in 0..load.producers {
-            let pen = RecordWriter::new(first + number, load.record_bytes, Arc::clone(&filler));
+            let record_writer =
+                RecordWriter::new(first + number, load.record_bytes, Arc::clone(&filler));
             let timeout = Producer::broker_timeout(target.client.timeout());
-            let writer = RequestEncoder::new(Arc::clone(load), target, pen, timeout);
-            let pace = match goal {
+            let encoder = RequestEncoder::new(Arc::clone(load), target, record_writer, timeout);
+            let pace = match stop_condition {
                 ProducerStopCondition::Time => Pace::new(load, number),
                 ProducerStopCondition::Requests(_) => Pace::Closed,
             };
@@ -91,43 +92,43 @@ impl Workers {
                 number,
                 target: Arc::clone(target),
                 path: load.path,
-                writer,
+                encoder,
                 pace,
                 schedule: *schedule,
-                goal,
+                stop_condition,
                 ahead_bytes_max,
-                partitions: turns_of(number, load),
-                ledger: Arc::clone(ledger),
+                partitions: producer_partitions(number, load),
+                outcomes: Arc::clone(outcomes),
                 recorder: Arc::clone(recorder),
             };
-            self.producing += 1;
+            self.running_producers += 1;
             self.tasks
                 .spawn(async { Ok(WorkerOutcome::Produced { unsent: producer.run().await? }) });
         }
     }
 
     /// Starts the tasks that verify records during the run. They retain `keep_bytes` across all partitions.
-    pub(in crate::bench) fn audit(
+    pub(in crate::bench) fn spawn_auditors(
         &mut self,
         keep_bytes: u64,
         ends: &FinalEndOffsets,
-        ledger: &Arc<WriteOutcomeTracker>,
+        outcomes: &Arc<WriteOutcomeTracker>,
     ) {
         let partitions = self.load.partitions;
         for number in 0..AUDITORS.min(partitions) {
             let auditor = Auditor {
                 target: Arc::clone(&self.target),
-                partitions: share(number, AUDITORS, partitions),
+                partitions: assigned_partitions(number, AUDITORS, partitions),
                 keep_bytes: keep_bytes / u64::from(partitions),
                 ends: ends.clone(),
-                ledger: Arc::clone(ledger),
+                outcomes: Arc::clone(outcomes),
             };
             self.tasks.spawn(async { Ok(WorkerOutcome::Audited(auditor.run().await?)) });
         }
     }
 
     /// Starts consumers that read records as they arrive.
-    pub(in crate::bench) fn tail(
+    pub(in crate::bench) fn spawn_tail_consumers(
         &mut self,
         consumers: u32,
         ends: &FinalEndOffsets,
@@ -136,7 +137,7 @@ impl Workers {
         for number in 0..consumers.min(self.load.partitions) {
             let tail = TailConsumer {
                 target: Arc::clone(&self.target),
-                partitions: share(number, consumers, self.load.partitions),
+                partitions: assigned_partitions(number, consumers, self.load.partitions),
                 path: self.load.path,
                 schedule: self.schedule,
                 ends: ends.clone(),
@@ -147,7 +148,7 @@ impl Workers {
     }
 
     /// Starts subscribers that each receive every record.
-    pub(in crate::bench) fn subscribe(
+    pub(in crate::bench) fn spawn_subscribers(
         &mut self,
         subscribers: u32,
         ends: &FinalEndOffsets,
@@ -167,19 +168,19 @@ impl Workers {
     }
 
     /// Starts consumers that repeatedly read the preloaded records.
-    pub(in crate::bench) fn scan(
+    pub(in crate::bench) fn spawn_scan_consumers(
         &mut self,
         consumers: u32,
-        shelves: &Arc<[PartitionDigest]>,
+        digests: &Arc<[PartitionDigest]>,
         recorder: &Arc<Recorder>,
     ) {
         for number in 0..consumers {
             let scan = ScanConsumer {
                 target: Arc::clone(&self.target),
-                partitions: share(number, consumers, self.load.partitions),
+                partitions: assigned_partitions(number, consumers, self.load.partitions),
                 path: self.load.path,
                 schedule: self.schedule,
-                shelves: Arc::clone(shelves),
+                digests: Arc::clone(digests),
                 recorder: Arc::clone(recorder),
             };
             self.tasks.spawn(async { Ok(WorkerOutcome::Scanned(scan.run().await?)) });
@@ -188,8 +189,8 @@ impl Workers {
 
     /// Completes when any task fails.
     pub(in crate::bench) async fn failure(&mut self) -> Failure {
-        while let Some(ended) = self.tasks.join_next().await {
-            if let Err(failure) = self.end(ended) {
+        while let Some(joined) = self.tasks.join_next().await {
+            if let Err(failure) = self.record_outcome(joined) {
                 return failure;
             }
         }
@@ -197,10 +198,10 @@ impl Workers {
     }
 
     /// Waits until all producers have ended.
-    pub(in crate::bench) async fn produced(&mut self) -> Result<(), Failure> {
-        while self.producing > 0 {
+    pub(in crate::bench) async fn join_producers(&mut self) -> Result<(), Failure> {
+        while self.running_producers > 0 {
             match self.tasks.join_next().await {
-                Some(ended) => self.end(ended)?,
+                Some(joined) => self.record_outcome(joined)?,
                 None => break,
             }
         }
@@ -208,26 +209,26 @@ impl Workers {
     }
 
     /// Waits until all tasks have finished, and returns their combined results.
-    pub(in crate::bench) async fn ended(mut self) -> Result<WorkerTotals, Failure> {
-        while let Some(ended) = self.tasks.join_next().await {
-            self.end(ended)?;
+    pub(in crate::bench) async fn join_all(mut self) -> Result<WorkerTotals, Failure> {
+        while let Some(joined) = self.tasks.join_next().await {
+            self.record_outcome(joined)?;
         }
-        Ok(self.came_to)
+        Ok(self.totals)
     }
 
-    fn end(
+    fn record_outcome(
         &mut self,
-        ended: Result<Result<WorkerOutcome, Failure>, JoinError>,
+        joined: Result<Result<WorkerOutcome, Failure>, JoinError>,
     ) -> Result<(), Failure> {
-        let broken = |error| Failure::new(Exit::Failed, format!("a task failed: {error}"));
-        match ended.map_err(broken)?? {
+        let to_failure = |error| Failure::new(Exit::Failed, format!("a task failed: {error}"));
+        match joined.map_err(to_failure)?? {
             WorkerOutcome::Produced { unsent } => {
-                self.producing -= 1;
-                self.came_to.unsent += unsent;
+                self.running_producers -= 1;
+                self.totals.unsent += unsent;
             }
-            WorkerOutcome::Tailed(tally) => self.came_to.tailed += tally,
-            WorkerOutcome::Scanned(scanned) => self.came_to.scanned.add(scanned),
-            WorkerOutcome::Audited(consumed) => self.came_to.audited.add(consumed),
+            WorkerOutcome::Tailed(tally) => self.totals.tailed += tally,
+            WorkerOutcome::Scanned(scanned) => self.totals.scanned.add(scanned),
+            WorkerOutcome::Audited(consumed) => self.totals.audited.merge(consumed),
         }
         Ok(())
     }
@@ -235,19 +236,19 @@ impl Workers {
 
 /// Returns the partitions that a producer cycles through. With `WritePath::Single`, each producer uses all of them, from a
 /// staggered start.
-fn turns_of(number: u32, load: &Load) -> Vec<u32> {
+fn producer_partitions(number: u32, load: &Load) -> Vec<u32> {
     let Load { path, producers, partitions, .. } = *load;
     if path != WritePath::Single {
-        return share(number, producers, partitions);
+        return assigned_partitions(number, producers, partitions);
     }
     let first = number * partitions.div_ceil(producers) % partitions;
     (first..partitions).chain(0..first).collect()
 }
 
-/// Returns the partitions of worker `number` out of `all`. If there are more workers than partitions, workers share
+/// Returns the partitions of worker `number` out of `workers`. If there are more workers than partitions, workers share
 /// partitions.
-fn share(number: u32, all: u32, partitions: u32) -> Vec<u32> {
-    let own: Vec<u32> = (0..partitions).filter(|partition| partition % all == number).collect();
+fn assigned_partitions(number: u32, workers: u32, partitions: u32) -> Vec<u32> {
+    let own: Vec<u32> = (0..partitions).filter(|partition| partition % workers == number).collect();
     if own.is_empty() { vec![number % partitions] } else { own }
 }
 
@@ -257,8 +258,8 @@ mod tests {
 
     #[test]
     fn every_partition_has_a_worker_and_every_worker_a_partition() {
-        assert_eq!(share(1, 3, 7), [1, 4]);
-        assert_eq!(share(0, 3, 7), [0, 3, 6]);
-        assert_eq!(share(6, 16, 4), [2]);
+        assert_eq!(assigned_partitions(1, 3, 7), [1, 4]);
+        assert_eq!(assigned_partitions(0, 3, 7), [0, 3, 6]);
+        assert_eq!(assigned_partitions(6, 16, 4), [2]);
     }
 }

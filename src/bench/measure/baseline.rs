@@ -12,7 +12,7 @@ use crate::bench::wire::request::{self, RequestEncoder};
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use bytes::Bytes;
 use serde::Serialize;
 use server::http::bare;
@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 const WINDOW: Duration = Duration::from_millis(1200);
-const WARM: Duration = Duration::from_millis(300);
+const WARM_UP: Duration = Duration::from_millis(300);
 /// The size at which the file is truncated and restarted, similar to a segment roll.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -71,19 +71,20 @@ pub(in crate::bench) struct BaselineWorkload<'a> {
 impl Baseline {
     /// Measures the baselines, using a temporary file in `directory`.
     pub(in crate::bench) async fn measure(
-        under: BaselineWorkload<'_>,
+        workload: BaselineWorkload<'_>,
         directory: &Path,
     ) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
-        let BaselineWorkload { target, load, writes, consumers } = under;
+        let BaselineWorkload { target, load, writes, consumers } = workload;
         let producers = usize::try_from(load.producers).expect("at most 1024");
         let (bytes, directory) = (load.request_bytes() * producers, directory.to_owned());
-        let file = tokio::task::spawn_blocking(move || file(bytes, &directory)).await;
+        let file = tokio::task::spawn_blocking(move || file_throughput(bytes, &directory)).await;
         let file = file.map_err(io::Error::other).and_then(|file| file).map_err(failed)? / 1e6;
-        let echo = if writes { Some(echo(target, load).await.map_err(failed)?) } else { None };
+        let echo =
+            if writes { Some(echo_throughput(target, load).await.map_err(failed)?) } else { None };
         let pages = match consumers {
             0 => None,
-            consumers => Some(pages(consumers).await.map_err(failed)? / 1e6),
+            consumers => Some(page_throughput(consumers).await.map_err(failed)? / 1e6),
         };
         Ok(Self {
             file_megabytes_per_second: file,
@@ -96,54 +97,54 @@ impl Baseline {
     }
 
     /// Adds the run's write and read throughput as fractions of the baselines.
-    pub(in crate::bench) fn with(
+    pub(in crate::bench) fn with_fractions(
         self,
         written: Option<&TrafficStats>,
         read: Option<&TrafficStats>,
     ) -> Self {
-        let of = |flow: &TrafficStats, http| BaselineFractions {
+        let fractions = |flow: &TrafficStats, http| BaselineFractions {
             file: flow.megabytes_per_second / self.file_megabytes_per_second,
             file_each_copy: flow.megabytes_per_second / self.file_megabytes_per_second_each_copy,
             http,
         };
-        let of_echo =
+        let echo_fraction =
             |flow: &TrafficStats| Some(flow.records_per_second / self.echo_records_per_second?);
-        let of_pages = |flow: &TrafficStats| {
+        let pages_fraction = |flow: &TrafficStats| {
             Some(flow.megabytes_per_second / self.pages_megabytes_per_second?)
         };
-        let written_as_fraction_of = written.map(|flow| of(flow, of_echo(flow)));
-        let read_as_fraction_of = read.map(|flow| of(flow, of_pages(flow)));
+        let written_as_fraction_of = written.map(|flow| fractions(flow, echo_fraction(flow)));
+        let read_as_fraction_of = read.map(|flow| fractions(flow, pages_fraction(flow)));
         Self { written_as_fraction_of, read_as_fraction_of, ..self }
     }
 }
 
 /// Measures the durable write throughput of one file in bytes per second, writing `bytes` per `fdatasync`.
-pub(in crate::bench) fn file(bytes: usize, directory: &Path) -> io::Result<f64> {
+pub(in crate::bench) fn file_throughput(bytes: usize, directory: &Path) -> io::Result<f64> {
     let file = tempfile::tempfile_in(directory)?;
     let payload = RecordWriter::filler(bytes);
-    write_for(&file, &payload, WARM)?;
+    write_for(&file, &payload, WARM_UP)?;
     write_for(&file, &payload, WINDOW)
 }
 
 fn write_for(file: &File, payload: &[u8], window: Duration) -> io::Result<f64> {
     let length = u64::try_from(payload.len()).unwrap_or(u64::MAX);
-    let (mut at, mut bytes) = (0, 0);
-    let began = Instant::now();
-    while began.elapsed() < window {
-        file.write_all_at(payload, at)?;
+    let (mut position, mut bytes) = (0, 0);
+    let started = Instant::now();
+    while started.elapsed() < window {
+        file.write_all_at(payload, position)?;
         file.sync_data()?;
-        at += length;
+        position += length;
         bytes += length;
-        if at > FILE_BYTES_MAX {
+        if position > FILE_BYTES_MAX {
             file.set_len(0)?;
-            at = 0;
+            position = 0;
         }
     }
-    Ok(rounded(bytes) / began.elapsed().as_secs_f64())
+    Ok(to_f64(bytes) / started.elapsed().as_secs_f64())
 }
 
 /// Measures the records per second that the run's producers achieve against an echo server.
-async fn echo(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
+async fn echo_throughput(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     let (_server, address) = serve(Bytes::new()).await?;
     let filler = RecordWriter::filler(load.record_bytes);
     // The echo server supports only HTTP, so batches for the Kafka protocol are sent as raw batches.
@@ -153,24 +154,24 @@ async fn echo(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     let (from, until) = window();
     let mut clients = JoinSet::new();
     for number in 0..load.producers {
-        let pen = RecordWriter::new(number, load.record_bytes, Arc::clone(&filler));
+        let record_writer = RecordWriter::new(number, load.record_bytes, Arc::clone(&filler));
         let timeout = Producer::broker_timeout(target.client.timeout());
-        let writer = RequestEncoder::new(Arc::clone(&load), target, pen, timeout);
-        clients.spawn(echoed(writer, address.clone(), from, until));
+        let encoder = RequestEncoder::new(Arc::clone(&load), target, record_writer, timeout);
+        clients.spawn(echo_client(encoder, address.clone(), from, until));
     }
-    each_second(clients).await
+    total_per_second(clients).await
 }
 
 /// Measures the bytes per second that `consumers` clients receive from a server that returns a fixed page.
-async fn pages(consumers: u32) -> io::Result<f64> {
+async fn page_throughput(consumers: u32) -> io::Result<f64> {
     let page = Bytes::from(vec![b'x'; usize::try_from(PAGE_BYTES_MAX).expect("4 MiB")]);
     let (_server, address) = serve(page).await?;
     let (from, until) = window();
     let mut clients = JoinSet::new();
     for _ in 0..consumers {
-        clients.spawn(drained(address.clone(), from, until));
+        clients.spawn(page_client(address.clone(), from, until));
     }
-    each_second(clients).await
+    total_per_second(clients).await
 }
 
 /// Starts the bare HTTP server and returns its task and address. The server stops when the `JoinSet` is dropped.
@@ -183,26 +184,26 @@ async fn serve(page: Bytes) -> io::Result<(JoinSet<io::Error>, String)> {
 }
 
 fn window() -> (Instant, Instant) {
-    let from = Instant::now() + WARM;
+    let from = Instant::now() + WARM_UP;
     (from, from + WINDOW)
 }
 
-async fn each_second(mut clients: JoinSet<io::Result<u64>>) -> io::Result<f64> {
+async fn total_per_second(mut clients: JoinSet<io::Result<u64>>) -> io::Result<f64> {
     let mut sum = 0;
-    while let Some(counted) = clients.join_next().await {
-        sum += counted.map_err(io::Error::other).and_then(|counted| counted)?;
+    while let Some(joined) = clients.join_next().await {
+        sum += joined.map_err(io::Error::other).and_then(|joined| joined)?;
     }
-    Ok(rounded(sum) / WINDOW.as_secs_f64())
+    Ok(to_f64(sum) / WINDOW.as_secs_f64())
 }
 
 /// Fetches pages in a loop and returns the number of bytes received within the measurement window.
-async fn drained(address: String, from: Instant, until: Instant) -> io::Result<u64> {
+async fn page_client(address: String, from: Instant, until: Instant) -> io::Result<u64> {
     let mut connection = Connection::open(&address, &Login::default()).await?;
-    let request = request::get("/", request::BATCHES, "");
+    let request = request::get("/", request::BATCH_MEDIA_TYPE, "");
     let mut bytes = 0;
     while Instant::now() < until {
-        let (page, kept) = connection.exchange(&request).await?;
-        connection = kept.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (page, reusable) = connection.exchange(&request).await?;
+        connection = reusable.ok_or(io::ErrorKind::UnexpectedEof)?;
         if (from..until).contains(&Instant::now()) {
             bytes += u64::try_from(page.body.len()).unwrap_or(u64::MAX);
         }
@@ -211,8 +212,8 @@ async fn drained(address: String, from: Instant, until: Instant) -> io::Result<u
 }
 
 /// Sends requests in a loop and returns the number of records echoed within the measurement window.
-async fn echoed(
-    mut writer: RequestEncoder,
+async fn echo_client(
+    mut encoder: RequestEncoder,
     address: String,
     from: Instant,
     until: Instant,
@@ -220,9 +221,9 @@ async fn echoed(
     let mut connection = Connection::open(&address, &Login::default()).await?;
     let mut records = 0;
     while Instant::now() < until {
-        let request = writer.request(0, 0);
-        let (_echo, kept) = connection.exchange(&request.bytes).await?;
-        connection = kept.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let request = encoder.next_request(0, 0);
+        let (_echo, reusable) = connection.exchange(&request.bytes).await?;
+        connection = reusable.ok_or(io::ErrorKind::UnexpectedEof)?;
         if (from..until).contains(&Instant::now()) {
             records += request.tally.records;
         }
@@ -247,7 +248,7 @@ mod tests {
             records_per_second: 100.0,
             ..TrafficStats::default()
         };
-        let baseline = baseline.with(Some(&flow), None);
+        let baseline = baseline.with_fractions(Some(&flow), None);
         let written = baseline.written_as_fraction_of.unwrap();
         assert!((written.file * 6.0 - 1.0).abs() < 1e-9);
         assert!((written.file_each_copy - 0.5).abs() < 1e-9);

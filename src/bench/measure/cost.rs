@@ -8,7 +8,7 @@ use super::counts::{FLUSHES, counters};
 use crate::bench::load::recorder::Interval;
 use crate::bench::nodes::TemporaryCluster;
 use crate::bench::wire::target::Target;
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use serde::Serialize;
 use server::process;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(in crate::bench) struct ResourceSnapshot {
 /// The cumulative resource usage of the processes, which is cheap to read.
 #[derive(Debug, Clone)]
 pub(in crate::bench) struct Usage {
-    own: Option<LocalNodesUsage>,
+    nodes: Option<LocalNodesUsage>,
     client_cpu: Duration,
 }
 
@@ -80,40 +80,46 @@ impl ResourceSnapshot {
         self.usage.clone()
     }
 
-    /// Returns the resources used since `before`, relative to the work in `done`.
+    /// Returns the resources used since `previous`, relative to the work in `counts`.
     pub(in crate::bench) fn since(
         &self,
-        before: &Self,
-        done: &Interval,
+        previous: &Self,
+        counts: &Interval,
         window: Duration,
         replicas: u32,
         nodes: Option<&TemporaryCluster>,
         timeline: Vec<Sample>,
     ) -> ResourceCost {
-        let millions = (done.records > 0).then(|| rounded(done.records) / 1e6);
-        let own = self.usage.own.zip(before.usage.own);
-        let client_cpu = self.usage.client_cpu.saturating_sub(before.usage.client_cpu);
+        let millions = (counts.records > 0).then(|| to_f64(counts.records) / 1e6);
+        let nodes_usage = self.usage.nodes.zip(previous.usage.nodes);
+        let client_cpu = self.usage.client_cpu.saturating_sub(previous.usage.client_cpu);
         let per_million = |cpu: Duration| Some(cpu.as_secs_f64() / millions?);
-        let written = own.map(|(now, before)| now.written.saturating_sub(before.written));
-        let amplified = written
-            .filter(|_| done.bytes > 0)
-            .map(|written| rounded(written) / rounded(done.bytes));
-        let flushes = self.flushes.zip(before.flushes);
+        let written =
+            nodes_usage.map(|(now, previous)| now.written.saturating_sub(previous.written));
+        let amplification = written
+            .filter(|_| counts.bytes > 0)
+            .map(|written| to_f64(written) / to_f64(counts.bytes));
+        let flushes = self.flushes.zip(previous.flushes);
         let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
         // The kernel's peak value can lag slightly behind the current values that it reports.
-        let most = |at: usize, pid| {
-            let seen = timeline.iter().filter_map(|sample| sample.broker_resident_bytes.get(at));
-            seen.copied().max().unwrap_or(0).max(process::resident_bytes_max(pid))
+        let peak = |index: usize, pid| {
+            let sampled =
+                timeline.iter().filter_map(|sample| sample.broker_resident_bytes.get(index));
+            sampled.copied().max().unwrap_or(0).max(process::resident_bytes_max(pid))
         };
         ResourceCost {
-            broker_cpu_seconds_per_million: own
-                .and_then(|(now, before)| per_million(now.cpu.saturating_sub(before.cpu))),
+            broker_cpu_seconds_per_million: nodes_usage
+                .and_then(|(now, previous)| per_million(now.cpu.saturating_sub(previous.cpu))),
             client_cpu_seconds_per_million: per_million(client_cpu),
-            disk_bytes_per_payload_byte: amplified,
-            disk_bytes_per_copied_byte: amplified.map(|all| all / f64::from(replicas.max(1))),
+            disk_bytes_per_payload_byte: amplification,
+            disk_bytes_per_copied_byte: amplification
+                .map(|total| total / f64::from(replicas.max(1))),
             flushes_per_second: flushes
-                .map(|(now, before)| rounded(now.saturating_sub(before)) / window.as_secs_f64()),
-            broker_resident_bytes_max: (0..).zip(pids).map(|(at, pid)| most(at, pid)).collect(),
+                .map(|(now, previous)| to_f64(now.saturating_sub(previous)) / window.as_secs_f64()),
+            broker_resident_bytes_max: (0..)
+                .zip(pids)
+                .map(|(index, pid)| peak(index, pid))
+                .collect(),
             client_resident_bytes_max: process::resident_bytes_max(std::process::id()),
             timeline,
         }
@@ -123,7 +129,7 @@ impl ResourceSnapshot {
 impl Usage {
     /// Reads the usage now.
     pub(in crate::bench) fn take(nodes: Option<&TemporaryCluster>) -> Self {
-        let own = nodes.map(|nodes| {
+        let nodes_usage = nodes.map(|nodes| {
             let pids = nodes.pids();
             let cpu = pids.iter().map(|&id| process::cpu(id)).sum();
             LocalNodesUsage {
@@ -131,30 +137,30 @@ impl Usage {
                 written: pids.iter().map(|&id| process::written_bytes(id)).sum(),
             }
         });
-        Self { own, client_cpu: process::cpu(std::process::id()) }
+        Self { nodes: nodes_usage, client_cpu: process::cpu(std::process::id()) }
     }
 
-    /// Returns the CPU and disk usage since `before`, and the current memory usage.
+    /// Returns the CPU and disk usage since `previous`, and the current memory usage.
     pub(in crate::bench) fn sample(
         &self,
-        before: &Self,
+        previous: &Self,
         second: Duration,
-        took: Duration,
+        elapsed: Duration,
         nodes: Option<&TemporaryCluster>,
     ) -> Sample {
-        let seconds = took.as_secs_f64().max(1e-6);
-        let percent = |now: Duration, before: Duration| {
-            now.saturating_sub(before).as_secs_f64() / seconds * 100.0
+        let seconds = elapsed.as_secs_f64().max(1e-6);
+        let percent = |now: Duration, previous: Duration| {
+            now.saturating_sub(previous).as_secs_f64() / seconds * 100.0
         };
-        let own = self.own.zip(before.own);
-        let megabytes = |bytes: u64| rounded(bytes) / 1e6 / seconds;
+        let nodes_usage = self.nodes.zip(previous.nodes);
+        let megabytes = |bytes: u64| to_f64(bytes) / 1e6 / seconds;
         let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
         Sample {
             second: second.as_secs_f64(),
-            broker_cpu_percent: own.map(|(now, before)| percent(now.cpu, before.cpu)),
-            client_cpu_percent: percent(self.client_cpu, before.client_cpu),
-            disk_megabytes_per_second: own
-                .map(|(now, before)| megabytes(now.written.saturating_sub(before.written))),
+            broker_cpu_percent: nodes_usage.map(|(now, previous)| percent(now.cpu, previous.cpu)),
+            client_cpu_percent: percent(self.client_cpu, previous.client_cpu),
+            disk_megabytes_per_second: nodes_usage
+                .map(|(now, previous)| megabytes(now.written.saturating_sub(previous.written))),
             broker_resident_bytes: pids.into_iter().map(process::resident_bytes).collect(),
             client_resident_bytes: process::resident_bytes(std::process::id()),
         }
@@ -163,7 +169,7 @@ impl Usage {
 
 impl ResourceCost {
     /// Removes the write amplification figures, which are meaningless for a read-only run.
-    pub(in crate::bench) fn of_reading(self) -> Self {
+    pub(in crate::bench) fn without_write_amplification(self) -> Self {
         Self { disk_bytes_per_payload_byte: None, disk_bytes_per_copied_byte: None, ..self }
     }
 

@@ -2,7 +2,7 @@
 
 use super::meter::{Meter, Tick};
 use crate::bench::load::recorder::Latency;
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -32,10 +32,10 @@ impl TrafficStats {
             records: total.records,
             bytes: total.bytes,
             requests: total.requests,
-            refused_requests: total.refused,
-            held_back_seconds: total.held_back.as_secs_f64(),
-            records_per_second: rounded(total.records) / seconds,
-            megabytes_per_second: rounded(total.bytes) / 1e6 / seconds,
+            refused_requests: total.rejected,
+            held_back_seconds: total.verify_wait.as_secs_f64(),
+            records_per_second: to_f64(total.records) / seconds,
+            megabytes_per_second: to_f64(total.bytes) / 1e6 / seconds,
             latency_ms: total.latency(),
             percentiles: total.percentiles(),
             timeline: ticks,

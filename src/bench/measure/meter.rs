@@ -7,7 +7,7 @@ use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::wire::target::Target;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{rounded, whole_rate};
+use crate::cli::size::{to_f64, whole_rate};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The counters of either the producers or the consumers.
 #[derive(Debug)]
 pub(in crate::bench) struct Meter {
-    pub(in crate::bench) side: MeterDirection,
+    pub(in crate::bench) direction: MeterDirection,
     pub(in crate::bench) recorder: Arc<Recorder>,
     /// The totals within the measurement window.
     pub(in crate::bench) total: Interval,
@@ -47,34 +47,34 @@ pub(in crate::bench) struct Tick {
 
 impl Meter {
     /// Creates a meter with all counters at zero.
-    pub(in crate::bench) fn new(side: MeterDirection) -> Self {
+    pub(in crate::bench) fn new(direction: MeterDirection) -> Self {
         let (recorder, total) = (Arc::default(), Interval::default());
-        Self { side, recorder, total, ticks: Vec::new() }
+        Self { direction, recorder, total, ticks: Vec::new() }
     }
 
     /// Formats a progress line.
-    fn shown(&self, interval: &Interval, took: Duration) -> String {
-        let rate = whole_rate(interval.records, took);
-        let megabytes = rounded(interval.bytes) / 1e6 / took.as_secs_f64().max(1e-6);
-        let latency = interval.latency().map_or_else(String::new, |latency| latency.shown());
-        let side = match self.side {
+    fn progress_line(&self, interval: &Interval, elapsed: Duration) -> String {
+        let rate = whole_rate(interval.records, elapsed);
+        let megabytes = to_f64(interval.bytes) / 1e6 / elapsed.as_secs_f64().max(1e-6);
+        let latency = interval.latency().map_or_else(String::new, |latency| latency.summary());
+        let label = match self.direction {
             MeterDirection::Written => "written",
             MeterDirection::Read => "read",
         };
-        format!("{side:7} {rate:>11} records/s {megabytes:>8.1} MB/s  {latency}")
+        format!("{label:7} {rate:>11} records/s {megabytes:>8.1} MB/s  {latency}")
     }
 
-    fn tick(&mut self, second: Duration, took: Duration) -> String {
+    fn tick(&mut self, second: Duration, elapsed: Duration) -> String {
         let interval = self.recorder.take();
-        let seconds = took.as_secs_f64().max(1e-6);
+        let seconds = elapsed.as_secs_f64().max(1e-6);
         self.ticks.push(Tick {
             second: second.as_secs_f64(),
-            records_per_second: rounded(interval.records) / seconds,
-            megabytes_per_second: rounded(interval.bytes) / 1e6 / seconds,
+            records_per_second: to_f64(interval.records) / seconds,
+            megabytes_per_second: to_f64(interval.bytes) / 1e6 / seconds,
             latency_ms: interval.latency(),
         });
         self.total.add(&interval);
-        self.shown(&interval, took)
+        self.progress_line(&interval, elapsed)
     }
 }
 
@@ -86,15 +86,15 @@ pub(in crate::bench) async fn watch(
     meters: &mut [&mut Meter],
     output: &Output,
 ) -> Result<ResourceCost, Failure> {
-    let mut at = schedule.began;
-    while at < schedule.from {
-        let next = (at + TICK).min(schedule.from);
+    let mut last_tick = schedule.start;
+    while last_tick < schedule.warm_up_end {
+        let next = (last_tick + TICK).min(schedule.warm_up_end);
         sleep_until(next).await;
         for meter in &*meters {
             let interval = meter.recorder.take();
-            output.note(format!("warm-up  {}", meter.shown(&interval, next - at)));
+            output.note(format!("warm-up  {}", meter.progress_line(&interval, next - last_tick)));
         }
-        at = next;
+        last_tick = next;
     }
     let before = ResourceSnapshot::take(target, nodes).await;
     let (mut usage, mut samples) = (before.usage(), Vec::new());
@@ -102,27 +102,27 @@ pub(in crate::bench) async fn watch(
         drop(meter.recorder.take());
     }
     // The first second is shortened by the time that it took to read the counters.
-    let (from, mut at) = (Instant::now().min(schedule.until), Instant::now());
-    let mut ends = schedule.from;
-    while ends < schedule.until {
-        ends = (ends + TICK).min(schedule.until);
-        sleep_until(ends).await;
-        let (now, second) = (Instant::now(), ends - schedule.from);
+    let (from, mut last_tick) = (Instant::now().min(schedule.end), Instant::now());
+    let mut tick_end = schedule.warm_up_end;
+    while tick_end < schedule.end {
+        tick_end = (tick_end + TICK).min(schedule.end);
+        sleep_until(tick_end).await;
+        let (now, second) = (Instant::now(), tick_end - schedule.warm_up_end);
         for meter in &mut *meters {
-            let line = meter.tick(second, now - at);
+            let line = meter.tick(second, now - last_tick);
             output.note(format!("{:>6.0} s {line}", second.as_secs_f64()));
         }
         let next = Usage::take(nodes);
-        samples.push(next.sample(&usage, second, now - at, nodes));
-        (at, usage) = (now, next);
+        samples.push(next.sample(&usage, second, now - last_tick, nodes));
+        (last_tick, usage) = (now, next);
         if let Some(nodes) = nodes {
             check_disk(nodes)?;
         }
     }
-    let window = at.saturating_duration_since(from);
+    let window = last_tick.saturating_duration_since(from);
     let after = ResourceSnapshot::take(target, nodes).await;
-    let done = meters.first().map_or_else(Interval::default, |meter| meter.total.clone());
-    let cost = after.since(&before, &done, window, target.replicas, nodes, samples);
-    let writes = meters.iter().any(|meter| meter.side == MeterDirection::Written);
-    Ok(if writes { cost } else { cost.of_reading() })
+    let counts = meters.first().map_or_else(Interval::default, |meter| meter.total.clone());
+    let cost = after.since(&before, &counts, window, target.replicas, nodes, samples);
+    let writes = meters.iter().any(|meter| meter.direction == MeterDirection::Written);
+    Ok(if writes { cost } else { cost.without_write_amplification() })
 }

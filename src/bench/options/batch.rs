@@ -63,12 +63,12 @@ mod tests {
         assert_eq!("1000".parse(), Ok(RequestSize::Records(1000)));
         assert_eq!("64KiB".parse(), Ok(RequestSize::Bytes(65_536)));
         assert_eq!("1MiB".parse(), Ok(RequestSize::Bytes(1 << 20)));
-        for wrong in ["", "0", "0B", "KiB", "64kb", "1.5MiB", "-1"] {
-            assert!(wrong.parse::<RequestSize>().is_err(), "{wrong}");
+        for invalid in ["", "0", "0B", "KiB", "64kb", "1.5MiB", "-1"] {
+            assert!(invalid.parse::<RequestSize>().is_err(), "{invalid}");
         }
         assert_eq!((size("4GiB"), size("7B")), (Ok(4 << 30), Ok(7)));
-        for wrong in ["", "4", "4GB", "99999999TiB", "GiB"] {
-            size(wrong).unwrap_err();
+        for invalid in ["", "4", "4GB", "99999999TiB", "GiB"] {
+            size(invalid).unwrap_err();
         }
     }
 }

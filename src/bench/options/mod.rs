@@ -44,11 +44,11 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The memory limit for the encoded requests of all producers.
 const REQUESTS_BYTES_MAX: usize = 512 << 20;
 /// The default size of the values in one request.
-const BATCH_BYTES: usize = 64 << 10;
+const DEFAULT_BATCH_BYTES: usize = 64 << 10;
 /// The maximum duration of a run, 24 hours. It bounds the timeline, which has one point per second.
 const SECONDS_MAX: u64 = 24 * 3600;
 /// The batch size above which the topic needs a higher `max.message.bytes`, whose default is slightly above 1 MiB.
-const USUAL_BATCH_BYTES: usize = 900 << 10;
+const LARGE_BATCH_BYTES: usize = 900 << 10;
 
 /// The options that define the write load.
 #[derive(Debug, Clone, Args)]
@@ -393,23 +393,23 @@ pub(super) struct Load {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn acks_name<S: serde::Serializer>(acks: &Acks, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(acks.as_str())
+fn acks_name<S: serde::Serializer>(acks: &Acks, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(acks.as_str())
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn codec_name<S: serde::Serializer>(codec: &Compression, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(codec.name())
+fn codec_name<S: serde::Serializer>(codec: &Compression, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(codec.name())
 }
 
 impl LoadArgs {
     /// Validates the options and returns the load for the first partition count, ignoring a percentage `--rate`. An
     /// error names the option and its bounds.
     pub(super) fn check(&self) -> Result<Load, Failure> {
-        let refuse = |why: String| Err(Failure::new(Exit::Usage, why));
+        let reject = |message: String| Err(Failure::new(Exit::Usage, message));
         let size = self.record_size;
         if !(RECORD_BYTES_MIN..=RECORD_BYTES_MAX).contains(&size) {
-            return refuse(format!(
+            return reject(format!(
                 "--record-size {size}: must be {RECORD_BYTES_MIN} to {RECORD_BYTES_MAX}"
             ));
         }
@@ -417,35 +417,35 @@ impl LoadArgs {
             (WritePath::Single | WritePath::Keyless, None) => RequestSize::Records(1),
             (WritePath::Single | WritePath::Keyless, Some(batch)) if batch.records(size) != 1 => {
                 let path = self.path.name();
-                return refuse(format!(
+                return reject(format!(
                     "--batch {batch}: --path {path} sends one record per request"
                 ));
             }
             (_, Some(batch)) => batch,
             (WritePath::Raw | WritePath::Kafka | WritePath::Json | WritePath::Ndjson, None) => {
-                RequestSize::Bytes(BATCH_BYTES)
+                RequestSize::Bytes(DEFAULT_BATCH_BYTES)
             }
         };
         let records = batch.records(size);
         let bytes = records.saturating_mul(size);
         if bytes > BATCH_BYTES_MAX {
-            return refuse(format!(
+            return reject(format!(
                 "--batch {batch} × --record-size {size} is {bytes} B: must be at most {BATCH_BYTES_MAX}"
             ));
         }
         let producers = usize::try_from(self.producers).expect("at most 1024");
         if bytes * producers > REQUESTS_BYTES_MAX {
-            return refuse(format!(
+            return reject(format!(
                 "--producers {producers} × {bytes} B per request: must be at most {REQUESTS_BYTES_MAX} B in total"
             ));
         }
         if self.path == WritePath::Kafka && self.acks.acks() == Acks::None {
-            return refuse(
+            return reject(
                 "--acks none: there are no responses to measure with --path kafka".into(),
             );
         }
         if let Some(replicas @ (0 | 2 | 4 | 6..)) = self.replication_factor {
-            return refuse(format!("--replication-factor {replicas}: must be 1, 3 or 5"));
+            return reject(format!("--replication-factor {replicas}: must be 1, 3 or 5"));
         }
         Ok(Load {
             path: self.path,
@@ -501,11 +501,11 @@ impl Load {
     /// Returns the topic settings that this load needs.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![("flush.policy", self.flush.name().to_owned())];
-        let by_broker = !matches!(self.path, WritePath::Raw | WritePath::Kafka);
-        if self.compression != Compression::None && by_broker {
+        let broker_compresses = !matches!(self.path, WritePath::Raw | WritePath::Kafka);
+        if self.compression != Compression::None && broker_compresses {
             settings.push(("compression.type", self.compression.name().to_owned()));
         }
-        if self.request_bytes() > USUAL_BATCH_BYTES {
+        if self.request_bytes() > LARGE_BATCH_BYTES {
             settings.push(("max.message.bytes", (8 << 20).to_string()));
         }
         settings
@@ -517,8 +517,8 @@ impl DurationArgs {
     pub(super) fn check(&self) -> Result<(), Failure> {
         let seconds = self.duration.as_secs();
         if !(1..=SECONDS_MAX).contains(&seconds) || self.warm_up.as_secs() > SECONDS_MAX {
-            let why = "--duration must be 1s to 24h, and --warm-up 0s to 24h";
-            return Err(Failure::new(Exit::Usage, why));
+            let message = "--duration must be 1s to 24h, and --warm-up 0s to 24h";
+            return Err(Failure::new(Exit::Usage, message));
         }
         Ok(())
     }
@@ -554,14 +554,14 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         load: LoadArgs,
     }
 
     fn check(line: &str) -> Result<Load, Failure> {
-        let words = ["bench"].into_iter().chain(line.split_whitespace());
-        Line::try_parse_from(words).unwrap().load.check()
+        let args = ["bench"].into_iter().chain(line.split_whitespace());
+        CommandLine::try_parse_from(args).unwrap().load.check()
     }
 
     #[test]
@@ -579,7 +579,7 @@ mod tests {
 
     #[test]
     fn a_validation_error_names_the_option_and_its_bounds() {
-        for (line, told) in [
+        for (line, expected) in [
             ("--record-size 31", "--record-size 31: must be 32 to 1048576"),
             ("--path single --batch 2", "--batch 2: --path single sends one record per request"),
             ("--batch 5MiB", "at most 4194304"),
@@ -589,7 +589,7 @@ mod tests {
         ] {
             let failure = check(line).unwrap_err();
             assert_eq!(failure.exit, Exit::Usage);
-            assert!(failure.message.contains(told), "{line}: {}", failure.message);
+            assert!(failure.message.contains(expected), "{line}: {}", failure.message);
         }
     }
 }

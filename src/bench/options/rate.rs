@@ -51,8 +51,8 @@ mod tests {
     fn a_rate_with_a_percent_sign_is_parsed_as_a_percentage() {
         assert_eq!("3000".parse(), Ok(Rate::Records(3000)));
         assert_eq!("50%".parse(), Ok(Rate::Percent(50)));
-        for wrong in ["", "0", "0%", "101%", "%", "-1", "1.5", "half", "100000001"] {
-            assert!(wrong.parse::<Rate>().unwrap_err().contains("neither"), "{wrong}");
+        for invalid in ["", "0", "0%", "101%", "%", "-1", "1.5", "half", "100000001"] {
+            assert!(invalid.parse::<Rate>().unwrap_err().contains("neither"), "{invalid}");
         }
     }
 }

@@ -7,7 +7,7 @@
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
-use crate::cli::size::digits;
+use crate::cli::size::format_significant;
 use crate::cli::table::Table;
 use serde::Serialize;
 use serde_json::Value;
@@ -22,13 +22,13 @@ pub(in crate::bench) trait Comparable: Serialize {
     const FIGURES: &'static [&'static str];
 
     /// Formats the report as text.
-    fn shown(&self) -> String;
+    fn render(&self) -> String;
 }
 
 /// The destination of a command's result, and the earlier result to compare it with.
 pub(in crate::bench) struct ResultSink<'a> {
     pub(in crate::bench) output: &'a mut Output,
-    pub(in crate::bench) earlier: Option<PreviousResult>,
+    pub(in crate::bench) previous: Option<PreviousResult>,
 }
 
 /// A result of an earlier run.
@@ -76,15 +76,18 @@ struct ReportWithDiff<'a, T> {
 
 impl ResultSink<'_> {
     /// Writes a report, and how it differs from the earlier one if there is one.
-    pub(in crate::bench) fn tell<T: Comparable>(&mut self, report: &T) -> Result<(), Failure> {
-        let Some(earlier) = &self.earlier else {
-            return Ok(self.output.result(report, T::shown)?);
+    pub(in crate::bench) fn write_report<T: Comparable>(
+        &mut self,
+        report: &T,
+    ) -> Result<(), Failure> {
+        let Some(previous) = &self.previous else {
+            return Ok(self.output.result(report, T::render)?);
         };
-        let compared = &earlier.changes(report);
+        let compared = &previous.diff(report);
         match self.output.format() {
             Format::Json => self.output.json(&ReportWithDiff { report, compared })?,
             Format::Text => {
-                self.output.line(format!("{}\n\n{}", report.shown(), compared.shown()))?;
+                self.output.line(format!("{}\n\n{}", report.render(), compared.render()))?;
             }
         }
         Ok(())
@@ -96,20 +99,20 @@ impl PreviousResult {
     pub(in crate::bench) fn read(path: &Path, bench: &str) -> Result<Self, Failure> {
         let text = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
         let file = path.display().to_string();
-        let refuse = |why: String| {
-            let how = format!("write one with `ottla bench {bench} … --format json > FILE`");
-            Err(Failure::new(Exit::Usage, format!("--compare {file}: {why}")).hint(how))
+        let reject = |reason: String| {
+            let hint = format!("write one with `ottla bench {bench} … --format json > FILE`");
+            Err(Failure::new(Exit::Usage, format!("--compare {file}: {reason}")).hint(hint))
         };
         let report: Value = match serde_json::from_slice(&text) {
             Ok(report) => report,
-            Err(error) => return refuse(format!("the file is not a single JSON value: {error}")),
+            Err(error) => return reject(format!("the file is not a single JSON value: {error}")),
         };
         match report.get("bench").and_then(Value::as_str) {
             Some(other) if other == bench => Ok(Self { file, report }),
             Some(other) => {
-                refuse(format!("the file is a result of `bench {other}`, not of `{bench}`"))
+                reject(format!("the file is a result of `bench {other}`, not of `{bench}`"))
             }
-            None => refuse("the file is not a result of `bench`".to_owned()),
+            None => reject("the file is not a result of `bench`".to_owned()),
         }
     }
 
@@ -118,22 +121,22 @@ impl PreviousResult {
         if self.report.get("runs").is_some() == is_series {
             return Ok(());
         }
-        let (there, here) =
+        let (in_file, in_command) =
             if is_series { ("one run", "several") } else { ("several runs", "one") };
-        let why = format!(
-            "--compare {}: the file contains {there}, but this command performs {here}",
+        let message = format!(
+            "--compare {}: the file contains {in_file}, but this command performs {in_command}",
             self.file
         );
-        Err(Failure::new(Exit::Usage, why).hint("both need the same --partitions and --rate"))
+        Err(Failure::new(Exit::Usage, message).hint("both need the same --partitions and --rate"))
     }
 
-    fn changes<T: Comparable>(&self, report: &T) -> ResultDiff {
-        let now = serde_json::to_value(report).expect("a report is plain data");
-        let settings = both(&self.report, &now, T::SETTINGS).into_iter();
+    fn diff<T: Comparable>(&self, report: &T) -> ResultDiff {
+        let current = serde_json::to_value(report).expect("a report is plain data");
+        let settings = paired_values(&self.report, &current, T::SETTINGS).into_iter();
         let settings = settings.filter(|(_, before, after)| before != after);
         let number = |value: &Value| value.as_f64();
-        let figures =
-            both(&self.report, &now, T::FIGURES).into_iter().map(|(name, before, after)| {
+        let figures = paired_values(&self.report, &current, T::FIGURES).into_iter().map(
+            |(name, before, after)| {
                 let (before, after) = (number(&before), number(&after));
                 let ratio = before.zip(after).filter(|(before, _)| *before > 0.0);
                 MetricDiff {
@@ -142,7 +145,8 @@ impl PreviousResult {
                     after,
                     ratio: ratio.map(|(before, after)| after / before),
                 }
-            });
+            },
+        );
         ResultDiff {
             file: self.file.clone(),
             version: self.report.get("version").cloned().unwrap_or_default(),
@@ -155,42 +159,43 @@ impl PreviousResult {
 }
 
 impl ResultDiff {
-    fn shown(&self) -> String {
+    fn render(&self) -> String {
         let version = self.version.as_str().unwrap_or("of an unknown version");
         let mut text = format!("Compared with {} (ottla {version}):\n", self.file);
         for SettingDiff { name, before, after } in &self.different_settings {
             writeln!(text, "  setting differs: {name} was {before}, and is now {after}")
                 .expect("writing to a string cannot fail");
         }
-        let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), digits);
-        let mut table = Table::new(["FIGURE", "BEFORE", "AFTER", "RATIO"]).numbers([1, 2, 3]);
+        let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), format_significant);
+        let mut table = Table::new(["FIGURE", "BEFORE", "AFTER", "RATIO"]).right_align([1, 2, 3]);
         for MetricDiff { name, before, after, ratio } in &self.figures {
             let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
-            table.row([name.clone(), shown(*before), shown(*after), ratio]);
+            table.row([name.clone(), cell(*before), cell(*after), ratio]);
         }
-        format!("{text}\n{}", table.lines())
+        format!("{text}\n{}", table.render())
     }
 }
 
 /// Returns the name and both values for each of the JSON paths. A value that one result lacks is `null`.
-fn both(before: &Value, after: &Value, places: &[&str]) -> Vec<(String, Value, Value)> {
-    let mut found: Vec<(String, Value, Value)> = Vec::new();
-    for place in places {
-        let (mut then, now) = (at(before, place), at(after, place));
-        for (name, after) in now {
-            let same = then.iter().position(|(other, _)| *other == name);
-            let before = same.map(|same| then.swap_remove(same).1).unwrap_or_default();
-            found.push((name, before, after));
+fn paired_values(before: &Value, after: &Value, paths: &[&str]) -> Vec<(String, Value, Value)> {
+    let mut pairs: Vec<(String, Value, Value)> = Vec::new();
+    for path in paths {
+        let (mut previous, current) = (select(before, path), select(after, path));
+        for (name, after) in current {
+            let position = previous.iter().position(|(other, _)| *other == name);
+            let before =
+                position.map(|position| previous.swap_remove(position).1).unwrap_or_default();
+            pairs.push((name, before, after));
         }
-        then.sort_by(|one, other| one.0.cmp(&other.0));
-        found.extend(then.into_iter().map(|(name, before)| (name, before, Value::Null)));
+        previous.sort_by(|one, other| one.0.cmp(&other.0));
+        pairs.extend(previous.into_iter().map(|(name, before)| (name, before, Value::Null)));
     }
-    found
+    pairs
 }
 
 /// Returns the values that match a JSON path, each with its expanded path.
-fn at(value: &Value, place: &str) -> Vec<(String, Value)> {
-    let (first, rest) = place.split_once('.').map_or((place, None), |(a, b)| (a, Some(b)));
+fn select(value: &Value, path: &str) -> Vec<(String, Value)> {
+    let (first, rest) = path.split_once('.').map_or((path, None), |(a, b)| (a, Some(b)));
     let (member, key) = first.split_once('[').map_or((first, None), |(a, b)| (a, Some(b)));
     let Some(value) = value.get(member) else { return Vec::new() };
     let elements: Vec<(String, &Value)> = match key.map(|key| key.trim_end_matches(']')) {
@@ -208,10 +213,12 @@ fn at(value: &Value, place: &str) -> Vec<(String, Value)> {
     let Some(rest) = rest else {
         return elements.into_iter().map(|(name, value)| (name, value.clone())).collect();
     };
-    let inside = elements.into_iter().flat_map(|(name, value)| {
-        at(value, rest).into_iter().map(move |(inner, value)| (format!("{name}.{inner}"), value))
+    let nested = elements.into_iter().flat_map(|(name, value)| {
+        select(value, rest)
+            .into_iter()
+            .map(move |(inner, value)| (format!("{name}.{inner}"), value))
     });
-    inside.collect()
+    nested.collect()
 }
 
 #[cfg(test)]
@@ -226,27 +233,27 @@ mod tests {
         const SETTINGS: &'static [&'static str] = &["load.partitions", "engine"];
         const FIGURES: &'static [&'static str] = &["runs[name].rate", "gone[].cpu", "memory[]"];
 
-        fn shown(&self) -> String {
+        fn render(&self) -> String {
             String::new()
         }
     }
 
-    fn earlier(report: Value) -> PreviousResult {
+    fn previous_result(report: Value) -> PreviousResult {
         PreviousResult { file: "old.json".to_owned(), report }
     }
 
     #[test]
     fn metrics_are_matched_by_name_and_differing_settings_are_reported() {
-        let before = earlier(json!({
+        let before = previous_result(json!({
             "version": "0.1.0", "engine": "segment", "load": {"partitions": 4}, "memory": [10, 0],
             "runs": [{"name": "b", "rate": 50}, {"name": "a", "rate": 200.0}],
         }));
-        let now = Sample(json!({
+        let current = Sample(json!({
             "engine": "segment", "load": {"partitions": 16}, "memory": [15, 7],
             "runs": [{"name": "a", "rate": 100.0}, {"name": "c", "rate": 1}, {"name": "d", "rate": null}],
         }));
-        let changes = before.changes(&now);
-        let settings = &changes.different_settings;
+        let diff = before.diff(&current);
+        let settings = &diff.different_settings;
         assert_eq!(settings.len(), 1, "{settings:?}");
         assert_eq!(
             (settings[0].name.as_str(), &settings[0].before),
@@ -259,7 +266,7 @@ mod tests {
             ratio,
         };
         assert_eq!(
-            changes.figures,
+            diff.figures,
             [
                 figure("runs[a].rate", Some(200.0), Some(100.0), Some(0.5)),
                 figure("runs[c].rate", None, Some(1.0), None),
@@ -268,27 +275,27 @@ mod tests {
                 figure("memory[1]", Some(0.0), Some(7.0), None),
             ]
         );
-        let shown = changes.shown();
-        assert!(shown.contains("setting differs: load.partitions was 4, and is now 16"), "{shown}");
-        assert!(shown.contains("runs[a].rate     200    100   0.50"), "{shown}");
+        let text = diff.render();
+        assert!(text.contains("setting differs: load.partitions was 4, and is now 16"), "{text}");
+        assert!(text.contains("runs[a].rate     200    100   0.50"), "{text}");
     }
 
     #[test]
     fn a_file_that_is_not_a_result_of_the_same_command_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for (text, told) in [
+        for (text, expected) in [
             ("", "not a single JSON value"),
             ("{}", "not a result of `bench`"),
             (r#"{"bench":"idle"}"#, "a result of `bench idle`, not of `produce`"),
         ] {
             std::fs::write(file.path(), text).unwrap();
             let failure = PreviousResult::read(file.path(), "produce").unwrap_err();
-            assert!(failure.message.contains(told), "{}", failure.message);
+            assert!(failure.message.contains(expected), "{}", failure.message);
             assert_eq!(failure.exit, Exit::Usage);
         }
         let missing = PreviousResult::read(Path::new("/nowhere/at/all"), "produce").unwrap_err();
         assert_eq!(missing.exit, Exit::NotFound);
-        let series = earlier(json!({"bench": "produce", "runs": []}));
+        let series = previous_result(json!({"bench": "produce", "runs": []}));
         assert!(series.check_runs(true).is_ok());
         assert!(series.check_runs(false).unwrap_err().message.contains("several runs"));
     }

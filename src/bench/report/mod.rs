@@ -11,7 +11,7 @@ use super::options::Load;
 use super::verify::write_outcomes::Comparison;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::{Count, Size, whole};
+use crate::cli::size::{Count, Size, format_whole};
 use crate::cli::table::Table;
 use compare::Comparable;
 use serde::Serialize;
@@ -97,7 +97,7 @@ impl Comparable for Report {
         "baseline.pages_megabytes_per_second",
     ];
 
-    fn shown(&self) -> String {
+    fn render(&self) -> String {
         format!("{}\n\n{}", self.title(), self.figures())
     }
 }
@@ -106,15 +106,15 @@ impl Report {
     /// Returns a two-line description of the load and the cluster.
     pub(super) fn title(&self) -> String {
         let load = &self.load;
-        let mut did = Vec::new();
+        let mut parts = Vec::new();
         if self.written.is_some() {
             let rate = match load.records_per_second {
                 Some(rate) => format!("target rate {} records/s", Count(rate)),
                 None => "unthrottled".to_owned(),
             };
-            did.push(format!("{}, {rate}", self.producers()));
+            parts.push(format!("{}, {rate}", self.describe_producers()));
         }
-        did.push(match (self.consumers, self.records_before) {
+        parts.push(match (self.consumers, self.records_before) {
             (0, _) if self.subscribers > 0 => {
                 format!("{} subscribers that each receive every record", self.subscribers)
             }
@@ -124,22 +124,22 @@ impl Report {
                 format!("{consumers} consumers read {} records repeatedly", Count(records))
             }
         });
-        did.retain(|part| !part.is_empty());
+        parts.retain(|part| !part.is_empty());
         format!(
             "{}: {}\n{} partitions × {}, flush.policy={}, compression={}; {:.0} s on {}",
             self.bench,
-            did.join("; "),
+            parts.join("; "),
             load.partitions,
             self.replicas,
             load.flush.name(),
             load.compression.name(),
             self.seconds,
-            self.place(),
+            self.describe_cluster(),
         )
     }
 
     /// Describes the producers and their requests.
-    pub(super) fn producers(&self) -> String {
+    pub(super) fn describe_producers(&self) -> String {
         let Load { path, record_bytes, records_per_request, producers, acks, .. } = &self.load;
         format!(
             "{producers} producers, {}, {records_per_request} × {record_bytes} B per request, acks={}",
@@ -149,7 +149,7 @@ impl Report {
     }
 
     /// Describes the cluster that was measured.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe_cluster(&self) -> String {
         match &self.engine {
             Some(engine) => format!("{} temporary nodes, engine={engine}", self.brokers),
             None => format!("an existing {}-node cluster", self.brokers),
@@ -161,10 +161,10 @@ impl Report {
         self.comparison.check()?;
         match self.delivered {
             Some(ConsumerDeliveryStats { records, equal: false }) => {
-                let why = format!(
+                let message = format!(
                     "the {records} records that the consumers received do not match the log"
                 );
-                Err(Failure::new(Exit::Failed, why))
+                Err(Failure::new(Exit::Failed, message))
             }
             Some(_) | None => Ok(()),
         }
@@ -172,9 +172,9 @@ impl Report {
 
     /// Returns the result tables and their notes.
     pub(super) fn figures(&self) -> String {
-        let mut parts = vec![self.flows()];
-        parts.extend(self.baselines());
-        parts.push(self.costs());
+        let mut parts = vec![self.traffic_table()];
+        parts.extend(self.baseline_table());
+        parts.push(self.cost_table());
         if self.unsent_records > 0 {
             parts.push(format!(
                 "{} records were scheduled but not sent",
@@ -182,31 +182,31 @@ impl Report {
             ));
         }
         if let Some(ConsumerDeliveryStats { records, equal }) = self.delivered {
-            let word = if equal { "match" } else { "do not match" };
+            let verb = if equal { "match" } else { "do not match" };
             parts.push(format!(
-                "the consumers received {} records, which {word} the records read back",
+                "the consumers received {} records, which {verb} the records read back",
                 Count(records)
             ));
         }
         parts.push(match self.keep_bytes {
-            None => self.comparison.shown(),
+            None => self.comparison.summary(),
             Some(bytes) => format!(
                 "{}; this client verified the records during the run and trimmed all but {}",
-                self.comparison.shown(),
+                self.comparison.summary(),
                 Size(bytes),
             ),
         });
-        let held_back = self.written.as_ref().map_or(0.0, |written| written.held_back_seconds);
-        if held_back > 0.0 {
+        let verify_wait = self.written.as_ref().map_or(0.0, |written| written.held_back_seconds);
+        if verify_wait > 0.0 {
             parts.push(format!(
-                "producers waited {held_back:.1} s in total for verification to catch up, so \
+                "producers waited {verify_wait:.1} s in total for verification to catch up, so \
                  verification also limited the throughput"
             ));
         }
         parts.join("\n\n")
     }
 
-    fn flows(&self) -> String {
+    fn traffic_table(&self) -> String {
         let titles = [
             "",
             "RECORDS/S",
@@ -219,7 +219,7 @@ impl Report {
             "REQUESTS",
             "REJECTED",
         ];
-        let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6, 7, 8, 9]);
+        let mut table = Table::new(titles).right_align([1, 2, 3, 4, 5, 6, 7, 8, 9]);
         let flows = [("written", &self.written), ("read", &self.read)];
         for (name, flow) in
             flows.into_iter().filter_map(|(name, flow)| Some((name, flow.as_ref()?)))
@@ -231,7 +231,7 @@ impl Report {
             };
             table.row([
                 name.to_owned(),
-                whole(flow.records_per_second),
+                format_whole(flow.records_per_second),
                 format!("{:.1}", flow.megabytes_per_second),
                 ms(|latency| latency.p50),
                 ms(|latency| latency.p90),
@@ -242,69 +242,69 @@ impl Report {
                 Count(flow.refused_requests).to_string(),
             ]);
         }
-        table.lines()
+        table.render()
     }
 
     /// Formats the table of baselines, with the result as a fraction of each.
-    fn baselines(&self) -> Option<String> {
+    fn baseline_table(&self) -> Option<String> {
         let baseline = self.baseline.as_ref()?;
         let (written, read) = (&baseline.written_as_fraction_of, &baseline.read_as_fraction_of);
         let titles = ["BASELINE", "RECORDS/S", "MB/S", "WRITTEN / BASELINE", "READ / BASELINE"];
-        let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
+        let mut table = Table::new(titles).right_align([1, 2, 3, 4]);
         let megabytes = |value: f64| format!("{value:.1}");
-        let part = |of: &Option<BaselineFractions>,
-                    value: fn(&BaselineFractions) -> Option<f64>| {
-            of.as_ref().and_then(value).map_or_else(dash, |part| format!("{part:.3}"))
+        let fraction = |of: &Option<BaselineFractions>,
+                        value: fn(&BaselineFractions) -> Option<f64>| {
+            of.as_ref().and_then(value).map_or_else(dash, |fraction| format!("{fraction:.3}"))
         };
-        let mut row = |name: String, each: [String; 4]| {
-            let [records, megabytes, written, read] = each;
+        let mut row = |name: String, cells: [String; 4]| {
+            let [records, megabytes, written, read] = cells;
             table.row([name, records, megabytes, written, read]);
         };
-        let of_file = |of| part(of, |of| Some(of.file));
+        let file_fraction = |of| fraction(of, |of| Some(of.file));
         row(
             "plain file, fdatasync after each round of requests".to_owned(),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second),
-                of_file(written),
-                of_file(read),
+                file_fraction(written),
+                file_fraction(read),
             ],
         );
-        let of_each = |of| part(of, |of| Some(of.file_each_copy));
+        let replica_fraction = |of| fraction(of, |of| Some(of.file_each_copy));
         row(
             format!("plain file, divided among {} replicas on one disk", self.replicas),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second_each_copy),
-                of_each(written),
-                of_each(read),
+                replica_fraction(written),
+                replica_fraction(read),
             ],
         );
         if let Some(echo) = baseline.echo_records_per_second {
-            let of_http = part(written, |of| of.http);
+            let http_fraction = fraction(written, |of| of.http);
             row(
                 "minimal HTTP server: the same requests, echoed".to_owned(),
-                [whole(echo), dash(), of_http, dash()],
+                [format_whole(echo), dash(), http_fraction, dash()],
             );
         }
         if let Some(pages) = baseline.pages_megabytes_per_second {
             row(
                 "minimal HTTP server: pages of 4 MiB from memory".to_owned(),
-                [dash(), megabytes(pages), dash(), part(read, |of| of.http)],
+                [dash(), megabytes(pages), dash(), fraction(read, |of| of.http)],
             );
         }
-        Some(table.lines())
+        Some(table.render())
     }
 
-    fn costs(&self) -> String {
+    fn cost_table(&self) -> String {
         let cost = &self.cost;
-        let shown = |value: Option<f64>| value.map_or_else(dash, |value| format!("{value:.2}"));
+        let cell = |value: Option<f64>| value.map_or_else(dash, |value| format!("{value:.2}"));
         let resident = cost.broker_resident_bytes_max.iter().max().copied();
         let size = |bytes| Size(bytes).to_string();
         let over_time = cost.resident_bytes();
         let over_time = over_time.map(|(first, last)| format!("{} → {}", Size(first), Size(last)));
-        let mut table = Table::new(["RESOURCE USAGE", ""]).numbers([1]);
-        let done = if self.written.is_some() { "written" } else { "read" };
+        let mut table = Table::new(["RESOURCE USAGE", ""]).right_align([1]);
+        let verb = if self.written.is_some() { "written" } else { "read" };
         let disk = [
             ("disk bytes per payload byte, all replicas", cost.disk_bytes_per_payload_byte),
             ("disk bytes per payload byte, each replica", cost.disk_bytes_per_copied_byte),
@@ -312,29 +312,29 @@ impl Report {
         let (brokers, client) =
             (cost.broker_cpu_seconds_per_million, cost.client_cpu_seconds_per_million);
         let mut rows = vec![
-            (format!("CPU seconds per million records {done}, brokers"), shown(brokers)),
-            (format!("CPU seconds per million records {done}, client"), shown(client)),
+            (format!("CPU seconds per million records {verb}, brokers"), cell(brokers)),
+            (format!("CPU seconds per million records {verb}, client"), cell(client)),
         ];
-        let of_disk = disk.into_iter().filter(|(_, value)| value.is_some());
-        rows.extend(of_disk.map(|(name, value)| (name.to_owned(), shown(value))));
+        let disk_rows = disk.into_iter().filter(|(_, value)| value.is_some());
+        rows.extend(disk_rows.map(|(name, value)| (name.to_owned(), cell(value))));
         rows.extend(
             [
-                ("flushes per second, all brokers", shown(cost.flushes_per_second)),
+                ("flushes per second, all brokers", cell(cost.flushes_per_second)),
                 ("memory, largest broker, start → end", over_time.unwrap_or_else(dash)),
                 ("memory, largest broker, peak", resident.map_or_else(dash, size)),
                 ("memory, client, peak", size(cost.client_resident_bytes_max)),
             ]
             .map(|(name, value)| (name.to_owned(), value)),
         );
-        let known = |(_, value): &(String, String)| *value != dash();
-        for (name, value) in rows.into_iter().filter(known) {
+        let is_measured = |(_, value): &(String, String)| *value != dash();
+        for (name, value) in rows.into_iter().filter(is_measured) {
             table.row([name, value]);
         }
         match self.engine {
-            Some(_) => table.lines(),
+            Some(_) => table.render(),
             None => format!(
                 "{}\n(use --demo to also measure broker CPU, disk and memory)",
-                table.lines()
+                table.render()
             ),
         }
     }

@@ -5,7 +5,7 @@ use super::compare::Comparable;
 use crate::bench::load::recorder::Latency;
 use crate::bench::measure::baseline::Baseline;
 use crate::cli::failure::Failure;
-use crate::cli::size::{digits, rounded, whole};
+use crate::cli::size::{format_significant, format_whole, to_f64};
 use crate::cli::table::Table;
 use serde::Serialize;
 
@@ -44,14 +44,15 @@ impl Run {
         report: Report,
     ) -> Self {
         let (written, read) = (&report.written, &report.read);
-        let first = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
-        let last = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
+        let basis_records = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
+        let delivered_records = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
         // The report's cost is per record written, if any. Rescale it, because a record may be delivered many times.
-        let each = (last > 0).then(|| rounded(first) / rounded(last));
+        let scale =
+            (delivered_records > 0).then(|| to_f64(basis_records) / to_f64(delivered_records));
         let cpu =
-            report.cost.broker_cpu_seconds_per_million.zip(each).map(|(cpu, each)| cpu * each);
-        let flushes = report.cost.flushes_per_second.filter(|_| last > 0);
-        let flushes = flushes.map(|flushes| flushes * report.seconds / rounded(last));
+            report.cost.broker_cpu_seconds_per_million.zip(scale).map(|(cpu, scale)| cpu * scale);
+        let flushes = report.cost.flushes_per_second.filter(|_| delivered_records > 0);
+        let flushes = flushes.map(|flushes| flushes * report.seconds / to_f64(delivered_records));
         Self {
             name,
             label,
@@ -66,17 +67,17 @@ impl Run {
     fn cells(&self) -> [String; 6] {
         let flow = self.report.read.as_ref().or(self.report.written.as_ref());
         let latency = flow.and_then(|flow| flow.latency_ms.as_ref());
-        let shown = |value: Option<f64>, form: fn(f64) -> String| {
-            value.map_or_else(|| "-".to_owned(), form)
+        let cell = |value: Option<f64>, formatter: fn(f64) -> String| {
+            value.map_or_else(|| "-".to_owned(), formatter)
         };
-        let ms = |value: fn(&Latency) -> f64| shown(latency.map(value), |ms| format!("{ms:.2}"));
+        let ms = |value: fn(&Latency) -> f64| cell(latency.map(value), |ms| format!("{ms:.2}"));
         [
-            shown(flow.map(|flow| flow.records_per_second), whole),
+            cell(flow.map(|flow| flow.records_per_second), format_whole),
             ms(|latency| latency.p50),
             ms(|latency| latency.p99),
             ms(|latency| latency.p999),
-            shown(self.broker_cpu_us_per_record, digits),
-            shown(self.flushes_per_record, |flushes| format!("{flushes:.3}")),
+            cell(self.broker_cpu_us_per_record, format_significant),
+            cell(self.flushes_per_record, |flushes| format!("{flushes:.3}")),
         ]
     }
 }
@@ -89,21 +90,21 @@ impl SeriesReport {
 
     fn title(&self) -> String {
         let Some(Run { report, .. }) = self.runs.first() else { return self.bench.to_owned() };
-        let (runs, seconds, place) = (self.runs.len(), report.seconds, report.place());
-        let what = if self.bench == report.bench {
-            report.producers()
+        let (runs, seconds, cluster) = (self.runs.len(), report.seconds, report.describe_cluster());
+        let workload = if self.bench == report.bench {
+            report.describe_producers()
         } else {
             "100 B per record, acks=quorum, three replicas".to_owned()
         };
-        format!("{}: {what}\n{runs} runs of {seconds:.0} s, each on {place}", self.bench)
+        format!("{}: {workload}\n{runs} runs of {seconds:.0} s, each on {cluster}", self.bench)
     }
 
     /// Describes the machine's baseline, as measured before the first run.
-    fn machine(&self) -> Option<String> {
+    fn describe_baseline(&self) -> Option<String> {
         let Baseline { file_megabytes_per_second: file, echo_records_per_second: echo, .. } =
             self.runs.first()?.report.baseline.as_ref()?;
         let echo = echo.map_or_else(String::new, |echo| {
-            format!(", and a minimal HTTP server echoes {} records/s", whole(echo))
+            format!(", and a minimal HTTP server echoes {} records/s", format_whole(echo))
         });
         let load = &self.runs.first()?.label;
         Some(format!(
@@ -141,19 +142,19 @@ impl Comparable for SeriesReport {
         "runs[name].baseline.echo_records_per_second",
     ];
 
-    fn shown(&self) -> String {
+    fn render(&self) -> String {
         let titles =
             ["RUN", "RECORDS/S", "p50 ms", "p99", "p99.9", "CPU µs/RECORD", "FLUSHES/RECORD"];
-        let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
+        let mut table = Table::new(titles).right_align([1, 2, 3, 4, 5, 6]);
         for run in &self.runs {
             let [records, p50, p99, p999, cpu, flushes] = run.cells();
             table.row([run.label.clone(), records, p50, p99, p999, cpu, flushes]);
         }
-        let mut parts = vec![self.title(), table.lines()];
+        let mut parts = vec![self.title(), table.render()];
         parts.push("CPU and flushes are summed over all brokers.".to_owned());
-        parts.extend(self.machine());
-        let same = self.runs.iter().all(|run| run.report.check().is_ok());
-        parts.push(if same {
+        parts.extend(self.describe_baseline());
+        let is_verified = self.runs.iter().all(|run| run.report.check().is_ok());
+        parts.push(if is_verified {
             "All acknowledged records were read back and verified.".to_owned()
         } else {
             "The records read back differ from the acknowledged records.".to_owned()

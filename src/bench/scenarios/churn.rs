@@ -6,7 +6,7 @@ use crate::bench::options::ChurnArgs;
 use crate::bench::report::compare::Comparable;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, rounded};
+use crate::cli::size::{Size, to_f64};
 use crate::cli::table::Table;
 use client::{Call, Client, Commit, NewMember, NewTopic, PartitionId, Producer, TopicPartition};
 use futures::future::try_join_all;
@@ -17,11 +17,11 @@ use server::process;
 use tokio::time::Instant;
 
 /// The number of topics that are created and deleted concurrently.
-const AT_ONCE: u64 = 8;
+const CONCURRENCY: u64 = 8;
 /// The number of records written with unique idempotency keys for each topic that is created.
-const KEYS_A_TOPIC: u64 = 50;
+const KEYS_PER_TOPIC: u64 = 50;
 /// The number of memory samples per run.
-const LOOKS: u32 = 12;
+const SAMPLES: u32 = 12;
 /// The partition count of the topic that receives the records with idempotency keys.
 const KEYS_PARTITIONS: u32 = 3;
 
@@ -53,47 +53,47 @@ pub(in crate::bench) async fn run(
     client: &Client,
     output: &Output,
 ) -> Result<ChurnReport, Failure> {
-    let keys = name("keys");
+    let keys_topic = topic_name("keys");
     let partitions = Some(KEYS_PARTITIONS);
-    client.create(&keys, &NewTopic { partitions, ..NewTopic::default() }).await?;
-    let (began, every) = (Instant::now(), args.duration / LOOKS);
-    let (mut topics, mut looks) = (0, Vec::new());
-    for turn in 1..=LOOKS {
-        while began.elapsed() < every * turn {
-            let at_once = (topics..topics + AT_ONCE).map(|number| async move {
-                come_and_go(nodes.addresses(), client, number).await?;
-                remember(client).await
+    client.create(&keys_topic, &NewTopic { partitions, ..NewTopic::default() }).await?;
+    let (started, interval) = (Instant::now(), args.duration / SAMPLES);
+    let (mut topics, mut samples) = (0, Vec::new());
+    for round in 1..=SAMPLES {
+        while started.elapsed() < interval * round {
+            let cycles = (topics..topics + CONCURRENCY).map(|number| async move {
+                churn_once(nodes.addresses(), client, number).await?;
+                write_idempotency_keys(client).await
             });
-            try_join_all(at_once).await?;
-            topics += AT_ONCE;
+            try_join_all(cycles).await?;
+            topics += CONCURRENCY;
         }
         let resident_bytes: Vec<u64> =
             nodes.pids().into_iter().map(process::resident_bytes).collect();
-        let most = Size(resident_bytes.iter().copied().max().unwrap_or_default());
-        let seconds = began.elapsed().as_secs();
+        let largest = Size(resident_bytes.iter().copied().max().unwrap_or_default());
+        let seconds = started.elapsed().as_secs();
         output.note(format!(
-            "{seconds} s: {topics} topics created and deleted, highest memory usage of a node: {most}"
+            "{seconds} s: {topics} topics created and deleted, highest memory usage of a node: {largest}"
         ));
-        let idempotency_keys = topics * KEYS_A_TOPIC;
-        looks.push(ChurnMemorySample { seconds, topics, idempotency_keys, resident_bytes });
+        let idempotency_keys = topics * KEYS_PER_TOPIC;
+        samples.push(ChurnMemorySample { seconds, topics, idempotency_keys, resident_bytes });
     }
     Ok(ChurnReport {
         bench: "churn",
         version: env!("CARGO_PKG_VERSION"),
         engine: nodes.engine().to_owned(),
-        grown_percent: grown_percent(&looks),
-        looks,
+        grown_percent: grown_percent(&samples),
+        looks: samples,
     })
 }
 
-fn name(text: &str) -> TopicName {
+fn topic_name(text: &str) -> TopicName {
     TopicName::new(text).expect("letters, a hyphen and digits")
 }
 
 /// Creates a topic, writes to it with a new producer, joins a new group and commits, then deletes the group and the
 /// topic.
-async fn come_and_go(brokers: Vec<String>, client: &Client, number: u64) -> Result<(), Failure> {
-    let topic = name(&format!("churn-{number}"));
+async fn churn_once(brokers: Vec<String>, client: &Client, number: u64) -> Result<(), Failure> {
+    let topic = topic_name(&format!("churn-{number}"));
     client.create(&topic, &NewTopic { partitions: Some(1), ..NewTopic::default() }).await?;
     let producer = Producer::builder(brokers).build()?;
     producer.send(topic.as_str(), "key", "value").await?;
@@ -106,30 +106,32 @@ async fn come_and_go(brokers: Vec<String>, client: &Client, number: u64) -> Resu
     };
     let joined = client.join_group(group, &member).await?;
     client.leave_group(group, &joined.member_id).await?;
-    let at = TopicPartition { topic: topic.clone(), partition: PartitionId(0) };
-    client.commit(group, None, &[Commit::new(at, 1)]).await?;
+    let topic_partition = TopicPartition { topic: topic.clone(), partition: PartitionId(0) };
+    client.commit(group, None, &[Commit::new(topic_partition, 1)]).await?;
     client.delete_group(group).await?;
     client.delete(&topic).await?;
     Ok(())
 }
 
 /// Writes records that each have a unique idempotency key.
-async fn remember(client: &Client) -> Result<(), Failure> {
-    for number in 0..KEYS_A_TOPIC {
+async fn write_idempotency_keys(client: &Client) -> Result<(), Failure> {
+    for number in 0..KEYS_PER_TOPIC {
         let partition = number % u64::from(KEYS_PARTITIONS);
         let target = format!("/v1/topics/keys/partitions/{partition}/records");
         let call = Call::new(Method::POST, target).body("application/octet-stream", "value".into());
-        client.call(&call.once()).await?;
+        client.call(&call.with_idempotency_key()).await?;
     }
     Ok(())
 }
 
-fn grown_percent(looks: &[ChurnMemorySample]) -> f64 {
-    let (Some(middle), Some(last)) = (looks.get(looks.len() / 2), looks.last()) else { return 0.0 };
+fn grown_percent(samples: &[ChurnMemorySample]) -> f64 {
+    let (Some(middle), Some(last)) = (samples.get(samples.len() / 2), samples.last()) else {
+        return 0.0;
+    };
     let nodes = middle.resident_bytes.iter().zip(&last.resident_bytes);
-    let grown =
-        nodes.map(|(&middle, &last)| (rounded(last) / rounded(middle).max(1.0) - 1.0) * 100.0);
-    grown.fold(f64::MIN, f64::max)
+    let growth =
+        nodes.map(|(&middle, &last)| (to_f64(last) / to_f64(middle).max(1.0) - 1.0) * 100.0);
+    growth.fold(f64::MIN, f64::max)
 }
 
 impl Comparable for ChurnReport {
@@ -137,23 +139,23 @@ impl Comparable for ChurnReport {
     const FIGURES: &'static [&'static str] =
         &["grown_percent", "looks[].topics", "looks[].resident_bytes[]"];
 
-    fn shown(&self) -> String {
+    fn render(&self) -> String {
         let titles =
             ["SECONDS", "TOPICS, GROUPS, PRODUCERS", "IDEMPOTENCY KEYS", "MEMORY OF EACH NODE"];
-        let mut table = Table::new(titles).numbers([0, 1, 2]);
-        for look in &self.looks {
-            let sizes = look.resident_bytes.iter().map(|&bytes| Size(bytes).to_string());
+        let mut table = Table::new(titles).right_align([0, 1, 2]);
+        for sample in &self.looks {
+            let sizes = sample.resident_bytes.iter().map(|&bytes| Size(bytes).to_string());
             table.row([
-                look.seconds.to_string(),
-                look.topics.to_string(),
-                look.idempotency_keys.to_string(),
+                sample.seconds.to_string(),
+                sample.topics.to_string(),
+                sample.idempotency_keys.to_string(),
                 sizes.collect::<Vec<_>>().join(", "),
             ]);
         }
         format!(
             "churn: 3 temporary nodes, engine={}\n\n{}\n\nin the second half of the run, node memory grew by at most {:.1} %",
             self.engine,
-            table.lines(),
+            table.render(),
             self.grown_percent,
         )
     }
@@ -165,14 +167,15 @@ mod tests {
 
     #[test]
     fn memory_growth_is_the_per_broker_maximum_over_the_second_half() {
-        let look = |resident_bytes: &[u64]| ChurnMemorySample {
+        let sample = |resident_bytes: &[u64]| ChurnMemorySample {
             seconds: 0,
             topics: 0,
             idempotency_keys: 0,
             resident_bytes: resident_bytes.to_vec(),
         };
-        let looks = [look(&[10, 10]), look(&[50, 10]), look(&[100, 100]), look(&[100, 110])];
-        assert!((grown_percent(&looks) - 10.0).abs() < 1e-9);
+        let samples =
+            [sample(&[10, 10]), sample(&[50, 10]), sample(&[100, 100]), sample(&[100, 110])];
+        assert!((grown_percent(&samples) - 10.0).abs() < 1e-9);
         assert!(grown_percent(&[]).abs() < 1e-9);
     }
 }

@@ -15,7 +15,7 @@ use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, rate, rounded};
+use crate::cli::size::{Size, rate, to_f64};
 use crate::cli::table::Table;
 use client::Client;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -31,9 +31,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 /// The number of connections that are opened concurrently.
-const OPENED_AT_ONCE: usize = 32;
+const CONNECT_CONCURRENCY: usize = 32;
 /// How long to let pending work finish before reading memory usage.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The number of measurement pairs. Each pair measures the producers first without, then with new connections.
 const PAIRS: usize = 3;
 /// The warm-up time before each measurement.
@@ -71,34 +71,34 @@ pub(in crate::bench) async fn run(
     output: &Output,
 ) -> Result<ConnectionsReport, Failure> {
     let load = Arc::new(Load::single(args.records));
-    let topic = target::name();
-    target::make(client, &topic, &load).await?;
+    let topic = target::unique_name();
+    target::create(client, &topic, &load).await?;
     let target = Arc::new(Target::open(client, topic).await?);
     let (count, first) = (args.idle, target.http.broker(0));
     let resident = || {
-        let of_first = nodes.running().find(|(_, http, _)| *http == first);
-        of_first.map_or(0, |(_, _, pid)| process::resident_bytes(pid))
+        let node = nodes.running().find(|(_, http, _)| *http == first);
+        node.map_or(0, |(_, _, pid)| process::resident_bytes(pid))
     };
     output.note(format!("opening {count} connections to {first}"));
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     let before = resident();
-    let idle = open(&target, first, count).await;
+    let idle = open_idle(&target, first, count).await;
     let idle = idle.map_err(|error| Failure::new(Exit::Failed, format!("{first}: {error}")))?;
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     let resident_bytes = [before, resident()];
     drop(idle);
     let mut rounds = Vec::new();
-    for each in [0, args.rate].repeat(PAIRS) {
+    for per_second in [0, args.rate].repeat(PAIRS) {
         output.note(format!(
-            "producing for {:?} with {each} new connections per second",
+            "producing for {:?} with {per_second} new connections per second",
             args.duration
         ));
-        rounds.push(round(&target, &load, each, args).await?);
+        rounds.push(run_round(&target, &load, per_second, args).await?);
     }
     Ok(ConnectionsReport {
         bench: "connections",
         version: env!("CARGO_PKG_VERSION"),
-        encrypted: args.closed.access() == ClusterAuthMode::Closed,
+        encrypted: args.closed.auth_mode() == ClusterAuthMode::Secured,
         handshakes: args.handshakes,
         idle_connections: count,
         resident_bytes,
@@ -107,35 +107,35 @@ pub(in crate::bench) async fn run(
 }
 
 /// Opens `count` connections and completes one request on each.
-async fn open(target: &Target, broker: &str, count: u32) -> io::Result<Vec<Connection>> {
+async fn open_idle(target: &Target, broker: &str, count: u32) -> io::Result<Vec<Connection>> {
     let request = request::get("/livez", "*/*", "");
-    let one = async |_| {
+    let connect = async |_| {
         let connection = Connection::open(broker, &target.login).await?;
-        let (_answer, kept) = connection.exchange(&request).await?;
-        kept.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+        let (_response, reusable) = connection.exchange(&request).await?;
+        reusable.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
     };
-    stream::iter(0..count).map(one).buffer_unordered(OPENED_AT_ONCE).try_collect().await
+    stream::iter(0..count).map(connect).buffer_unordered(CONNECT_CONCURRENCY).try_collect().await
 }
 
 /// Runs the producers for the configured duration while opening `connections` new connections per second.
-async fn round(
+async fn run_round(
     target: &Arc<Target>,
     load: &Arc<Load>,
     connections: u32,
     args: &ConnectionsArgs,
 ) -> Result<Round, Failure> {
-    let began = Instant::now();
+    let start = Instant::now();
     let schedule =
-        Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
-    let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<WriteOutcomeTracker>::default());
+        Schedule { start, warm_up_end: start + WARM_UP, end: start + WARM_UP + args.duration };
+    let (recorder, outcomes) = (Arc::<Recorder>::default(), Arc::<WriteOutcomeTracker>::default());
     let mut workers = Workers::new(target, load, schedule);
-    workers.produce(0, ProducerStopCondition::Time, None, &ledger, &recorder);
+    workers.spawn_producers(0, ProducerStopCondition::Time, None, &outcomes, &recorder);
     let opened = Arc::<AtomicU64>::default();
     // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
-    let mut opening = Vec::new();
-    let tasks = OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0));
+    let mut connectors = Vec::new();
+    let tasks = CONNECT_CONCURRENCY.min(usize::try_from(connections).unwrap_or(0));
     for number in 0..tasks {
-        opening.push(in_background(open_over_and_over(
+        connectors.push(in_background(connect_loop(
             Arc::clone(target),
             number,
             Duration::from_secs(1) * u32::try_from(tasks).unwrap_or(1) / connections,
@@ -143,39 +143,41 @@ async fn round(
             Arc::clone(&opened),
         )));
     }
-    sleep_until(schedule.from).await;
+    sleep_until(schedule.warm_up_end).await;
     drop(recorder.take());
     let before = opened.load(Ordering::Relaxed);
-    workers.produced().await?;
-    let (done, window) = (recorder.take(), schedule.from.elapsed());
+    workers.join_producers().await?;
+    let (counts, window) = (recorder.take(), schedule.warm_up_end.elapsed());
     Ok(Round {
         connections_per_second: rate(opened.load(Ordering::Relaxed) - before, window),
-        records_per_second: rate(done.records, window),
-        latency_ms: done.latency(),
+        records_per_second: rate(counts.records, window),
+        latency_ms: counts.latency(),
     })
 }
 
-/// Opens and immediately closes a connection once per interval `every`.
-async fn open_over_and_over(
+/// Opens and immediately closes a connection once per interval `interval`.
+async fn connect_loop(
     target: Arc<Target>,
     number: usize,
-    every: Duration,
+    interval: Duration,
     handshakes: Handshakes,
     opened: Arc<AtomicU64>,
 ) {
     let broker = target.http.broker(number);
     let hello = target.login.client_hello().filter(|_| handshakes == Handshakes::Begun);
     // Stagger the tasks, so that they do not all connect at the same moment.
-    let [number_of, all] = [number, OPENED_AT_ONCE].map(|it| u32::try_from(it).unwrap_or(1));
-    let mut every = interval_at(Instant::now() + every * number_of / all, every);
-    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let [index, tasks] = [number, CONNECT_CONCURRENCY].map(|it| u32::try_from(it).unwrap_or(1));
+    let mut interval = interval_at(Instant::now() + interval * index / tasks, interval);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        every.tick().await;
-        let is_answered = match &hello {
-            Some(hello) => begin(broker, hello).await.is_ok_and(|first| first == HANDSHAKE_RECORD),
+        interval.tick().await;
+        let has_response = match &hello {
+            Some(hello) => {
+                start_handshake(broker, hello).await.is_ok_and(|first| first == HANDSHAKE_RECORD)
+            }
             None => Connection::open(broker, &target.login).await.is_ok(),
         };
-        if is_answered {
+        if has_response {
             opened.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -183,7 +185,7 @@ async fn open_over_and_over(
 
 /// Sends a `ClientHello` and returns the first byte of the response, which the broker sends together with its
 /// signature.
-async fn begin(broker: &str, hello: &[u8]) -> io::Result<u8> {
+async fn start_handshake(broker: &str, hello: &[u8]) -> io::Result<u8> {
     let mut stream = TcpStream::connect(broker).await?;
     stream.write_all(hello).await?;
     stream.read_u8().await
@@ -199,12 +201,12 @@ impl Comparable for ConnectionsReport {
         "rounds[].latency_ms.p99",
     ];
 
-    fn shown(&self) -> String {
-        let [before, with] = self.resident_bytes;
-        let more = with.saturating_sub(before);
-        let each = rounded(more) / 1024.0 / rounded(u64::from(self.idle_connections).max(1));
+    fn render(&self) -> String {
+        let [before, after] = self.resident_bytes;
+        let added = after.saturating_sub(before);
+        let kib_each = to_f64(added) / 1024.0 / to_f64(u64::from(self.idle_connections).max(1));
         let titles = ["NEW CONNECTIONS/S", "RECORDS/S", "p50 ms", "p99", "max"];
-        let mut table = Table::new(titles).numbers([0, 1, 2, 3, 4]);
+        let mut table = Table::new(titles).right_align([0, 1, 2, 3, 4]);
         for round in &self.rounds {
             let ms = |value: fn(&Latency) -> f64| {
                 let latency = round.latency_ms.as_ref();
@@ -221,10 +223,10 @@ impl Comparable for ConnectionsReport {
         let kind = if self.encrypted { "with TLS" } else { "without TLS" };
         format!(
             "connections {kind} to 3 temporary nodes\n\n\
-             {} idle connections use {} of a node's memory, {each:.0} KiB each\n\n{}",
+             {} idle connections use {} of a node's memory, {kib_each:.0} KiB each\n\n{}",
             self.idle_connections,
-            Size(more),
-            table.lines(),
+            Size(added),
+            table.render(),
         )
     }
 }

@@ -18,7 +18,7 @@ use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, rounded};
+use crate::cli::size::{Size, to_f64};
 use client::Client;
 use rustix::process::Signal;
 use serde::Serialize;
@@ -32,21 +32,21 @@ use tokio::time::{Instant, interval_at, sleep};
 /// The number of nodes in the cluster.
 pub(in crate::bench) const NODES: u16 = 4;
 /// The node that is decommissioned, and the node that receives its replicas.
-const LEAVES: u64 = 3;
-const EMPTY: u64 = 4;
+const LEAVING_NODE: u64 = 3;
+const EMPTY_NODE: u64 = 4;
 /// The number of records per request when preloading the data.
-const RECORDS: usize = 32;
+const RECORDS_PER_REQUEST: usize = 32;
 const RECORD_BYTES: usize = 16 << 10;
 const PRODUCERS: u32 = 8;
 /// The partition count of the separate topic that receives the concurrent writes.
 const LIVE_PARTITIONS: u32 = 8;
 const LIVE_PRODUCERS: u32 = 32;
 /// How long to let pending work finish before a measurement.
-const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// The interval between progress and disk space checks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A schedule length that is effectively unlimited, because the producers are stopped much earlier.
-const FAR: Duration = Duration::from_hours(24);
+const FAR_FUTURE: Duration = Duration::from_hours(24);
 
 /// The result of the decommission benchmark.
 #[derive(Debug, Clone, Serialize)]
@@ -78,30 +78,33 @@ pub(in crate::bench) async fn run(
     output: &Output,
 ) -> Result<DecommissionReport, Failure> {
     let directory = nodes.data().to_owned();
-    let file = move || baseline::file(RECORDS * RECORD_BYTES, &directory);
-    let file = tokio::task::spawn_blocking(file).await.map_err(io::Error::other);
-    let failed = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
-    let file = file.and_then(|file| file).map_err(failed)?;
+    let file_throughput =
+        move || baseline::file_throughput(RECORDS_PER_REQUEST * RECORD_BYTES, &directory);
+    let file_throughput =
+        tokio::task::spawn_blocking(file_throughput).await.map_err(io::Error::other);
+    let to_failure = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
+    let file_throughput =
+        file_throughput.and_then(|file_throughput| file_throughput).map_err(to_failure)?;
     let settings = [("balance-every-ms", 0), ("move-bytes-per-second", args.limit)];
     let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_string())));
     client.set_cluster_config(&BTreeMap::from(settings)).await?;
 
-    client.set_broker_state(EMPTY, "draining").await?;
-    let ledger: Arc<WriteOutcomeTracker> = Arc::default();
-    let filled = fill(args.size, args.partitions, &ledger, nodes, client, output).await?;
-    client.set_broker_state(EMPTY, "active").await?;
+    client.set_broker_state(EMPTY_NODE, "draining").await?;
+    let tracker: Arc<WriteOutcomeTracker> = Arc::default();
+    let preloaded = preload(args.size, args.partitions, &tracker, nodes, client, output).await?;
+    client.set_broker_state(EMPTY_NODE, "active").await?;
     if args.node == DecommissionedNodeState::Dead {
-        nodes.signal(LEAVES, Signal::KILL);
-        sleep(SETTLE).await;
+        nodes.signal(LEAVING_NODE, Signal::KILL);
+        sleep(SETTLE_TIME).await;
     }
-    let client = &client.to(&nodes.addresses_but(LEAVES), client.timeout());
-    let measured = measure(args, nodes, client, output).await?;
+    let client = &client.with_brokers(&nodes.addresses_except(LEAVING_NODE), client.timeout());
+    let stats = measure(args, nodes, client, output).await?;
 
     output.note("reading all records back for verification");
-    let (acknowledged, unknown) = ledger.close();
-    let moved = Target::open(client, filled.topic).await?;
-    let back = readback::read(&moved, &unknown, output).await?;
-    let seconds = measured.took.as_secs_f64();
+    let (acknowledged, unknown) = tracker.totals();
+    let target = Target::open(client, preloaded.topic).await?;
+    let read_back = readback::read(&target, &unknown, output).await?;
+    let seconds = stats.elapsed.as_secs_f64();
     Ok(DecommissionReport {
         bench: "decommission",
         version: env!("CARGO_PKG_VERSION"),
@@ -109,21 +112,21 @@ pub(in crate::bench) async fn run(
         node: args.node,
         bytes: acknowledged.bytes,
         seconds,
-        megabytes_per_second: rounded(acknowledged.bytes) / 1e6 / seconds.max(1e-6),
-        limit_megabytes_per_second: rounded(args.limit) / 1e6,
-        file_megabytes_per_second: file / 1e6,
+        megabytes_per_second: to_f64(acknowledged.bytes) / 1e6 / seconds.max(1e-6),
+        limit_megabytes_per_second: to_f64(args.limit) / 1e6,
+        file_megabytes_per_second: file_throughput / 1e6,
         writes_per_second: args.rate,
-        before_ms: measured.before.latency(),
-        meanwhile_ms: measured.meanwhile.latency(),
-        comparison: Comparison::new(acknowledged, &unknown, &back.consumed),
+        before_ms: stats.before.latency(),
+        meanwhile_ms: stats.during.latency(),
+        comparison: Comparison::new(acknowledged, &unknown, &read_back.consumed),
     })
 }
 
 /// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
-async fn fill(
+async fn preload(
     bytes: u64,
     partitions: u32,
-    ledger: &Arc<WriteOutcomeTracker>,
+    tracker: &Arc<WriteOutcomeTracker>,
     nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
@@ -131,37 +134,37 @@ async fn fill(
     output.note(format!("writing {} to each of three nodes", Size(bytes)));
     let load = Load {
         record_bytes: RECORD_BYTES,
-        records_per_request: RECORDS,
+        records_per_request: RECORDS_PER_REQUEST,
         partitions,
         producers: PRODUCERS,
         ..Load::one_record()
     };
-    let topic = target::name();
-    target::make(client, &topic, &load).await?;
+    let topic = target::unique_name();
+    target::create(client, &topic, &load).await?;
     let target = Arc::new(Target::open(client, topic).await?);
-    let request = u64::try_from(load.request_bytes()).unwrap_or(u64::MAX);
-    let requests = bytes.div_ceil(request * u64::from(PRODUCERS));
-    let mut workers = Workers::new(&target, &Arc::new(load), Schedule::now());
+    let request_bytes = u64::try_from(load.request_bytes()).unwrap_or(u64::MAX);
+    let requests = bytes.div_ceil(request_bytes * u64::from(PRODUCERS));
+    let mut workers = Workers::new(&target, &Arc::new(load), Schedule::untimed());
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce(0, ProducerStopCondition::Requests(requests), None, ledger, &recorder);
-    let mut ended = pin!(workers.ended());
-    let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
+    workers.spawn_producers(0, ProducerStopCondition::Requests(requests), None, tracker, &recorder);
+    let mut finished = pin!(workers.join_all());
+    let mut ticker = interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
     loop {
         tokio::select! {
-            ended = &mut ended => {
-                ended?;
+            finished = &mut finished => {
+                finished?;
                 return Ok(Target::clone(&target));
             }
-            _ = looks.tick() => check_disk(nodes)?,
+            _ = ticker.tick() => check_disk(nodes)?,
         }
     }
 }
 
 /// The duration of the decommission, and the write statistics before and during it.
 struct DecommissionStats {
-    took: Duration,
+    elapsed: Duration,
     before: Interval,
-    meanwhile: Interval,
+    during: Interval,
 }
 
 /// Measures single-record writes, first on an otherwise idle cluster and then during the decommission.
@@ -177,41 +180,45 @@ async fn measure(
         records_per_second: Some(args.rate),
         ..Load::one_record()
     };
-    let topic = target::name();
-    target::make(client, &topic, &load).await?;
+    let topic = target::unique_name();
+    target::create(client, &topic, &load).await?;
     let target = Arc::new(Target::open(client, topic).await?);
-    let began = Instant::now();
-    let schedule = Schedule { began, from: began, until: began + FAR };
+    let start = Instant::now();
+    let schedule = Schedule { start, warm_up_end: start, end: start + FAR_FUTURE };
     let mut workers = Workers::new(&target, &Arc::new(load), schedule);
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce(0, ProducerStopCondition::Time, None, &Arc::default(), &recorder);
-    let leaving = async {
-        sleep(SETTLE).await;
+    workers.spawn_producers(0, ProducerStopCondition::Time, None, &Arc::default(), &recorder);
+    let decommission = async {
+        sleep(SETTLE_TIME).await;
         drop(recorder.take());
         output.note(format!("writing {} records per second for {:?}", args.rate, args.duration));
         sleep(args.duration).await;
         let before = recorder.take();
-        output.note(format!("decommissioning node {LEAVES}"));
-        let (began, mut meanwhile) = (Instant::now(), Interval::default());
-        client.decommission(LEAVES, None).await?;
-        let mut looks = interval_at(began + LOOK_EVERY, LOOK_EVERY);
+        output.note(format!("decommissioning node {LEAVING_NODE}"));
+        let (start, mut during) = (Instant::now(), Interval::default());
+        client.decommission(LEAVING_NODE, None).await?;
+        let mut ticker = interval_at(start + POLL_INTERVAL, POLL_INTERVAL);
         loop {
-            looks.tick().await;
-            let second = recorder.take();
-            let shown = second.latency().map_or_else(String::new, |latency| latency.shown());
-            meanwhile.add(&second);
+            ticker.tick().await;
+            let sample = recorder.take();
+            let latency_text =
+                sample.latency().map_or_else(String::new, |latency| latency.summary());
+            during.add(&sample);
             let brokers = client.cluster().await?.brokers;
-            let has = brokers.iter().find(|view| view.id == LEAVES).map_or(0, |view| view.replicas);
-            let seconds = began.elapsed().as_secs();
-            output.note(format!("{seconds:>6} s {has:>3} replicas remaining  {shown}"));
-            if brokers.iter().all(|view| view.id != LEAVES) && client.health().await?.healthy {
-                return Ok(DecommissionStats { took: began.elapsed(), before, meanwhile });
+            let remaining =
+                brokers.iter().find(|view| view.id == LEAVING_NODE).map_or(0, |view| view.replicas);
+            let seconds = start.elapsed().as_secs();
+            output
+                .note(format!("{seconds:>6} s {remaining:>3} replicas remaining  {latency_text}"));
+            if brokers.iter().all(|view| view.id != LEAVING_NODE) && client.health().await?.healthy
+            {
+                return Ok(DecommissionStats { elapsed: start.elapsed(), before, during });
             }
             check_disk(nodes)?;
         }
     };
     tokio::select! {
-        measured = leaving => measured,
+        result = decommission => result,
         failure = workers.failure() => Err(failure),
     }
 }
@@ -229,10 +236,10 @@ impl Comparable for DecommissionReport {
         "meanwhile_ms.p99",
     ];
 
-    fn shown(&self) -> String {
-        let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.shown());
+    fn render(&self) -> String {
+        let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.summary());
         format!(
-            "decommission: node {LEAVES} of {NODES} temporary nodes on one disk, engine={}\n\n\
+            "decommission: node {LEAVING_NODE} of {NODES} temporary nodes on one disk, engine={}\n\n\
              {} moved in {:.0} s: {:.1} MB/s; the rate limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
              {} writes per second, before the move: {}\n\
              {} writes per second, during the move: {}\n{}",
@@ -246,7 +253,7 @@ impl Comparable for DecommissionReport {
             latency(self.before_ms),
             self.writes_per_second,
             latency(self.meanwhile_ms),
-            self.comparison.shown(),
+            self.comparison.summary(),
         )
     }
 }

@@ -28,17 +28,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
 /// How long writes must be acknowledged before and after each fault.
-const STEADY: Duration = Duration::from_millis(500);
+const STEADY_PERIOD: Duration = Duration::from_millis(500);
 /// The interval between checks of the partition's leader.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout of one leader check, after which the check is repeated.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which another node must become leader after a fault.
-const RECOVERY_MAX: Duration = Duration::from_mins(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to wait for leadership to return to the original leader.
-const HOME_MAX: Duration = Duration::from_mins(5);
+const FAILBACK_TIMEOUT: Duration = Duration::from_mins(5);
 /// The maximum assumed delay between a leader change and its observation.
-const SEEN_LATE: Duration = Duration::from_millis(100);
+const OBSERVATION_DELAY: Duration = Duration::from_millis(100);
 
 /// The result of the failover benchmark.
 #[derive(Debug, Clone, Serialize)]
@@ -71,9 +71,9 @@ struct AckGapDistribution {
 struct FailoverRunState<'a> {
     nodes: &'a mut TemporaryCluster,
     target: &'a Target,
-    acknowledged: &'a AckTimes,
+    ack_times: &'a AckTimes,
     /// The broker that the producer should write to.
-    aimed_at: watch::Sender<String>,
+    broker_tx: watch::Sender<String>,
     gaps: BTreeMap<Fault, Vec<Duration>>,
 }
 
@@ -84,59 +84,62 @@ pub(in crate::bench) async fn run(
     client: &Client,
     output: &Output,
 ) -> Result<FailoverReport, Failure> {
-    let topic = target::name();
-    target::make(client, &topic, &Load::one_record()).await?;
+    let topic = target::unique_name();
+    target::create(client, &topic, &Load::one_record()).await?;
     let target = Target::open(client, topic).await?;
     let recorder = Arc::new(Recorder::default());
-    let acknowledged = Arc::new(AckTimes::default());
-    let (aimed_at, targets) = watch::channel(target.http.leader(0).to_owned());
+    let ack_times = Arc::new(AckTimes::default());
+    let (broker_tx, targets) = watch::channel(target.http.leader(0).to_owned());
     let (stop, stopped) = watch::channel(false);
     let identity = client.new_producer().await?;
-    let writing = SteadyProducer {
+    let steady_producer = SteadyProducer {
         target: target.clone(),
         identity,
-        targets,
+        preferred_broker: targets,
         stopped,
-        acknowledged: Arc::clone(&acknowledged),
+        acknowledged: Arc::clone(&ack_times),
         recorder: Arc::clone(&recorder),
     };
     let mut producer = JoinSet::new();
-    producer.spawn(writing.run());
+    producer.spawn(steady_producer.run());
     let mut rounds = FailoverRunState {
         nodes,
         target: &target,
-        acknowledged: &acknowledged,
-        aimed_at,
+        ack_times: &ack_times,
+        broker_tx,
         gaps: BTreeMap::new(),
     };
-    let all = async {
+    let all_rounds = async {
         for round in 1..=args.times {
             for &fault in &args.fault {
-                let told = rounds.round(fault, client).await?;
-                output.note(format!("{round:>4} of {}: {told}", args.times));
+                let progress = rounds.run_round(fault, client).await?;
+                output.note(format!("{round:>4} of {}: {progress}", args.times));
             }
         }
         Ok::<(), Failure>(())
     };
     tokio::select! {
-        done = all => done?,
-        Some(ended) = producer.join_next() => return Err(failed(ended)),
+        result = all_rounds => result?,
+        Some(joined) = producer.join_next() => return Err(producer_failure(joined)),
     }
     let (gaps, engine) = (rounds.gaps, rounds.nodes.engine().to_owned());
     stop.send_replace(true);
     let sent = match producer.join_next().await {
         Some(Ok(Ok(sent))) => sent,
-        Some(ended) => return Err(failed(ended)),
+        Some(joined) => return Err(producer_failure(joined)),
         None => 0,
     };
     output.note("reading all records back for verification");
-    let (lost, duplicated) = count(&target, sent).await?;
+    let (lost, duplicated) = count_anomalies(&target, sent).await?;
     Ok(FailoverReport {
         bench: "failover",
         version: env!("CARGO_PKG_VERSION"),
         brokers: target.http.brokers.len(),
         engine,
-        faults: gaps.into_iter().map(|(fault, gaps)| AckGapDistribution::of(fault, gaps)).collect(),
+        faults: gaps
+            .into_iter()
+            .map(|(fault, gaps)| AckGapDistribution::new(fault, gaps))
+            .collect(),
         steady_ms: recorder.take().latency(),
         acknowledged: sent,
         lost,
@@ -145,8 +148,8 @@ pub(in crate::bench) async fn run(
 }
 
 /// Converts an unexpected exit of the producer into a failure. It should exit only when it is stopped.
-fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failure {
-    match ended {
+fn producer_failure(joined: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failure {
+    match joined {
         Ok(Err(failure)) => failure,
         Ok(Ok(_)) => Failure::new(Exit::Failed, "the producer ended early"),
         Err(error) => Failure::new(Exit::Failed, format!("the producer ended: {error}")),
@@ -156,33 +159,36 @@ fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failur
 impl FailoverRunState<'_> {
     /// Injects one fault into the leader, restores the node, and waits for leadership to return. Returns a progress
     /// line.
-    async fn round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
+    async fn run_round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
         let leader =
             leader(client, self.target).await.ok_or_else(|| no_leader("before a fault"))?;
         let address = self.nodes.address(leader).unwrap_or_default();
-        self.aimed_at.send_replace(address.clone());
-        self.acknowledged.clear();
-        self.acknowledged.after(Instant::now() + STEADY, RECOVERY_MAX).await?;
+        self.broker_tx.send_replace(address.clone());
+        self.ack_times.clear();
+        self.ack_times.wait_after(Instant::now() + STEADY_PERIOD, RECOVERY_TIMEOUT).await?;
         let others: Vec<String> =
             self.nodes.addresses().into_iter().filter(|other| *other != address).collect();
         // Query only the healthy nodes, because a paused node would not respond.
-        let others = Client::new(&others, LOOK_TIMEOUT);
-        let at = Instant::now();
+        let others = Client::new(&others, POLL_TIMEOUT);
+        let fault_time = Instant::now();
         self.nodes.signal(leader, fault.signal());
-        let changed = async {
-            let mut every = interval(LOOK_EVERY);
+        let leader_changed = async {
+            let mut ticker = interval(POLL_INTERVAL);
             loop {
-                every.tick().await;
-                if self::leader(&others, self.target).await.is_some_and(|now| now != leader) {
+                ticker.tick().await;
+                if self::leader(&others, self.target).await.is_some_and(|current| current != leader)
+                {
                     return;
                 }
             }
         };
-        let in_time = timeout(RECOVERY_MAX, changed).await;
-        in_time.map_err(|_elapsed| no_leader("after a fault"))?;
-        self.acknowledged.after(Instant::now() + STEADY, RECOVERY_MAX).await?;
-        let gap =
-            self.acknowledged.gap(at, Instant::now()).ok_or_else(|| no_leader("after a fault"))?;
+        let result = timeout(RECOVERY_TIMEOUT, leader_changed).await;
+        result.map_err(|_elapsed| no_leader("after a fault"))?;
+        self.ack_times.wait_after(Instant::now() + STEADY_PERIOD, RECOVERY_TIMEOUT).await?;
+        let gap = self
+            .ack_times
+            .longest_gap(fault_time, Instant::now())
+            .ok_or_else(|| no_leader("after a fault"))?;
         if fault != Fault::Transfer {
             self.gaps.entry(fault).or_default().push(gap);
         }
@@ -190,41 +196,46 @@ impl FailoverRunState<'_> {
             Fault::Kill | Fault::Terminate | Fault::Transfer => self.nodes.restart(leader).await?,
             Fault::Pause => self.nodes.signal(leader, Signal::CONT),
         }
-        let home = self.home(leader, &others).await?;
-        self.nodes.healthy(client).await?;
-        let home = match home {
+        let failback = self.wait_for_failback(leader, &others).await?;
+        self.nodes.wait_until_healthy(client).await?;
+        let failback = match failback {
             Some(gap) => {
                 self.gaps.entry(Fault::Transfer).or_default().push(gap);
                 format!("; transfer back: {:.0} ms", ms(gap))
             }
             None => String::new(),
         };
-        let what = match fault {
+        let fault_name = match fault {
             Fault::Transfer => Fault::Terminate.name(),
             Fault::Kill | Fault::Terminate | Fault::Pause => fault.name(),
         };
-        Ok(format!("{what} of node {leader}: {:.0} ms{home}", ms(gap)))
+        Ok(format!("{fault_name} of node {leader}: {:.0} ms{failback}", ms(gap)))
     }
 
     /// Waits until the other nodes report `home` as the leader again, and returns the gap that the transfer caused.
-    async fn home(&self, home: u64, others: &Client) -> Result<Option<Duration>, Failure> {
-        self.acknowledged.clear();
-        let mut every = interval(LOOK_EVERY);
-        let (began, mut elsewhere) = (Instant::now(), None);
+    async fn wait_for_failback(
+        &self,
+        home: u64,
+        others: &Client,
+    ) -> Result<Option<Duration>, Failure> {
+        self.ack_times.clear();
+        let mut ticker = interval(POLL_INTERVAL);
+        let (start, mut last_miss) = (Instant::now(), None);
         loop {
-            every.tick().await;
-            let asked = Instant::now();
+            ticker.tick().await;
+            let polled_at = Instant::now();
             if leader(others, self.target).await == Some(home) {
                 break;
             }
-            elsewhere = Some(asked);
-            if began.elapsed() > HOME_MAX {
+            last_miss = Some(polled_at);
+            if start.elapsed() > FAILBACK_TIMEOUT {
                 return Ok(None);
             }
         }
-        let seen = Instant::now();
-        self.acknowledged.after(seen + STEADY, RECOVERY_MAX).await?;
-        Ok(elsewhere.and_then(|last| self.acknowledged.gap(last, seen + SEEN_LATE)))
+        let observed_at = Instant::now();
+        self.ack_times.wait_after(observed_at + STEADY_PERIOD, RECOVERY_TIMEOUT).await?;
+        Ok(last_miss
+            .and_then(|last| self.ack_times.longest_gap(last, observed_at + OBSERVATION_DELAY)))
     }
 }
 
@@ -234,15 +245,15 @@ async fn leader(client: &Client, target: &Target) -> Option<u64> {
 }
 
 fn no_leader(when: &str) -> Failure {
-    Failure::new(Exit::Unavailable, format!("no new leader within {RECOVERY_MAX:?} {when}"))
+    Failure::new(Exit::Unavailable, format!("no new leader within {RECOVERY_TIMEOUT:?} {when}"))
 }
 
 /// Returns how many of the first `sent` records are missing, and the number of duplicates.
-async fn count(target: &Target, sent: u64) -> Result<(u64, u64), Failure> {
+async fn count_anomalies(target: &Target, sent: u64) -> Result<(u64, u64), Failure> {
     let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
     readback::walk(target, 0, |item| {
         if let ReadbackItem::Record(value) = item {
-            *seen.entry(record::number(value).unwrap_or(u64::MAX)).or_default() += 1;
+            *seen.entry(record::parse_number(value).unwrap_or(u64::MAX)).or_default() += 1;
         }
     })
     .await?;
@@ -271,13 +282,13 @@ impl Fault {
 }
 
 impl AckGapDistribution {
-    fn of(fault: Fault, mut gaps: Vec<Duration>) -> Self {
+    fn new(fault: Fault, mut gaps: Vec<Duration>) -> Self {
         gaps.sort_unstable();
-        let at = |percent: usize| {
+        let percentile = |percent: usize| {
             let rank = (gaps.len() * percent).div_ceil(100).max(1) - 1;
             gaps.get(rank).copied().map_or(0.0, ms)
         };
-        let (p50_ms, p90_ms, max_ms) = (at(50), at(90), at(100));
+        let (p50_ms, p90_ms, max_ms) = (percentile(50), percentile(90), percentile(100));
         Self { fault, p50_ms, p90_ms, max_ms, gaps_ms: gaps.into_iter().map(ms).collect() }
     }
 }
@@ -292,8 +303,8 @@ impl Comparable for FailoverReport {
         "steady_ms.p99",
     ];
 
-    fn shown(&self) -> String {
-        format!("{}\n\n{}", self.title(), self.figures())
+    fn render(&self) -> String {
+        format!("{}\n\n{}", self.title(), self.format_results())
     }
 }
 
@@ -308,19 +319,19 @@ impl FailoverReport {
     }
 
     /// Returns the result table and its notes.
-    pub(in crate::bench) fn figures(&self) -> String {
-        let titles = ["FAULT", "COUNT", "p50 ms", "p90", "max"];
-        let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
+    pub(in crate::bench) fn format_results(&self) -> String {
+        let headers = ["FAULT", "COUNT", "p50 ms", "p90", "max"];
+        let mut table = Table::new(headers).right_align([1, 2, 3, 4]);
         for AckGapDistribution { fault, p50_ms, p90_ms, max_ms, gaps_ms } in &self.faults {
-            let times = gaps_ms.len().to_string();
+            let count = gaps_ms.len().to_string();
             let [p50, p90, max] = [p50_ms, p90_ms, max_ms].map(|gap| format!("{gap:.0}"));
-            table.row([fault.name().to_owned(), times, p50, p90, max]);
+            table.row([fault.name().to_owned(), count, p50, p90, max]);
         }
-        let steady = self.steady_ms.map_or_else(String::new, |steady| steady.shown());
+        let steady = self.steady_ms.map_or_else(String::new, |steady| steady.summary());
         format!(
             "{}\n\nplanned transfer: the cluster transfers leadership back to a recovered node\n\
              latency of all requests: {steady}\n{} acknowledged, {} lost, {} duplicated",
-            table.lines(),
+            table.render(),
             Count(self.acknowledged),
             self.lost,
             self.duplicated,
@@ -333,10 +344,10 @@ impl FailoverReport {
             return Ok(());
         }
         let Self { acknowledged, lost, duplicated, .. } = self;
-        let why = format!(
+        let reason = format!(
             "of {acknowledged} acknowledged records, {lost} were lost and {duplicated} were duplicated"
         );
-        Err(Failure::new(Exit::Failed, why))
+        Err(Failure::new(Exit::Failed, reason))
     }
 
     /// Returns the name and the gaps of each kind of fault, for a bar chart.
@@ -356,10 +367,10 @@ mod tests {
     #[test]
     fn failover_gaps_are_reported_as_percentiles() {
         let gaps = (1..=10).rev().map(Duration::from_millis).collect();
-        let gaps = AckGapDistribution::of(Fault::Kill, gaps);
-        let whole = |ms: f64| format!("{ms:.0}");
-        assert_eq!([gaps.p50_ms, gaps.p90_ms, gaps.max_ms].map(whole), ["5", "9", "10"]);
-        let one = AckGapDistribution::of(Fault::Pause, vec![Duration::from_millis(7)]);
-        assert_eq!([one.p50_ms, one.max_ms].map(whole), ["7", "7"]);
+        let gaps = AckGapDistribution::new(Fault::Kill, gaps);
+        let round = |ms: f64| format!("{ms:.0}");
+        assert_eq!([gaps.p50_ms, gaps.p90_ms, gaps.max_ms].map(round), ["5", "9", "10"]);
+        let single = AckGapDistribution::new(Fault::Pause, vec![Duration::from_millis(7)]);
+        assert_eq!([single.p50_ms, single.max_ms].map(round), ["7", "7"]);
     }
 }

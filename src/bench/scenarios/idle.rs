@@ -7,7 +7,7 @@ use crate::bench::report::compare::Comparable;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, rounded};
+use crate::cli::size::{Size, to_f64};
 use crate::cli::table::Table;
 use client::{Client, NewTopic};
 use protocol::{PARTITIONS_MAX, TopicName};
@@ -18,13 +18,13 @@ use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
 /// How long to let pending work finish before a measurement.
-const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long the nodes are measured before the partitions are created.
 const EMPTY_WINDOW: Duration = Duration::from_secs(5);
 /// The interval between checks of the partitions' state.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time within which all partitions must have a leader, or be in sync.
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The result of the idle benchmark.
 #[derive(Debug, Clone, Serialize)]
@@ -63,25 +63,25 @@ pub(in crate::bench) async fn run(
     let pids = nodes.pids();
     let resident = || pids.iter().map(|&pid| process::resident_bytes(pid)).collect::<Vec<_>>();
     output.note("measuring the nodes without partitions");
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     let empty_cpu = cpu_percent(&pids, EMPTY_WINDOW).await;
     let empty_resident = resident();
     output.note(format!("creating {} partitions", args.partitions));
-    let (began, topics) = (Instant::now(), topics(args.partitions));
+    let (start, topics) = (Instant::now(), topics(args.partitions));
     for (topic, partitions) in &topics {
-        let new = NewTopic { partitions: Some(*partitions), ..NewTopic::default() };
-        client.create(topic, &new).await?;
+        let new_topic = NewTopic { partitions: Some(*partitions), ..NewTopic::default() };
+        client.create(topic, &new_topic).await?;
     }
-    until(client, &topics, PartitionCondition::Led).await?;
-    let all_led = began.elapsed();
-    until(client, &topics, PartitionCondition::InSync).await?;
-    let all_in_sync = began.elapsed();
+    wait_until(client, &topics, PartitionCondition::HasLeader).await?;
+    let all_led = start.elapsed();
+    wait_until(client, &topics, PartitionCondition::InSync).await?;
+    let all_in_sync = start.elapsed();
     output.note(format!("measuring the nodes for {:?}", args.duration));
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     let cpu = cpu_percent(&pids, args.duration).await;
-    let (now, threads) = (resident(), pids.iter().map(|&pid| process::threads(pid)));
-    let measured = threads.zip(empty_cpu).zip(empty_resident).zip(cpu).zip(now).zip(1..);
-    let of_nodes = measured.map(
+    let (loaded_resident, threads) = (resident(), pids.iter().map(|&pid| process::threads(pid)));
+    let samples = threads.zip(empty_cpu).zip(empty_resident).zip(cpu).zip(loaded_resident).zip(1..);
+    let usage = samples.map(
         |(((((threads, empty_cpu_percent), empty_resident_bytes), cpu_percent), bytes), id)| {
             IdleNodeUsage {
                 id,
@@ -93,13 +93,13 @@ pub(in crate::bench) async fn run(
             }
         },
     );
-    let of_nodes = of_nodes.collect();
+    let usage = usage.collect();
     let victim = u64::try_from(pids.len()).unwrap_or_default();
-    let killed_node_led = led_by(client, &topics, victim).await?;
+    let killed_node_led = count_led_by(client, &topics, victim).await?;
     output.note(format!("killing node {victim}, which leads {killed_node_led} partitions"));
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     nodes.signal(victim, Signal::KILL);
-    until(client, &topics, PartitionCondition::LedWithout(victim)).await?;
+    wait_until(client, &topics, PartitionCondition::HasLeaderOtherThan(victim)).await?;
     Ok(IdleReport {
         bench: "idle",
         version: env!("CARGO_PKG_VERSION"),
@@ -107,69 +107,73 @@ pub(in crate::bench) async fn run(
         partitions: args.partitions,
         all_led_seconds: all_led.as_secs_f64(),
         all_in_sync_seconds: all_in_sync.as_secs_f64(),
-        nodes: of_nodes,
+        nodes: usage,
         killed_node_led,
-        all_led_again_seconds: killed.elapsed().as_secs_f64(),
+        all_led_again_seconds: killed_at.elapsed().as_secs_f64(),
     })
 }
 
 /// Splits the partitions over as few topics as possible, and returns each topic's name and partition count.
 fn topics(partitions: u32) -> Vec<(TopicName, u32)> {
-    let whole = (0..partitions.div_ceil(PARTITIONS_MAX)).map(|number| {
+    let topics = (0..partitions.div_ceil(PARTITIONS_MAX)).map(|number| {
         let name = TopicName::new(&format!("idle-{number}")).expect("letters, a hyphen and digits");
         (name, PARTITIONS_MAX.min(partitions - number * PARTITIONS_MAX))
     });
-    whole.collect()
+    topics.collect()
 }
 
 #[derive(Debug, Clone, Copy)]
 enum PartitionCondition {
-    Led,
+    HasLeader,
     InSync,
-    LedWithout(u64),
+    HasLeaderOtherThan(u64),
 }
 
-/// Waits until every partition is in the `wanted` state.
-async fn until(
+/// Waits until every partition meets `condition`.
+async fn wait_until(
     client: &Client,
     topics: &[(TopicName, u32)],
-    wanted: PartitionCondition,
+    condition: PartitionCondition,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
-    let mut every = interval(LOOK_EVERY);
+    let deadline = Instant::now() + TIMEOUT;
+    let mut ticker = interval(POLL_INTERVAL);
     for (topic, _) in topics {
         loop {
-            every.tick().await;
+            ticker.tick().await;
             let view = client.describe(topic).await?;
             let mut partitions = view.partitions.iter();
-            let done = partitions.all(|at| match wanted {
-                PartitionCondition::Led => at.leader.is_some(),
-                PartitionCondition::InSync => at.in_sync.len() == at.replicas.len(),
-                PartitionCondition::LedWithout(node) => {
-                    at.leader.is_some_and(|leader| leader != node)
+            let done = partitions.all(|partition| match condition {
+                PartitionCondition::HasLeader => partition.leader.is_some(),
+                PartitionCondition::InSync => partition.in_sync.len() == partition.replicas.len(),
+                PartitionCondition::HasLeaderOtherThan(node) => {
+                    partition.leader.is_some_and(|leader| leader != node)
                 }
             });
             if done {
                 break;
             }
             if Instant::now() >= deadline {
-                let why = format!(
-                    "topic {topic}: not all partitions reached the state {wanted:?} within {PATIENCE:?}"
+                let reason = format!(
+                    "topic {topic}: not all partitions reached the state {condition:?} within {TIMEOUT:?}"
                 );
-                return Err(Failure::new(Exit::Unavailable, why));
+                return Err(Failure::new(Exit::Unavailable, reason));
             }
         }
     }
     Ok(())
 }
 
-async fn led_by(client: &Client, topics: &[(TopicName, u32)], node: u64) -> Result<usize, Failure> {
-    let mut led = 0;
+async fn count_led_by(
+    client: &Client,
+    topics: &[(TopicName, u32)],
+    node: u64,
+) -> Result<usize, Failure> {
+    let mut count = 0;
     for (topic, _) in topics {
         let view = client.describe(topic).await?;
-        led += view.partitions.iter().filter(|at| at.leader == Some(node)).count();
+        count += view.partitions.iter().filter(|partition| partition.leader == Some(node)).count();
     }
-    Ok(led)
+    Ok(count)
 }
 
 async fn cpu_percent(pids: &[u32], window: Duration) -> Vec<f64> {
@@ -191,8 +195,8 @@ impl Comparable for IdleReport {
         "all_led_again_seconds",
     ];
 
-    fn shown(&self) -> String {
-        let titles = [
+    fn render(&self) -> String {
+        let headers = [
             "NODE",
             "NO PARTITIONS: CPU %",
             "MEMORY",
@@ -201,16 +205,16 @@ impl Comparable for IdleReport {
             "PER PARTITION",
             "THREADS",
         ];
-        let mut table = Table::new(titles).numbers([0, 1, 2, 3, 4, 5, 6]);
+        let mut table = Table::new(headers).right_align([0, 1, 2, 3, 4, 5, 6]);
         for node in &self.nodes {
-            let more = rounded(node.resident_bytes.saturating_sub(node.empty_resident_bytes));
+            let extra_bytes = to_f64(node.resident_bytes.saturating_sub(node.empty_resident_bytes));
             table.row([
                 node.id.to_string(),
                 format!("{:.1}", node.empty_cpu_percent),
                 Size(node.empty_resident_bytes).to_string(),
                 format!("{:.1}", node.cpu_percent),
                 Size(node.resident_bytes).to_string(),
-                format!("{:.0} KiB", more / 1024.0 / f64::from(self.partitions)),
+                format!("{:.0} KiB", extra_bytes / 1024.0 / f64::from(self.partitions)),
                 node.threads.to_string(),
             ]);
         }
@@ -219,7 +223,7 @@ impl Comparable for IdleReport {
              the {} partitions of a killed node had a new leader after {:.2} s",
             self.partitions,
             self.engine,
-            table.lines(),
+            table.render(),
             self.all_led_seconds,
             self.all_in_sync_seconds,
             self.killed_node_led,

@@ -7,7 +7,7 @@ use crate::bench::options::{EndToEndArgs, Load, ProduceArgs, ScanArgs, WriteArgs
 use crate::bench::report::Report;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -39,15 +39,15 @@ pub(in crate::bench) struct Step {
 impl Plan {
     /// Builds the plan for `produce`.
     pub(in crate::bench) fn produce(args: &ProduceArgs) -> Result<Self, Failure> {
-        Self::of(&args.write, WorkloadKind::Produce { keep: args.keep }, 0)
+        Self::new(&args.write, WorkloadKind::Produce { keep: args.keep }, 0)
     }
 
     /// Builds the plan for `e2e`.
     pub(in crate::bench) fn end_to_end(args: &EndToEndArgs) -> Result<Self, Failure> {
         let EndToEndArgs { read, subscribers } = args;
         match subscribers {
-            Some(subscribers) => Self::of(&read.write, WorkloadKind::Subscribe, *subscribers),
-            None => Self::of(&read.write, WorkloadKind::EndToEnd, read.consumers),
+            Some(subscribers) => Self::new(&read.write, WorkloadKind::Subscribe, *subscribers),
+            None => Self::new(&read.write, WorkloadKind::EndToEnd, read.consumers),
         }
     }
 
@@ -56,29 +56,29 @@ impl Plan {
         args: &ScanArgs,
         kind: fn(u64) -> WorkloadKind,
     ) -> Result<Self, Failure> {
-        Self::of(&args.read.write, kind(args.records), args.read.consumers)
+        Self::new(&args.read.write, kind(args.records), args.read.consumers)
     }
 
-    fn of(args: &WriteArgs, kind: WorkloadKind, readers: u32) -> Result<Self, Failure> {
-        let refuse = |why: &str| Err(Failure::new(Exit::Usage, why));
+    fn new(args: &WriteArgs, kind: WorkloadKind, readers: u32) -> Result<Self, Failure> {
+        let reject = |reason: &str| Err(Failure::new(Exit::Usage, reason));
         let load = args.load.check()?;
         args.span.check()?;
         let partitions = &args.load.partitions;
         if partitions.iter().collect::<BTreeSet<_>>().len() < partitions.len() {
-            return refuse("--partitions: each number may appear only once");
+            return reject("--partitions: each number may appear only once");
         }
         let percent = match args.load.rate {
             Some(Rate::Percent(percent)) => Some(percent),
             Some(Rate::Records(_)) | None => None,
         };
         if let (Some(_), WorkloadKind::Consume(_) | WorkloadKind::Subscribe) = (percent, kind) {
-            return refuse(
+            return reject(
                 "--rate N% is not supported by consume or with --subscribers; specify records per second",
             );
         }
         let is_series = partitions.len() > 1 || percent.is_some();
         if is_series && args.result.html.is_some() {
-            return refuse("--html requires a single run, but these options specify several");
+            return reject("--html requires a single run, but these options specify several");
         }
         let mut steps = Vec::new();
         for &partitions in partitions {
@@ -86,14 +86,14 @@ impl Plan {
                 kind,
                 load: Load { partitions, ..load.clone() },
                 readers,
-                span: args.span,
+                timing: args.span,
                 // The machine's baseline needs to be measured only once.
                 baseline: !args.result.no_baseline && steps.is_empty(),
             };
-            let name = counted(partitions, "partition");
+            let name = pluralize(partitions, "partition");
             let step = Step { label: name.clone(), name, job, percent: None };
             steps.push(step.clone());
-            steps.extend(percent.map(|percent| step.at(percent)));
+            steps.extend(percent.map(|percent| step.at_percent(percent)));
         }
         let html = args.result.html.clone();
         Ok(Self { bench: kind.name(), nodes: args.nodes.clone(), steps, is_series, html })
@@ -102,25 +102,25 @@ impl Plan {
 
 impl Step {
     /// Returns a step with the same load at `percent` of the throughput that this step reaches.
-    pub(in crate::bench) fn at(&self, percent: u32) -> Self {
+    pub(in crate::bench) fn at_percent(&self, percent: u32) -> Self {
         let job = Job { baseline: false, ..self.job.clone() };
         let [name, label] = [&self.name, &self.label].map(|text| format!("{text}, at {percent} %"));
         Self { name, label, job, percent: Some(percent) }
     }
 
     /// Returns the job to run, resolving a percentage rate against the report of the preceding run.
-    pub(in crate::bench) fn job(&self, before: Option<&Report>) -> Result<Job, Failure> {
+    pub(in crate::bench) fn job(&self, previous: Option<&Report>) -> Result<Job, Failure> {
         let Some(percent) = self.percent else { return Ok(self.job.clone()) };
-        let reached = before.and_then(|report| report.written.as_ref());
-        let reached = reached.map_or(0, |written| u128::from(written.records));
-        let each_second = reached * u128::from(percent) * 10 / self.job.span.duration.as_millis();
-        let records = u64::try_from(each_second).unwrap_or(u64::MAX);
+        let achieved = previous.and_then(|report| report.written.as_ref());
+        let achieved = achieved.map_or(0, |written| u128::from(written.records));
+        let per_second = achieved * u128::from(percent) * 10 / self.job.timing.duration.as_millis();
+        let records = u64::try_from(per_second).unwrap_or(u64::MAX);
         if records == 0 {
-            let why = format!(
-                "{}: the preceding run wrote {reached} records, too few to derive a rate",
+            let reason = format!(
+                "{}: the preceding run wrote {achieved} records, too few to derive a rate",
                 self.label
             );
-            return Err(Failure::new(Exit::Failed, why));
+            return Err(Failure::new(Exit::Failed, reason));
         }
         let load = Load { records_per_second: Some(records), ..self.job.load.clone() };
         Ok(Job { load, ..self.job.clone() })

@@ -37,7 +37,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval_at};
 
 /// The interval between progress and disk space checks while records are preloaded.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The environment of a run.
 pub(in crate::bench) struct RunEnvironment<'a> {
@@ -70,7 +70,7 @@ pub(in crate::bench) struct Job {
     pub(in crate::bench) load: Load,
     /// The number of consumers or subscribers.
     pub(in crate::bench) readers: u32,
-    pub(in crate::bench) span: DurationArgs,
+    pub(in crate::bench) timing: DurationArgs,
     /// Whether to also measure the machine's baseline without the cluster.
     pub(in crate::bench) baseline: bool,
 }
@@ -79,9 +79,9 @@ pub(in crate::bench) struct Job {
 struct SharedRunState {
     target: Arc<Target>,
     load: Arc<Load>,
-    ledger: Arc<WriteOutcomeTracker>,
+    tracker: Arc<WriteOutcomeTracker>,
     /// The digest of the preloaded records of each partition.
-    shelves: Arc<[PartitionDigest]>,
+    digests: Arc<[PartitionDigest]>,
 }
 
 impl WorkloadKind {
@@ -94,21 +94,21 @@ impl WorkloadKind {
         }
     }
 
-    const fn records_before(self) -> u64 {
+    const fn preloaded_records(self) -> u64 {
         match self {
             Self::Produce { .. } | Self::EndToEnd | Self::Subscribe => 0,
             Self::Consume(records) | Self::Mixed(records) => records,
         }
     }
 
-    const fn keep(self) -> Option<u64> {
+    const fn keep_bytes(self) -> Option<u64> {
         match self {
             Self::Produce { keep } => keep,
             Self::Consume(_) | Self::EndToEnd | Self::Subscribe | Self::Mixed(_) => None,
         }
     }
 
-    const fn reads(self) -> bool {
+    const fn has_readers(self) -> bool {
         match self {
             Self::Produce { .. } => false,
             Self::Consume(_) | Self::EndToEnd | Self::Subscribe | Self::Mixed(_) => true,
@@ -120,54 +120,58 @@ impl WorkloadKind {
 pub(in crate::bench) async fn run(
     job: &Job,
     topic: TopicName,
-    place: &RunEnvironment<'_>,
+    env: &RunEnvironment<'_>,
 ) -> Result<Report, Failure> {
     let load = Arc::new(job.load.clone());
-    let target = Arc::new(Target::open(place.client, topic).await?);
+    let target = Arc::new(Target::open(env.client, topic).await?);
     if load.path == WritePath::Kafka && target.kafka.is_none() {
-        let why = "--path kafka: not every broker has a Kafka protocol listener";
-        return Err(Failure::new(Exit::Usage, why).hint("start the brokers with --kafka HOST:PORT"));
+        let reason = "--path kafka: not every broker has a Kafka protocol listener";
+        return Err(
+            Failure::new(Exit::Usage, reason).hint("start the brokers with --kafka HOST:PORT")
+        );
     }
-    let baseline = baseline(job, place, &target, &load).await?;
-    let mut stage = SharedRunState { target, load, ledger: Arc::default(), shelves: Arc::from([]) };
-    if job.kind.records_before() > 0 {
-        stage.fill(job.kind.records_before(), place).await?;
+    let baseline = measure_baseline(job, env, &target, &load).await?;
+    let mut state =
+        SharedRunState { target, load, tracker: Arc::default(), digests: Arc::from([]) };
+    if job.kind.preloaded_records() > 0 {
+        state.preload(job.kind.preloaded_records(), env).await?;
     }
-    let schedule = Schedule::begin(&job.span);
+    let schedule = Schedule::begin(&job.timing);
     let mut written = (!matches!(job.kind, WorkloadKind::Consume(_)))
         .then(|| Meter::new(MeterDirection::Written));
-    let mut read = job.kind.reads().then(|| Meter::new(MeterDirection::Read));
+    let mut read = job.kind.has_readers().then(|| Meter::new(MeterDirection::Read));
     let meters = [written.as_mut(), read.as_mut()].into_iter().flatten().collect();
-    let (came_to, cost) = stage.drive(job, schedule, meters, place).await?;
-    let (acknowledged, unknown) = stage.ledger.close();
-    let back = if job.kind.keep().is_some() {
-        Readback { consumed: came_to.audited, ..Readback::default() }
+    let (totals, cost) = state.drive(job, schedule, meters, env).await?;
+    let (acknowledged, unknown) = state.tracker.totals();
+    let read_back = if job.kind.keep_bytes().is_some() {
+        Readback { consumed: totals.audited, ..Readback::default() }
     } else {
-        place.output.note("reading all records back for verification");
-        readback::read(&stage.target, &unknown, place.output).await?
+        env.output.note("reading all records back for verification");
+        readback::read(&state.target, &unknown, env.output).await?
     };
-    let comparison = Comparison::new(acknowledged, &unknown, &back.consumed);
+    let comparison = Comparison::new(acknowledged, &unknown, &read_back.consumed);
     let written = written.map(|meter| TrafficStats::of(meter, schedule.window()));
     let read = read.map(|meter| TrafficStats::of(meter, schedule.window()));
-    let baseline = baseline.map(|baseline| baseline.with(written.as_ref(), read.as_ref()));
+    let baseline =
+        baseline.map(|baseline| baseline.with_fractions(written.as_ref(), read.as_ref()));
     Ok(Report {
         bench: job.kind.name(),
         version: env!("CARGO_PKG_VERSION"),
-        brokers: stage.target.http.brokers.len(),
-        replicas: stage.target.replicas,
-        engine: place.nodes.map(|nodes| nodes.engine().to_owned()),
-        load: Load::clone(&stage.load),
+        brokers: state.target.http.brokers.len(),
+        replicas: state.target.replicas,
+        engine: env.nodes.map(|nodes| nodes.engine().to_owned()),
+        load: Load::clone(&state.load),
         consumers: if job.kind == WorkloadKind::Subscribe { 0 } else { job.readers },
         subscribers: if job.kind == WorkloadKind::Subscribe { job.readers } else { 0 },
-        records_before: job.kind.records_before(),
-        keep_bytes: job.kind.keep(),
+        records_before: job.kind.preloaded_records(),
+        keep_bytes: job.kind.keep_bytes(),
         seconds: schedule.window().as_secs_f64(),
         written,
         read,
-        unknown_requests: unknown.requests(),
-        unsent_records: came_to.unsent,
+        unknown_requests: unknown.request_count(),
+        unsent_records: totals.unsent,
         comparison,
-        delivered: delivered(job, &came_to, &back),
+        delivered: delivery_stats(job, &totals, &read_back),
         cost,
         baseline,
     })
@@ -175,35 +179,36 @@ pub(in crate::bench) async fn run(
 
 impl SharedRunState {
     /// Preloads records, then reads them back to verify them and compute their digests.
-    async fn fill(&mut self, records: u64, place: &RunEnvironment<'_>) -> Result<(), Failure> {
-        place.output.note(format!("preloading {} records", Count(records)));
-        let each = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
-        let requests = records.div_ceil(each * u64::from(self.load.producers));
-        let mut workers = Workers::new(&self.target, &self.load, Schedule::now());
+    async fn preload(&mut self, records: u64, env: &RunEnvironment<'_>) -> Result<(), Failure> {
+        env.output.note(format!("preloading {} records", Count(records)));
+        let per_request = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
+        let requests = records.div_ceil(per_request * u64::from(self.load.producers));
+        let mut workers = Workers::new(&self.target, &self.load, Schedule::untimed());
         let goal = ProducerStopCondition::Requests(requests);
         let recorder: Arc<Recorder> = Arc::default();
-        workers.produce(self.load.producers, goal, None, &self.ledger, &recorder);
-        let mut ended = pin!(workers.ended());
-        let (mut every, mut written) = (interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY), 0);
+        workers.spawn_producers(self.load.producers, goal, None, &self.tracker, &recorder);
+        let mut finished = pin!(workers.join_all());
+        let (mut ticker, mut written) =
+            (interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL), 0);
         loop {
             tokio::select! {
-                ended = &mut ended => {
-                    ended?;
+                finished = &mut finished => {
+                    finished?;
                     break;
                 }
-                _ = every.tick() => {
+                _ = ticker.tick() => {
                     written += recorder.take().records;
-                    place.output.note(format!("         written {}", Count(written)));
+                    env.output.note(format!("         written {}", Count(written)));
                 }
             }
-            if let Some(nodes) = place.nodes {
+            if let Some(nodes) = env.nodes {
                 check_disk(nodes)?;
             }
         }
-        let (acknowledged, unknown) = self.ledger.close();
-        let back = readback::read(&self.target, &unknown, place.output).await?;
-        Comparison::new(acknowledged, &unknown, &back.consumed).check()?;
-        self.shelves = back.shelves.into();
+        let (acknowledged, unknown) = self.tracker.totals();
+        let read_back = readback::read(&self.target, &unknown, env.output).await?;
+        Comparison::new(acknowledged, &unknown, &read_back.consumed).check()?;
+        self.digests = read_back.digests.into();
         Ok(())
     }
 
@@ -213,30 +218,30 @@ impl SharedRunState {
         job: &Job,
         schedule: Schedule,
         mut meters: Vec<&mut Meter>,
-        place: &RunEnvironment<'_>,
+        env: &RunEnvironment<'_>,
     ) -> Result<(WorkerTotals, ResourceCost), Failure> {
         let mut workers = Workers::new(&self.target, &self.load, schedule);
-        let (ends, ended) = watch::channel(None);
-        if let Some(bytes) = job.kind.keep() {
-            workers.audit(bytes, &ended, &self.ledger);
+        let (ends_tx, ends_rx) = watch::channel(None);
+        if let Some(bytes) = job.kind.keep_bytes() {
+            workers.spawn_auditors(bytes, &ends_rx, &self.tracker);
         }
         for meter in &meters {
             let recorder = &meter.recorder;
-            match (job.kind, meter.side) {
+            match (job.kind, meter.direction) {
                 (_, MeterDirection::Written) => {
-                    workers.produce(
+                    workers.spawn_producers(
                         0,
                         ProducerStopCondition::Time,
-                        job.kind.keep(),
-                        &self.ledger,
+                        job.kind.keep_bytes(),
+                        &self.tracker,
                         recorder,
                     );
                 }
                 (WorkloadKind::EndToEnd, MeterDirection::Read) => {
-                    workers.tail(job.readers, &ended, recorder);
+                    workers.spawn_tail_consumers(job.readers, &ends_rx, recorder);
                 }
                 (WorkloadKind::Subscribe, MeterDirection::Read) => {
-                    workers.subscribe(job.readers, &ended, recorder);
+                    workers.spawn_subscribers(job.readers, &ends_rx, recorder);
                 }
                 (
                     WorkloadKind::Produce { .. }
@@ -244,65 +249,74 @@ impl SharedRunState {
                     | WorkloadKind::Mixed(_),
                     MeterDirection::Read,
                 ) => {
-                    workers.scan(job.readers, &self.shelves, recorder);
+                    workers.spawn_scan_consumers(job.readers, &self.digests, recorder);
                 }
             }
         }
         let cost = tokio::select! {
-            cost = meter::watch(&schedule, &self.target, place.nodes, &mut meters, place.output) => cost?,
+            cost = meter::watch(&schedule, &self.target, env.nodes, &mut meters, env.output) => cost?,
             failure = workers.failure() => return Err(failure),
         };
-        workers.produced().await?;
-        ends.send_replace(Some(self.ends().await?));
-        Ok((workers.ended().await?, cost))
+        workers.join_producers().await?;
+        ends_tx.send_replace(Some(self.high_watermarks().await?));
+        Ok((workers.join_all().await?, cost))
     }
 
     /// Returns the current high watermark of each partition.
-    async fn ends(&self) -> Result<Arc<[u64]>, Failure> {
-        let mut ends = Vec::new();
+    async fn high_watermarks(&self) -> Result<Arc<[u64]>, Failure> {
+        let mut watermarks = Vec::new();
         for partition in (0..self.load.partitions).map(PartitionId) {
-            ends.push(self.target.client.ends(&self.target.topic, partition).await?.high_watermark);
+            watermarks.push(
+                self.target
+                    .client
+                    .offset_range(&self.target.topic, partition)
+                    .await?
+                    .high_watermark,
+            );
         }
-        Ok(ends.into())
+        Ok(watermarks.into())
     }
 }
 
 /// Compares the records that the run's consumers received with the records read back.
-fn delivered(job: &Job, came_to: &WorkerTotals, back: &Readback) -> Option<ConsumerDeliveryStats> {
+fn delivery_stats(
+    job: &Job,
+    totals: &WorkerTotals,
+    read_back: &Readback,
+) -> Option<ConsumerDeliveryStats> {
     match job.kind {
         WorkloadKind::Produce { .. } => None,
         WorkloadKind::EndToEnd | WorkloadKind::Subscribe => {
-            let once = back.consumed.expected + back.consumed.unknown;
-            let times = if job.kind == WorkloadKind::Subscribe { job.readers } else { 1 };
-            let all = (0..times).fold(Tally::default(), |sum, _| sum + once);
+            let per_reader = read_back.consumed.expected + read_back.consumed.unknown;
+            let copies = if job.kind == WorkloadKind::Subscribe { job.readers } else { 1 };
+            let expected = (0..copies).fold(Tally::default(), |sum, _| sum + per_reader);
             Some(ConsumerDeliveryStats {
-                records: came_to.tailed.records,
-                equal: came_to.tailed == all,
+                records: totals.tailed.records,
+                equal: totals.tailed == expected,
             })
         }
         WorkloadKind::Consume(_) | WorkloadKind::Mixed(_) => {
-            let scanned = came_to.scanned;
-            Some(ConsumerDeliveryStats { records: scanned.records, equal: scanned.different == 0 })
+            let scanned = totals.scanned;
+            Some(ConsumerDeliveryStats { records: scanned.records, equal: scanned.mismatches == 0 })
         }
     }
 }
 
 /// Measures the machine's baseline, if the job requires it.
-async fn baseline(
+async fn measure_baseline(
     job: &Job,
-    place: &RunEnvironment<'_>,
+    env: &RunEnvironment<'_>,
     target: &Target,
     load: &Arc<Load>,
 ) -> Result<Option<Baseline>, Failure> {
     if !job.baseline {
         return Ok(None);
     }
-    place
-        .output
+    env.output
         .note("measuring the baseline: a plain file and a minimal HTTP server on this machine");
-    let elsewhere = std::env::temp_dir();
-    let directory = place.nodes.map_or(elsewhere.as_path(), TemporaryCluster::data);
+    let temp_dir = std::env::temp_dir();
+    let directory = env.nodes.map_or(temp_dir.as_path(), TemporaryCluster::data);
     let writes = !matches!(job.kind, WorkloadKind::Consume(_));
-    let under = BaselineWorkload { target, load, writes, consumers: job.readers };
-    Baseline::measure(under, directory).await.map(Some)
+    let workload = BaselineWorkload { target, load, writes, consumers: job.readers };
+    Baseline::measure(workload, directory).await.map(Some)
 }

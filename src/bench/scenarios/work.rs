@@ -16,7 +16,7 @@ use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::rounded;
+use crate::cli::size::to_f64;
 use crate::cli::table::Table;
 use client::Client;
 use serde::Serialize;
@@ -26,9 +26,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long the idle nodes are measured to determine their background activity.
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_WINDOW: Duration = Duration::from_secs(3);
 /// The number of uncounted warm-up requests per producer in each case, which open connections and create files.
-const REQUESTS_BEFORE: u64 = 20;
+const WARM_UP_REQUESTS: u64 = 20;
 /// The number of 100-byte records in a batch of 64 KiB.
 const BATCH_RECORDS: usize = 655;
 
@@ -83,27 +83,29 @@ pub(in crate::bench) async fn run(
     client: &Client,
     output: &Output,
 ) -> Result<WorkReport, Failure> {
-    let topic = target::name();
-    target::make(client, &topic, &Load::one_record()).await?;
+    let topic = target::unique_name();
+    target::create(client, &topic, &Load::one_record()).await?;
     let leader = Target::open(client, topic).await?;
-    let mut other = leader.clone();
-    other.http.brokers.retain(|broker| *broker != leader.http.leader(0));
+    let mut followers = leader.clone();
+    followers.http.brokers.retain(|broker| *broker != leader.http.leader(0));
     let mut cases = cases();
     for case in &mut cases {
         output.note(format!("{}: {} requests", case.label, case.requests));
-        let target = Arc::new(if case.is_forwarded { other.clone() } else { leader.clone() });
-        send(case, REQUESTS_BEFORE, &target).await?;
-        let (idle, began) = (OperationCounts::so_far(&leader, nodes).await?, Instant::now());
-        sleep(IDLE).await;
-        let (before, watched) = (OperationCounts::so_far(&leader, nodes).await?, began.elapsed());
-        let began = Instant::now();
+        let target = Arc::new(if case.is_forwarded { followers.clone() } else { leader.clone() });
+        send(case, WARM_UP_REQUESTS, &target).await?;
+        let (idle, start) = (OperationCounts::sample(&leader, nodes).await?, Instant::now());
+        sleep(IDLE_WINDOW).await;
+        let (before, idle_elapsed) =
+            (OperationCounts::sample(&leader, nodes).await?, start.elapsed());
+        let start = Instant::now();
         send(case, case.requests / u64::from(case.load.producers), &target).await?;
-        let (after, took) = (OperationCounts::so_far(&leader, nodes).await?, began.elapsed());
-        let meanwhile = took.as_secs_f64() / watched.as_secs_f64();
-        let by_itself = before.with(idle, |before, idle| (before - idle) * meanwhile);
-        let all = after.with(before, |after, before| after - before);
-        let requests = rounded(case.requests);
-        case.work = all.with(by_itself, |all, by_itself| ((all - by_itself) / requests).max(0.0));
+        let (after, elapsed) = (OperationCounts::sample(&leader, nodes).await?, start.elapsed());
+        let idle_scale = elapsed.as_secs_f64() / idle_elapsed.as_secs_f64();
+        let background = before.zip_with(idle, |before, idle| (before - idle) * idle_scale);
+        let total = after.zip_with(before, |after, before| after - before);
+        let requests = to_f64(case.requests);
+        case.work = total
+            .zip_with(background, |total, background| ((total - background) / requests).max(0.0));
     }
     let engine = nodes.engine().to_owned();
     Ok(WorkReport { bench: "work", version: env!("CARGO_PKG_VERSION"), engine, cases })
@@ -118,12 +120,12 @@ fn cases() -> Vec<WorkScenario> {
         is_forwarded: false,
         work: OperationCounts::default(),
     };
-    let alone = Load::one_record();
-    let batch = Load { records_per_request: BATCH_RECORDS, ..alone.clone() };
-    let callers = Load { producers: 64, ..alone.clone() };
-    let single = Load { path: WritePath::Single, ..alone.clone() };
+    let sequential = Load::one_record();
+    let batch = Load { records_per_request: BATCH_RECORDS, ..sequential.clone() };
+    let concurrent = Load { producers: 64, ..sequential.clone() };
+    let single = Load { path: WritePath::Single, ..sequential.clone() };
     vec![
-        case("a record alone", "1 record, 1 producer", 400, alone),
+        case("a record alone", "1 record, 1 producer", 400, sequential),
         WorkScenario {
             is_forwarded: true,
             ..case(
@@ -134,40 +136,46 @@ fn cases() -> Vec<WorkScenario> {
             )
         },
         case("a batch of 64 KiB alone", "64 KiB batch, 1 producer", 200, batch),
-        case("a record of 64 callers", "1 record, 64 producers", 6400, callers),
+        case("a record of 64 callers", "1 record, 64 producers", 6400, concurrent),
     ]
 }
 
 /// Sends `requests` requests from each producer.
 async fn send(case: &WorkScenario, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
-    let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::now());
-    let ledger: Arc<WriteOutcomeTracker> = Arc::default();
-    workers.produce(0, ProducerStopCondition::Requests(requests), None, &ledger, &Arc::default());
-    workers.ended().await?;
-    let (_, unknown) = ledger.close();
-    match unknown.requests() {
+    let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::untimed());
+    let tracker: Arc<WriteOutcomeTracker> = Arc::default();
+    workers.spawn_producers(
+        0,
+        ProducerStopCondition::Requests(requests),
+        None,
+        &tracker,
+        &Arc::default(),
+    );
+    workers.join_all().await?;
+    let (_, unknown) = tracker.totals();
+    match unknown.request_count() {
         0 => Ok(()),
-        lost => {
-            let why = format!(
-                "{}: cannot count the work, because {lost} requests have an unknown outcome",
+        count => {
+            let reason = format!(
+                "{}: cannot count the work, because {count} requests have an unknown outcome",
                 case.label
             );
-            Err(Failure::new(Exit::Unavailable, why))
+            Err(Failure::new(Exit::Unavailable, reason))
         }
     }
 }
 
 impl OperationCounts {
-    async fn so_far(target: &Target, nodes: &TemporaryCluster) -> Result<Self, Failure> {
-        let counted = counters(target, [FLUSHES, FRAMES]).await;
-        let [flushes, frames] = counted.ok_or_else(|| {
+    async fn sample(target: &Target, nodes: &TemporaryCluster) -> Result<Self, Failure> {
+        let values = counters(target, [FLUSHES, FRAMES]).await;
+        let [flushes, frames] = values.ok_or_else(|| {
             Failure::new(Exit::Unavailable, "not every node reports its metrics".to_owned())
         })?;
         let pids = nodes.pids();
-        let sum = |of: fn(u32) -> u64| rounded(pids.iter().map(|&pid| of(pid)).sum());
+        let sum = |counter: fn(u32) -> u64| to_f64(pids.iter().map(|&pid| counter(pid)).sum());
         Ok(Self {
-            flushes: rounded(flushes),
-            frames: rounded(frames),
+            flushes: to_f64(flushes),
+            frames: to_f64(frames),
             disk_bytes: sum(process::written_bytes),
             reads: sum(process::reads),
             writes: sum(process::writes),
@@ -175,14 +183,14 @@ impl OperationCounts {
         })
     }
 
-    fn with(self, other: Self, each: impl Fn(f64, f64) -> f64) -> Self {
+    fn zip_with(self, other: Self, combine: impl Fn(f64, f64) -> f64) -> Self {
         Self {
-            flushes: each(self.flushes, other.flushes),
-            frames: each(self.frames, other.frames),
-            disk_bytes: each(self.disk_bytes, other.disk_bytes),
-            reads: each(self.reads, other.reads),
-            writes: each(self.writes, other.writes),
-            waits: each(self.waits, other.waits),
+            flushes: combine(self.flushes, other.flushes),
+            frames: combine(self.frames, other.frames),
+            disk_bytes: combine(self.disk_bytes, other.disk_bytes),
+            reads: combine(self.reads, other.reads),
+            writes: combine(self.writes, other.writes),
+            waits: combine(self.waits, other.waits),
         }
     }
 }
@@ -198,9 +206,9 @@ impl Comparable for WorkReport {
         "cases[name].waits",
     ];
 
-    fn shown(&self) -> String {
-        let titles = ["REQUEST", "FLUSHES", "FRAMES", "DISK BYTES", "READS", "WRITES", "WAITS"];
-        let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
+    fn render(&self) -> String {
+        let headers = ["REQUEST", "FLUSHES", "FRAMES", "DISK BYTES", "READS", "WRITES", "WAITS"];
+        let mut table = Table::new(headers).right_align([1, 2, 3, 4, 5, 6]);
         for WorkScenario { label, work, .. } in &self.cases {
             table.row([
                 (*label).to_owned(),
@@ -217,7 +225,7 @@ impl Comparable for WorkReport {
              Frames are messages between nodes. Reads and writes are system calls, excluding recv and send.\n\
              Waits are the times that a thread blocked.",
             self.engine,
-            table.lines(),
+            table.render(),
         )
     }
 }

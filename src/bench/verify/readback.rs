@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
 /// The interval between progress lines.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of partitions that are read concurrently, each with one page in memory.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 /// The maximum size of a fetched page.
 pub(in crate::bench) const PAGE_BYTES_MAX: u64 = 4 << 20;
 /// The maximum decompressed size of a batch. A batch holds at most 4 MiB of values.
-pub(in crate::bench) const INFLATED_BYTES_MAX: usize = 16 << 20;
+pub(in crate::bench) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// The position of the checksum in a batch.
-const CRC: std::ops::Range<usize> = 17..21;
+const CRC_RANGE: std::ops::Range<usize> = 17..21;
 
 /// A digest of a partition's contents at the time it was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -32,7 +32,7 @@ pub(in crate::bench) struct PartitionDigest {
     /// The offset after the partition's last record.
     pub(in crate::bench) end: u64,
     /// The combined checksum of all batches before `end`.
-    pub(in crate::bench) sum: BatchChecksum,
+    pub(in crate::bench) checksum: BatchChecksum,
 }
 
 /// A checksum over batches, derived from their CRCs, so that a later read can be verified without decoding records.
@@ -52,16 +52,19 @@ pub(in crate::bench) enum ReadbackItem<'a> {
 pub(in crate::bench) struct Readback {
     pub(in crate::bench) consumed: ConsumedTallies,
     /// The digest of each partition.
-    pub(in crate::bench) shelves: Vec<PartitionDigest>,
+    pub(in crate::bench) digests: Vec<PartitionDigest>,
 }
 
 impl BatchChecksum {
     /// Adds a batch's CRC and base offset to the checksum.
     pub(in crate::bench) fn add(&mut self, batch: &RecordBatch) {
-        let crc =
-            batch.bytes().get(CRC).and_then(|crc| crc.try_into().ok()).map(u32::from_be_bytes);
-        let place = batch.base_offset().cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.0 = self.0.wrapping_add(place ^ (u64::from(crc.unwrap_or_default()) << 16));
+        let crc = batch
+            .bytes()
+            .get(CRC_RANGE)
+            .and_then(|crc| crc.try_into().ok())
+            .map(u32::from_be_bytes);
+        let offset_hash = batch.base_offset().cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.0 = self.0.wrapping_add(offset_hash ^ (u64::from(crc.unwrap_or_default()) << 16));
     }
 }
 
@@ -72,43 +75,44 @@ pub(in crate::bench) async fn read(
     output: &Output,
 ) -> Result<Readback, Failure> {
     let partitions = u32::try_from(target.http.leaders.len()).expect("at most 1000 partitions");
-    let (records, began) = (AtomicU64::new(0), Instant::now());
-    let reads = (0..partitions).map(|partition| partition_of(target, partition, unknown, &records));
-    let mut reads = pin!(futures::stream::iter(reads).buffered(AT_ONCE).try_collect());
-    let mut tell = interval_at(began + TELL_EVERY, TELL_EVERY);
-    let shelves: Vec<(ConsumedTallies, PartitionDigest)> = loop {
+    let (records, start) = (AtomicU64::new(0), Instant::now());
+    let reads =
+        (0..partitions).map(|partition| read_partition(target, partition, unknown, &records));
+    let mut reads = pin!(futures::stream::iter(reads).buffered(CONCURRENCY).try_collect());
+    let mut ticker = interval_at(start + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+    let results: Vec<(ConsumedTallies, PartitionDigest)> = loop {
         tokio::select! {
-            shelves = &mut reads => break shelves?,
-            now = tell.tick() => {
-                let (seconds, records) = ((now - began).as_secs(), records.load(Ordering::Relaxed));
+            results = &mut reads => break results?,
+            now = ticker.tick() => {
+                let (seconds, records) = ((now - start).as_secs(), records.load(Ordering::Relaxed));
                 output.note(format!("{seconds:>6} s read back {} records", Count(records)));
             }
         }
     };
-    let mut all = Readback::default();
-    for (consumed, shelf) in shelves {
-        all.consumed.add(consumed);
-        all.shelves.push(shelf);
+    let mut readback = Readback::default();
+    for (consumed, digest) in results {
+        readback.consumed.merge(consumed);
+        readback.digests.push(digest);
     }
-    Ok(all)
+    Ok(readback)
 }
 
-async fn partition_of(
+async fn read_partition(
     target: &Target,
     partition: u32,
     unknown: &IndeterminateRecords,
     records: &AtomicU64,
 ) -> Result<(ConsumedTallies, PartitionDigest), Failure> {
-    let (mut consumed, mut sum) = (ConsumedTallies::default(), BatchChecksum::default());
+    let (mut consumed, mut checksum) = (ConsumedTallies::default(), BatchChecksum::default());
     let end = walk(target, partition, |item| match item {
         ReadbackItem::Batch(batch) => {
-            sum.add(batch);
+            checksum.add(batch);
             records.fetch_add(u64::from(batch.record_count()), Ordering::Relaxed);
         }
-        ReadbackItem::Record(value) => consumed.take(value, unknown),
+        ReadbackItem::Record(value) => consumed.add_value(value, unknown),
     })
     .await?;
-    Ok((consumed, PartitionDigest { end, sum }))
+    Ok((consumed, PartitionDigest { end, checksum }))
 }
 
 /// Visits every batch and record of a partition up to its current high watermark, which it returns.
@@ -117,29 +121,31 @@ pub(in crate::bench) async fn walk(
     partition: u32,
     mut visit: impl FnMut(ReadbackItem<'_>),
 ) -> Result<u64, Failure> {
-    let end = target.client.ends(&target.topic, PartitionId(partition)).await?.high_watermark;
+    let end =
+        target.client.offset_range(&target.topic, PartitionId(partition)).await?.high_watermark;
     let (mut fetcher, mut next) = (Fetcher::new(target, PAGE_BYTES_MAX), 0);
     while next < end {
-        let page = fetcher.page(partition, next, Duration::ZERO).await?;
-        let (log_start, got) = (page.log_start, page.next);
-        let damaged = |error| fetcher.damaged(partition, next, &error);
-        for batch in page.checked().map_err(damaged)? {
+        let page = fetcher.fetch_page(partition, next, Duration::ZERO).await?;
+        let (log_start, page_end) = (page.log_start, page.next);
+        let to_failure = |error| fetcher.corruption_failure(partition, next, &error);
+        for batch in page.checked_batches().map_err(to_failure)? {
             if batch.base_offset() >= end.cast_signed() {
                 break;
             }
             visit(ReadbackItem::Batch(&batch));
-            let records = batch.decode(INFLATED_BYTES_MAX).map_err(damaged)?;
+            let records = batch.decode(DECOMPRESSED_BYTES_MAX).map_err(to_failure)?;
             for record in &records {
-                visit(ReadbackItem::Record(record.map_err(damaged)?.value.unwrap_or_default()));
+                visit(ReadbackItem::Record(record.map_err(to_failure)?.value.unwrap_or_default()));
             }
         }
-        if log_start > 0 || got <= next {
-            let at = format!("{} partition {partition}", target.topic);
-            let why =
-                format!("{at}: offset {next}: log start {log_start}, next offset {got}, end {end}");
-            return Err(Failure::new(Exit::Failed, why));
+        if log_start > 0 || page_end <= next {
+            let location = format!("{} partition {partition}", target.topic);
+            let reason = format!(
+                "{location}: offset {next}: log start {log_start}, next offset {page_end}, end {end}"
+            );
+            return Err(Failure::new(Exit::Failed, reason));
         }
-        next = got;
+        next = page_end;
     }
     Ok(end)
 }

@@ -28,7 +28,7 @@ struct WriteOutcomeState {
     /// For each producer, the record number after its last completed request, whether acknowledged or unknown.
     settled: Vec<u64>,
     /// The number of value bytes that have been verified so far.
-    compared_bytes: u64,
+    verified_bytes: u64,
 }
 
 /// The records whose write outcome is unknown.
@@ -65,61 +65,61 @@ pub(in crate::bench) struct Comparison {
 
 impl WriteOutcomeTracker {
     /// Records an acknowledged request.
-    pub(in crate::bench) fn acknowledged(&self, tally: Tally, numbers: &Range<u64>) {
-        let mut pages = self.pages();
-        pages.acknowledged += tally;
-        pages.settle(numbers);
+    pub(in crate::bench) fn record_acknowledged(&self, tally: Tally, numbers: &Range<u64>) {
+        let mut state = self.lock();
+        state.acknowledged += tally;
+        state.settle(numbers);
     }
 
     /// Records a request with an unknown outcome.
     ///
     /// # Errors
     /// Fails if more than `UNKNOWN_MAX` requests have an unknown outcome.
-    pub(in crate::bench) fn unknown(&self, numbers: &Range<u64>) -> Result<(), Failure> {
-        let mut pages = self.pages();
-        Arc::make_mut(&mut pages.unknown).insert(numbers.start, numbers.end);
-        pages.settle(numbers);
-        if pages.unknown.len() <= UNKNOWN_MAX {
+    pub(in crate::bench) fn record_unknown(&self, numbers: &Range<u64>) -> Result<(), Failure> {
+        let mut state = self.lock();
+        Arc::make_mut(&mut state.unknown).insert(numbers.start, numbers.end);
+        state.settle(numbers);
+        if state.unknown.len() <= UNKNOWN_MAX {
             return Ok(());
         }
-        let why = format!("more than {UNKNOWN_MAX} requests have an unknown outcome");
-        Err(Failure::new(Exit::Unavailable, why))
+        let reason = format!("more than {UNKNOWN_MAX} requests have an unknown outcome");
+        Err(Failure::new(Exit::Unavailable, reason))
     }
 
     /// Returns the tally of the acknowledged records, and the requests whose outcome is unknown.
-    pub(in crate::bench) fn close(&self) -> (Tally, IndeterminateRecords) {
-        let pages = self.pages();
-        (pages.acknowledged, IndeterminateRecords(Arc::clone(&pages.unknown)))
+    pub(in crate::bench) fn totals(&self) -> (Tally, IndeterminateRecords) {
+        let state = self.lock();
+        (state.acknowledged, IndeterminateRecords(Arc::clone(&state.unknown)))
     }
 
     /// Returns a snapshot of the outcomes known so far.
-    pub(in crate::bench) fn so_far(&self) -> WriteOutcomeSnapshot {
-        let pages = self.pages();
+    pub(in crate::bench) fn snapshot(&self) -> WriteOutcomeSnapshot {
+        let state = self.lock();
         WriteOutcomeSnapshot {
-            unknown: IndeterminateRecords(Arc::clone(&pages.unknown)),
-            settled: pages.settled.clone(),
+            unknown: IndeterminateRecords(Arc::clone(&state.unknown)),
+            settled: state.settled.clone(),
         }
     }
 
     /// Adds to the number of verified value bytes.
-    pub(in crate::bench) fn compared(&self, bytes: u64) {
-        self.pages().compared_bytes += bytes;
+    pub(in crate::bench) fn record_verified(&self, bytes: u64) {
+        self.lock().verified_bytes += bytes;
     }
 
     /// Returns the number of value bytes that are acknowledged but not yet verified.
-    pub(in crate::bench) fn ahead_bytes(&self) -> u64 {
-        let pages = self.pages();
-        pages.acknowledged.bytes.saturating_sub(pages.compared_bytes)
+    pub(in crate::bench) fn unverified_bytes(&self) -> u64 {
+        let state = self.lock();
+        state.acknowledged.bytes.saturating_sub(state.verified_bytes)
     }
 
-    fn pages(&self) -> MutexGuard<'_, WriteOutcomeState> {
+    fn lock(&self) -> MutexGuard<'_, WriteOutcomeState> {
         self.0.lock()
     }
 }
 
 impl WriteOutcomeState {
     fn settle(&mut self, numbers: &Range<u64>) {
-        let producer = record::producer(numbers.start);
+        let producer = record::producer_id(numbers.start);
         if self.settled.len() <= producer {
             self.settled.resize(producer + 1, 0);
         }
@@ -132,7 +132,7 @@ impl WriteOutcomeState {
 impl WriteOutcomeSnapshot {
     /// Returns whether the request that contained this record has completed.
     pub(in crate::bench) fn is_settled(&self, number: u64) -> bool {
-        self.settled.get(record::producer(number)).is_some_and(|&settled| number < settled)
+        self.settled.get(record::producer_id(number)).is_some_and(|&settled| number < settled)
     }
 
     /// Returns the records whose outcome is unknown.
@@ -146,36 +146,36 @@ impl IndeterminateRecords {
         self.0.range(..=number).next_back().is_some_and(|(_, &end)| number < end)
     }
 
-    fn records(&self) -> u64 {
+    fn record_count(&self) -> u64 {
         self.0.iter().map(|(first, end)| end - first).sum()
     }
 
     /// Returns the number of requests with an unknown outcome.
-    pub(in crate::bench) fn requests(&self) -> usize {
+    pub(in crate::bench) fn request_count(&self) -> usize {
         self.0.len()
     }
 }
 
 impl ConsumedTallies {
     /// Counts one record, given its value.
-    pub(in crate::bench) fn take(&mut self, value: &[u8], unknown: &IndeterminateRecords) {
-        self.count(record::number(value), Tally::of(value), unknown);
+    pub(in crate::bench) fn add_value(&mut self, value: &[u8], unknown: &IndeterminateRecords) {
+        self.add_tally(record::parse_number(value), Tally::of(value), unknown);
     }
 
     /// Counts one record, given its tally and its number, if it has a valid one.
-    pub(in crate::bench) fn count(
+    pub(in crate::bench) fn add_tally(
         &mut self,
         number: Option<u64>,
         tally: Tally,
         unknown: &IndeterminateRecords,
     ) {
         let is_unknown = number.is_some_and(|number| unknown.contains(number));
-        let column = if is_unknown { &mut self.unknown } else { &mut self.expected };
-        *column += tally;
+        let bucket = if is_unknown { &mut self.unknown } else { &mut self.expected };
+        *bucket += tally;
     }
 
     /// Adds the records of another tally.
-    pub(in crate::bench) fn add(&mut self, other: Self) {
+    pub(in crate::bench) fn merge(&mut self, other: Self) {
         self.expected += other.expected;
         self.unknown += other.unknown;
     }
@@ -191,11 +191,11 @@ impl Comparison {
         Self {
             acknowledged,
             consumed: consumed.expected,
-            unknown_sent: unknown.records(),
+            unknown_sent: unknown.record_count(),
             unknown_consumed: consumed.unknown.records,
             // Records with an unknown outcome are never resent, so reading more than were sent means duplicates.
             equal: acknowledged == consumed.expected
-                && consumed.unknown.records <= unknown.records(),
+                && consumed.unknown.records <= unknown.record_count(),
         }
     }
 
@@ -204,13 +204,15 @@ impl Comparison {
         if self.equal {
             return Ok(());
         }
-        let why =
-            format!("the consumed records differ from the acknowledged records: {}", self.shown());
-        Err(Failure::new(Exit::Failed, why))
+        let reason = format!(
+            "the consumed records differ from the acknowledged records: {}",
+            self.summary()
+        );
+        Err(Failure::new(Exit::Failed, reason))
     }
 
     /// Formats the result as one sentence.
-    pub(in crate::bench) fn shown(&self) -> String {
+    pub(in crate::bench) fn summary(&self) -> String {
         let Self { acknowledged, consumed, .. } = self;
         let unknown = match self.unknown_sent {
             0 => String::new(),
@@ -226,13 +228,13 @@ impl Comparison {
                 "the consumed records match the acknowledged records: {records} records, hash {hash:016x}{unknown}"
             );
         }
-        let (a, c) = (acknowledged, consumed);
+        let (expected, actual) = (acknowledged, consumed);
         format!(
             "acknowledged {} records, hash {:016x}; consumed {}, hash {:016x}{unknown}",
-            Count(a.records),
-            a.hash,
-            Count(c.records),
-            c.hash
+            Count(expected.records),
+            expected.hash,
+            Count(actual.records),
+            actual.hash
         )
     }
 }
@@ -244,33 +246,37 @@ mod tests {
 
     #[test]
     fn a_record_is_settled_once_its_request_is() {
-        let ledger = WriteOutcomeTracker::default();
-        let number = |count| RecordWriter::new(3, 64, RecordWriter::filler(64)).next() + count;
-        assert!(!ledger.so_far().is_settled(number(0)));
-        ledger.acknowledged(Tally::default(), &(number(0)..number(10)));
-        ledger.unknown(&(number(10)..number(12))).unwrap();
-        let so_far = ledger.so_far();
-        assert!(so_far.is_settled(number(0)) && so_far.is_settled(number(11)));
-        assert!(!so_far.is_settled(number(12)));
-        assert!(!so_far.is_settled(0), "the record belongs to another producer");
-        assert!(so_far.unknown().contains(number(11)) && !so_far.unknown().contains(number(9)));
+        let tracker = WriteOutcomeTracker::default();
+        let number =
+            |count| RecordWriter::new(3, 64, RecordWriter::filler(64)).next_number() + count;
+        assert!(!tracker.snapshot().is_settled(number(0)));
+        tracker.record_acknowledged(Tally::default(), &(number(0)..number(10)));
+        tracker.record_unknown(&(number(10)..number(12))).unwrap();
+        let snapshot = tracker.snapshot();
+        assert!(snapshot.is_settled(number(0)) && snapshot.is_settled(number(11)));
+        assert!(!snapshot.is_settled(number(12)));
+        assert!(!snapshot.is_settled(0), "the record belongs to another producer");
+        assert!(snapshot.unknown().contains(number(11)) && !snapshot.unknown().contains(number(9)));
     }
 
     #[test]
     fn only_acknowledged_records_are_required_to_be_present() {
-        let mut pen = RecordWriter::new(1, 64, RecordWriter::filler(64));
+        let mut writer = RecordWriter::new(1, 64, RecordWriter::filler(64));
         let values: Vec<Vec<u8>> = (0..4)
             .map(|_| {
                 let mut value = Vec::new();
-                pen.write(7, &mut value);
+                writer.write(7, &mut value);
                 value
             })
             .collect();
-        let first = record::number(&values[0]).unwrap();
-        let ledger = WriteOutcomeTracker::default();
-        ledger.acknowledged(Tally::of(&values[0]) + Tally::of(&values[1]), &(first..first + 2));
-        ledger.unknown(&(first + 2..first + 4)).unwrap();
-        let (acknowledged, unknown) = ledger.close();
+        let first = record::parse_number(&values[0]).unwrap();
+        let tracker = WriteOutcomeTracker::default();
+        tracker.record_acknowledged(
+            Tally::of(&values[0]) + Tally::of(&values[1]),
+            &(first..first + 2),
+        );
+        tracker.record_unknown(&(first + 2..first + 4)).unwrap();
+        let (acknowledged, unknown) = tracker.totals();
         for (read, equal) in [
             (&[0, 1][..], true),
             (&[1, 3, 0], true),
@@ -280,9 +286,9 @@ mod tests {
             (&[0, 1, 2, 2, 3], false),
         ] {
             let mut consumed = ConsumedTallies::default();
-            for &at in read {
-                let value: &Vec<u8> = &values[at];
-                consumed.take(value, &unknown);
+            for &index in read {
+                let value: &Vec<u8> = &values[index];
+                consumed.add_value(value, &unknown);
             }
             assert_eq!(Comparison::new(acknowledged, &unknown, &consumed).equal, equal, "{read:?}");
         }

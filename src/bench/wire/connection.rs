@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 const READ_BYTES: usize = 16 * 1024;
 /// The maximum size of a response's header section. A longer one is treated as invalid.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of headers in a response.
 const HEADERS_MAX: usize = 100;
 /// The maximum size of a response body. Write responses, echoed requests and pages are all smaller.
@@ -40,13 +40,13 @@ pub(in crate::bench) struct BrokerResponse {
 
 /// The fields parsed from a response's status line and headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ResponseHead {
+struct ResponseHeader {
     status: u16,
     body: BodyFraming,
     next_offset: Option<u64>,
     log_start: Option<u64>,
     /// Whether the broker closes the connection after this response.
-    is_last: bool,
+    closes_connection: bool,
 }
 
 /// How the end of a response body is determined.
@@ -68,27 +68,27 @@ impl Connection {
         request: &[u8],
     ) -> io::Result<(BrokerResponse, Option<Self>)> {
         self.send(request).await?;
-        let ResponseHead { status, body, next_offset, log_start, is_last } =
+        let ResponseHeader { status, body, next_offset, log_start, closes_connection } =
             self.response_head().await?;
         let body = match body {
-            BodyFraming::Bytes(bytes) => self.bytes(bytes).await?,
-            BodyFraming::Chunked => self.chunks().await?,
+            BodyFraming::Bytes(bytes) => self.read_exact(bytes).await?,
+            BodyFraming::Chunked => self.read_chunked_body().await?,
         };
-        let answer = BrokerResponse { status, next_offset, log_start, body };
-        Ok((answer, (!is_last).then_some(self)))
+        let response = BrokerResponse { status, next_offset, log_start, body };
+        Ok((response, (!closes_connection).then_some(self)))
     }
 
-    /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::chunk).
+    /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::next_chunk).
     pub(in crate::bench) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
         self.send(request).await?;
-        let head = self.response_head().await?;
-        match (head.status, head.body) {
+        let header = self.response_head().await?;
+        match (header.status, header.body) {
             (200, BodyFraming::Chunked) => Ok(()),
             (status, BodyFraming::Chunked) => Err(io::Error::other(format!("HTTP {status}"))),
             (status, BodyFraming::Bytes(bytes)) => {
-                let why = self.bytes(bytes).await?;
-                let why = String::from_utf8_lossy(&why);
-                Err(io::Error::other(format!("HTTP {status}: {why}")))
+                let body = self.read_exact(bytes).await?;
+                let body = String::from_utf8_lossy(&body);
+                Err(io::Error::other(format!("HTTP {status}: {body}")))
             }
         }
     }
@@ -100,9 +100,9 @@ impl Connection {
         request: &[u8],
     ) -> io::Result<(Bytes, Self)> {
         self.send(request).await?;
-        let length = self.bytes(LENGTH_BYTES).await?.get_u32();
-        let answer = self.bytes(usize::try_from(length).unwrap_or(usize::MAX)).await?;
-        Ok((answer, self))
+        let length = self.read_exact(LENGTH_BYTES).await?.get_u32();
+        let response = self.read_exact(usize::try_from(length).unwrap_or(usize::MAX)).await?;
+        Ok((response, self))
     }
 
     async fn send(&mut self, request: &[u8]) -> io::Result<()> {
@@ -112,34 +112,34 @@ impl Connection {
     }
 
     /// Reads the status line and the headers of an HTTP response.
-    async fn response_head(&mut self) -> io::Result<ResponseHead> {
+    async fn response_head(&mut self) -> io::Result<ResponseHeader> {
         loop {
-            if let Some((head, length)) = ResponseHead::parse(&self.buffer)? {
+            if let Some((head, length)) = ResponseHeader::parse(&self.buffer)? {
                 self.buffer.advance(length);
                 return Ok(head);
             }
-            if self.buffer.len() >= HEAD_BYTES_MAX {
+            if self.buffer.len() >= HEADER_BYTES_MAX {
                 return Err(invalid_data(&format!(
-                    "the response headers exceed {HEAD_BYTES_MAX} bytes"
+                    "the response headers exceed {HEADER_BYTES_MAX} bytes"
                 )));
             }
-            self.more(READ_BYTES).await?;
+            self.fill_buffer(READ_BYTES).await?;
         }
     }
 
-    async fn bytes(&mut self, bytes: usize) -> io::Result<Bytes> {
+    async fn read_exact(&mut self, bytes: usize) -> io::Result<Bytes> {
         if bytes > BODY_BYTES_MAX {
             return Err(invalid_data("the response is too long"));
         }
         while self.buffer.remaining() < bytes {
-            self.more(bytes - self.buffer.remaining()).await?;
+            self.fill_buffer(bytes - self.buffer.remaining()).await?;
         }
         Ok(self.buffer.split_to(bytes).freeze())
     }
 
-    async fn chunks(&mut self) -> io::Result<Bytes> {
+    async fn read_chunked_body(&mut self) -> io::Result<Bytes> {
         let mut body = BytesMut::new();
-        while let Some(chunk) = self.chunk().await? {
+        while let Some(chunk) = self.next_chunk().await? {
             if body.len().saturating_add(chunk.len()) > BODY_BYTES_MAX {
                 return Err(invalid_data("the response is too long"));
             }
@@ -150,35 +150,37 @@ impl Connection {
 
     /// Reads the next chunk of a body, or returns `None` at its end. Per RFC 9112, section 7.1, each chunk is preceded
     /// by its size in hexadecimal, and a size of zero ends the body.
-    pub(in crate::bench) async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
-        let line = self.until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
-        let size =
-            chunk_bytes(&line).ok_or_else(|| invalid_data("a response chunk has no valid size"))?;
+    pub(in crate::bench) async fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
+        let line = self.read_until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
+        let size = parse_chunk_size(&line)
+            .ok_or_else(|| invalid_data("a response chunk has no valid size"))?;
         if size > 0 {
-            let chunk = self.bytes(size).await?;
-            self.until(b"\r\n", 2).await?;
+            let chunk = self.read_exact(size).await?;
+            self.read_until(b"\r\n", 2).await?;
             return Ok(Some(chunk));
         }
         // Skip the trailers, up to the empty line.
-        while self.until(b"\r\n", HEAD_BYTES_MAX).await?.len() > 2 {}
+        while self.read_until(b"\r\n", HEADER_BYTES_MAX).await?.len() > 2 {}
         Ok(None)
     }
 
-    /// Reads and returns everything up to and including the delimiter `mark`.
-    async fn until(&mut self, mark: &[u8], bytes_max: usize) -> io::Result<BytesMut> {
+    /// Reads and returns everything up to and including the delimiter `delimiter`.
+    async fn read_until(&mut self, delimiter: &[u8], bytes_max: usize) -> io::Result<BytesMut> {
         loop {
-            if let Some(at) = self.buffer.windows(mark.len()).position(|bytes| bytes == mark) {
-                return Ok(self.buffer.split_to(at + mark.len()));
+            if let Some(position) =
+                self.buffer.windows(delimiter.len()).position(|bytes| bytes == delimiter)
+            {
+                return Ok(self.buffer.split_to(position + delimiter.len()));
             }
             if self.buffer.len() >= bytes_max {
                 return Err(invalid_data("the response lacks an expected line ending"));
             }
-            self.more(READ_BYTES).await?;
+            self.fill_buffer(READ_BYTES).await?;
         }
     }
 
-    async fn more(&mut self, bytes: usize) -> io::Result<()> {
-        self.buffer.reserve(bytes);
+    async fn fill_buffer(&mut self, additional: usize) -> io::Result<()> {
+        self.buffer.reserve(additional);
         match self.stream.read_buf(&mut self.buffer).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
@@ -186,7 +188,7 @@ impl Connection {
     }
 }
 
-impl ResponseHead {
+impl ResponseHeader {
     /// Parses the start of a response, and returns its length in bytes too. Returns `None` if the headers are
     /// incomplete.
     fn parse(bytes: &[u8]) -> io::Result<Option<(Self, usize)>> {
@@ -227,13 +229,13 @@ impl ResponseHead {
             body,
             next_offset: header("next-offset").and_then(|value| value.parse().ok()),
             log_start: header("log-start-offset").and_then(|value| value.parse().ok()),
-            is_last: has("connection", "close"),
+            closes_connection: has("connection", "close"),
         };
         Ok(Some((head, length)))
     }
 }
 
-fn chunk_bytes(line: &[u8]) -> Option<usize> {
+fn parse_chunk_size(line: &[u8]) -> Option<usize> {
     let digits = str::from_utf8(line).ok()?.split(';').next()?.trim();
     usize::from_str_radix(digits, 16).ok()
 }
@@ -249,27 +251,32 @@ mod tests {
 
     #[test]
     fn response_headers_give_the_status_and_body_framing() {
-        let head = |text: &str| {
-            ResponseHead::parse(text.as_bytes()).ok()?.map(|(head, _)| (head.status, head.body))
+        let header = |text: &str| {
+            ResponseHeader::parse(text.as_bytes())
+                .ok()?
+                .map(|(header, _)| (header.status, header.body))
         };
         let (bytes, chunked) = (|bytes| BodyFraming::Bytes(bytes), BodyFraming::Chunked);
-        assert_eq!(head("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n"), Some((200, bytes(12))));
-        assert_eq!(head("HTTP/1.1 204 No Content\r\n\r\n"), Some((204, bytes(0))));
+        assert_eq!(header("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n"), Some((200, bytes(12))));
+        assert_eq!(header("HTTP/1.1 204 No Content\r\n\r\n"), Some((204, bytes(0))));
         assert_eq!(
-            head("HTTP/1.1 503 No\r\ntransfer-encoding: chunked\r\n\r\n"),
+            header("HTTP/1.1 503 No\r\ntransfer-encoding: chunked\r\n\r\n"),
             Some((503, chunked))
         );
-        assert_eq!(head("HTTP/1.1 200 OK\r\n\r\n"), None);
-        assert_eq!(head("HTTP/1.1"), None);
+        assert_eq!(header("HTTP/1.1 200 OK\r\n\r\n"), None);
+        assert_eq!(header("HTTP/1.1"), None);
     }
 
     #[test]
     fn response_headers_give_the_offsets_and_connection_close() {
         let text = "HTTP/1.1 200 OK\r\nNext-Offset: 7\r\nLog-Start-Offset: 3\r\n\
                     Connection: close\r\ncontent-length: 0\r\n\r\n";
-        let (head, length) = ResponseHead::parse(text.as_bytes()).unwrap().unwrap();
+        let (header, length) = ResponseHeader::parse(text.as_bytes()).unwrap().unwrap();
         assert_eq!(length, text.len());
-        assert_eq!((head.next_offset, head.log_start, head.is_last), (Some(7), Some(3), true));
+        assert_eq!(
+            (header.next_offset, header.log_start, header.closes_connection),
+            (Some(7), Some(3), true)
+        );
     }
 
     #[test]
@@ -281,56 +288,56 @@ mod tests {
             ("HTTP/1.1 200 OK\r\ncontent-length: -1\r\n\r\n", "no content length"),
             (&too_many, "more than 100 headers"),
         ] {
-            let error = ResponseHead::parse(text.as_bytes()).unwrap_err();
+            let error = ResponseHeader::parse(text.as_bytes()).unwrap_err();
             assert!(error.to_string().contains(reason), "{text:?}: {error}");
         }
     }
 
-    /// Serves `text` as a response in two pieces, split at `cut`. Returns the body and whether the connection is
+    /// Serves `text` as a response in two pieces, split at `split`. Returns the body and whether the connection is
     /// reusable.
-    async fn answered(text: &'static str, cut: usize) -> io::Result<(Vec<u8>, bool)> {
+    async fn exchange_split(text: &'static str, split: usize) -> io::Result<(Vec<u8>, bool)> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let broker = async {
             let (mut stream, _) = listener.accept().await?;
             let mut request = [0; 3];
             stream.read_exact(&mut request).await?;
-            let (one, two) = text.as_bytes().split_at(cut.min(text.len()));
-            stream.write_all(one).await?;
+            let (first, second) = text.as_bytes().split_at(split.min(text.len()));
+            stream.write_all(first).await?;
             tokio::task::yield_now().await;
-            stream.write_all(two).await?;
+            stream.write_all(second).await?;
             stream.shutdown().await
         };
-        let asked =
+        let client =
             async { Connection::open(&address, &Login::default()).await?.exchange(b"GET").await };
-        let (sent, answer) = tokio::join!(broker, asked);
+        let (sent, response) = tokio::join!(broker, client);
         sent?;
-        let (answer, connection) = answer?;
-        Ok((answer.body.to_vec(), connection.is_some()))
+        let (response, connection) = response?;
+        Ok((response.body.to_vec(), connection.is_some()))
     }
 
     #[tokio::test]
     async fn a_chunked_body_is_reassembled_at_any_split_point() {
         let text = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
                     5\r\nhello\r\n6;x=y\r\n world\r\n0\r\nTrailer: 1\r\n\r\n";
-        for cut in 0..text.len() {
+        for split in 0..text.len() {
             assert_eq!(
-                answered(text, cut).await.unwrap(),
+                exchange_split(text, split).await.unwrap(),
                 (b"hello world".to_vec(), true),
-                "{cut}"
+                "{split}"
             );
         }
     }
 
     #[tokio::test]
-    async fn a_body_that_is_cut_off_is_an_error() {
+    async fn a_truncated_body_is_an_error() {
         for text in [
             "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhello",
             "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhel",
             "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n",
             "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n",
         ] {
-            answered(text, 20).await.unwrap_err();
+            exchange_split(text, 20).await.unwrap_err();
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::connection::{BrokerResponse, Connection};
 use super::kafka;
-use super::request::{self, BATCHES};
+use super::request::{self, BATCH_MEDIA_TYPE};
 use super::target::Target;
 use crate::bench::options::WritePath;
 use crate::cli::exit::Exit;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The position of a batch's length field, which follows the base offset and counts the bytes after itself.
-const LENGTH: std::ops::Range<usize> = 8..12;
+const LENGTH_RANGE: std::ops::Range<usize> = 8..12;
 
 /// The connections of one reader, which sends one request at a time.
 #[derive(Debug)]
@@ -47,8 +47,8 @@ pub(in crate::bench) struct Page {
 #[derive(Debug, PartialEq, Eq)]
 enum FetchFailure {
     /// A retriable error.
-    Again(String),
-    Never(String),
+    Retriable(String),
+    Fatal(String),
 }
 
 impl<'a> Fetcher<'a> {
@@ -58,13 +58,13 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Makes the fetcher use the Kafka protocol if the producers use it.
-    pub(in crate::bench) fn like_writers(self, path: WritePath) -> Self {
+    pub(in crate::bench) fn with_write_path(self, path: WritePath) -> Self {
         Self { path, ..self }
     }
 
     /// Fetches a page from the partition's leader. After a retriable error, tries each broker in turn until the timeout
     /// expires.
-    pub(in crate::bench) async fn page(
+    pub(in crate::bench) async fn fetch_page(
         &mut self,
         partition: u32,
         offset: u64,
@@ -73,33 +73,34 @@ impl<'a> Fetcher<'a> {
         let target = self.target;
         let addresses = target.addresses(self.path);
         let deadline = Instant::now() + wait + target.client.timeout();
-        let failed = |exit, broker: &str, why: &str| {
-            let at = format!("{} partition {partition} offset {offset}", target.topic);
-            Failure::new(exit, format!("{at}: {broker}: {why}"))
+        let to_failure = |exit, broker: &str, reason: &str| {
+            let location = format!("{} partition {partition} offset {offset}", target.topic);
+            Failure::new(exit, format!("{location}: {broker}: {reason}"))
         };
         let (mut broker, mut backoff) = (addresses.leader(partition), Backoff::default());
-        for turn in 0.. {
-            let answered = timeout_at(deadline, self.ask(broker, partition, offset, wait)).await;
-            let why = match answered {
+        for attempt in 0.. {
+            let result =
+                timeout_at(deadline, self.try_fetch(broker, partition, offset, wait)).await;
+            let reason = match result {
                 Ok(Ok(Ok(page))) => return Ok(page),
-                Ok(Ok(Err(FetchFailure::Again(why)))) => why,
-                Ok(Ok(Err(FetchFailure::Never(why)))) => {
-                    return Err(failed(Exit::Failed, broker, &why));
+                Ok(Ok(Err(FetchFailure::Retriable(reason)))) => reason,
+                Ok(Ok(Err(FetchFailure::Fatal(reason)))) => {
+                    return Err(to_failure(Exit::Failed, broker, &reason));
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(_elapsed) => "the request timed out".to_owned(),
             };
-            let pause = backoff.next(None);
-            if Instant::now() + pause >= deadline {
-                return Err(failed(Exit::Unavailable, broker, &why));
+            let delay = backoff.next(None);
+            if Instant::now() + delay >= deadline {
+                return Err(to_failure(Exit::Unavailable, broker, &reason));
             }
-            sleep(pause).await;
-            broker = addresses.broker(turn);
+            sleep(delay).await;
+            broker = addresses.broker(attempt);
         }
         unreachable!("the loop over an unbounded range only exits by returning")
     }
 
-    async fn ask(
+    async fn try_fetch(
         &mut self,
         broker: &str,
         partition: u32,
@@ -107,23 +108,23 @@ impl<'a> Fetcher<'a> {
         wait: Duration,
     ) -> io::Result<Result<Page, FetchFailure>> {
         let connection = match self.connections.remove(broker) {
-            Some(kept) => kept,
+            Some(cached) => cached,
             None => self.target.connect(broker, self.path).await?,
         };
         let (topic, bytes_max) = (&self.target.topic, self.bytes_max);
         let (page, connection) = if self.path == WritePath::Kafka {
-            let (answer, kept) =
+            let (response, cached) =
                 kafka::fetch(connection, topic, partition, offset, bytes_max, wait).await?;
-            (Page::of_partition(&answer, offset), Some(kept))
+            (Page::from_kafka(&response, offset), Some(cached))
         } else {
             let wait_ms = wait.as_millis();
             let path = format!(
                 "/v1/topics/{topic}/partitions/{partition}/records?offset={offset}\
                  &max_bytes={bytes_max}&wait_ms={wait_ms}"
             );
-            let request = request::get(&path, BATCHES, &self.target.login.header());
-            let (answer, kept) = connection.exchange(&request).await?;
-            (Page::of(answer), kept)
+            let request = request::get(&path, BATCH_MEDIA_TYPE, &self.target.login.auth_header());
+            let (response, cached) = connection.exchange(&request).await?;
+            (Page::from_http(response), cached)
         };
         if let Some(connection) = connection {
             self.connections.insert(broker.to_owned(), connection);
@@ -132,75 +133,77 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Creates the failure for a page with corrupt data.
-    pub(in crate::bench) fn damaged(
+    pub(in crate::bench) fn corruption_failure(
         &self,
         partition: u32,
         offset: u64,
         error: &dyn Display,
     ) -> Failure {
-        let at = format!("{} partition {partition} from offset {offset}", self.target.topic);
-        Failure::new(Exit::Failed, format!("{at}: {error}"))
+        let location = format!("{} partition {partition} from offset {offset}", self.target.topic);
+        Failure::new(Exit::Failed, format!("{location}: {error}"))
     }
 }
 
 impl Page {
-    fn of(answer: BrokerResponse) -> Result<Self, FetchFailure> {
-        let BrokerResponse { status, next_offset, log_start, body } = answer;
+    fn from_http(response: BrokerResponse) -> Result<Self, FetchFailure> {
+        let BrokerResponse { status, next_offset, log_start, body } = response;
         if status == 200 {
             let offsets = next_offset.zip(log_start);
             let (next, log_start) = offsets.ok_or_else(|| {
-                FetchFailure::Never("the response has no offset headers".to_owned())
+                FetchFailure::Fatal("the response has no offset headers".to_owned())
             })?;
             return Ok(Self { log_start, next, batches: body });
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
-            Ok(error) if error.retriable => Err(FetchFailure::Again(error.message)),
-            Ok(error) => Err(FetchFailure::Never(format!("HTTP {status}: {}", error.message))),
-            Err(_unreadable) => Err(FetchFailure::Again(format!("HTTP {status}"))),
+            Ok(error) if error.retriable => Err(FetchFailure::Retriable(error.message)),
+            Ok(error) => Err(FetchFailure::Fatal(format!("HTTP {status}: {}", error.message))),
+            Err(_unreadable) => Err(FetchFailure::Retriable(format!("HTTP {status}"))),
         }
     }
 
     /// Converts the Kafka protocol response to a fetch from `offset` into a page.
-    fn of_partition(answer: &PartitionData, offset: u64) -> Result<Self, FetchFailure> {
-        match ErrorCode(answer.error_code) {
+    fn from_kafka(response: &PartitionData, offset: u64) -> Result<Self, FetchFailure> {
+        match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
-                let batches = match answer.records.0.as_slice() {
-                    [one] => one.clone(),
-                    pieces => pieces.concat().into(),
+                let batches = match response.records.0.as_slice() {
+                    [chunk] => chunk.clone(),
+                    chunks => chunks.concat().into(),
                 };
-                let log_start = u64::try_from(answer.log_start_offset).unwrap_or(0);
+                let log_start = u64::try_from(response.log_start_offset).unwrap_or(0);
                 let page = Self { log_start, next: offset, batches };
-                let last = page.clone().heads().filter_map(Result::ok).last();
+                let last = page.clone().unchecked_batches().filter_map(Result::ok).last();
                 let next = last.and_then(|last| u64::try_from(last.next_offset()).ok());
                 Ok(Self { next: next.unwrap_or(offset), ..page })
             }
             ErrorCode::NOT_LEADER_OR_FOLLOWER => {
-                Err(FetchFailure::Again("the broker is not the leader".to_owned()))
+                Err(FetchFailure::Retriable("the broker is not the leader".to_owned()))
             }
             error => {
-                Err(FetchFailure::Never(error.name().unwrap_or("an unknown error").to_owned()))
+                Err(FetchFailure::Fatal(error.name().unwrap_or("an unknown error").to_owned()))
             }
         }
     }
 
     /// Splits the page into batches and verifies the checksum of each.
-    pub(in crate::bench) fn checked(self) -> Result<Vec<RecordBatch>, BatchError> {
+    pub(in crate::bench) fn checked_batches(self) -> Result<Vec<RecordBatch>, BatchError> {
         RecordBatch::split_stored(self.batches)
     }
 
     /// Splits the page into batches using only their headers, without decoding records or verifying checksums.
-    pub(in crate::bench) fn heads(self) -> impl Iterator<Item = Result<RecordBatch, BatchError>> {
-        let mut left = self.batches;
+    pub(in crate::bench) fn unchecked_batches(
+        self,
+    ) -> impl Iterator<Item = Result<RecordBatch, BatchError>> {
+        let mut remaining = self.batches;
         std::iter::from_fn(move || {
-            if left.is_empty() {
+            if remaining.is_empty() {
                 return None;
             }
-            let length = left.get(LENGTH).and_then(|length| length.try_into().ok());
-            let after = usize::try_from(i32::from_be_bytes(length.unwrap_or_default()));
-            let need = after.unwrap_or(usize::MAX).saturating_add(LENGTH.end);
+            let length = remaining.get(LENGTH_RANGE).and_then(|length| length.try_into().ok());
+            let body_bytes = usize::try_from(i32::from_be_bytes(length.unwrap_or_default()));
+            let batch_bytes = body_bytes.unwrap_or(usize::MAX).saturating_add(LENGTH_RANGE.end);
             // A truncated batch ends the iteration with the error from parsing its header.
-            let batch = left.split_to(need.min(left.remaining()));
-            Some(RecordBatch::stored(batch).inspect_err(|_| left.clear()))
+            let batch = remaining.split_to(batch_bytes.min(remaining.remaining()));
+            Some(RecordBatch::stored(batch).inspect_err(|_| remaining.clear()))
         })
     }
 }
@@ -210,27 +213,27 @@ mod tests {
     use super::*;
     use protocol::batch::{BatchBuilder, Compression};
 
-    fn answer(status: u16, body: &[u8]) -> BrokerResponse {
+    fn response(status: u16, body: &[u8]) -> BrokerResponse {
         let body = Bytes::copy_from_slice(body);
         BrokerResponse { status, next_offset: Some(9), log_start: Some(2), body }
     }
 
     #[test]
-    fn a_temporarily_failing_fetch_is_retried() {
-        let page = Page::of(answer(200, b"")).unwrap();
+    fn fetch_errors_are_classified_as_retriable_or_fatal() {
+        let page = Page::from_http(response(200, b"")).unwrap();
         assert_eq!((page.log_start, page.next), (2, 9));
         let error = |retriable: bool| {
             format!(r#"{{"error_code":1,"message":"m","retriable":{retriable}}}"#).into_bytes()
         };
-        for (status, body, refusal) in [
-            (503, error(true), FetchFailure::Again("m".to_owned())),
-            (404, error(false), FetchFailure::Never("HTTP 404: m".to_owned())),
-            (502, b"<html>".to_vec(), FetchFailure::Again("HTTP 502".to_owned())),
+        for (status, body, expected) in [
+            (503, error(true), FetchFailure::Retriable("m".to_owned())),
+            (404, error(false), FetchFailure::Fatal("HTTP 404: m".to_owned())),
+            (502, b"<html>".to_vec(), FetchFailure::Retriable("HTTP 502".to_owned())),
         ] {
-            assert_eq!(Page::of(answer(status, &body)).unwrap_err(), refusal);
+            assert_eq!(Page::from_http(response(status, &body)).unwrap_err(), expected);
         }
-        let without = BrokerResponse { next_offset: None, ..answer(200, b"") };
-        Page::of(without).unwrap_err();
+        let no_offset = BrokerResponse { next_offset: None, ..response(200, b"") };
+        Page::from_http(no_offset).unwrap_err();
     }
 
     #[test]
@@ -245,11 +248,11 @@ mod tests {
         let bytes = [batch(3), batch(1), batch(40)].concat();
         let page =
             |bytes: &[u8]| Page { log_start: 0, next: 0, batches: Bytes::copy_from_slice(bytes) };
-        let heads: Result<Vec<_>, _> = page(&bytes).heads().collect();
-        assert_eq!(heads.unwrap(), page(&bytes).checked().unwrap());
-        for cut in [1, 11, 30, 70, bytes.len() - 1] {
-            let torn: Vec<_> = page(&bytes[..cut]).heads().collect();
-            assert!(torn.last().unwrap().is_err(), "{cut}");
+        let unchecked: Result<Vec<_>, _> = page(&bytes).unchecked_batches().collect();
+        assert_eq!(unchecked.unwrap(), page(&bytes).checked_batches().unwrap());
+        for length in [1, 11, 30, 70, bytes.len() - 1] {
+            let truncated: Vec<_> = page(&bytes[..length]).unchecked_batches().collect();
+            assert!(truncated.last().unwrap().is_err(), "{length}");
         }
     }
 }

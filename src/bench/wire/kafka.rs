@@ -11,14 +11,14 @@ use std::io;
 use std::time::Duration;
 
 /// The latest API versions that identify topics by name.
-const PRODUCE: i16 = 12;
-const FETCH: i16 = 12;
+const PRODUCE_VERSION: i16 = 12;
+const FETCH_VERSION: i16 = 12;
 /// The latest versions of `SaslHandshake` and `SaslAuthenticate`.
-const HELLO: i16 = 1;
-const LOGIN: i16 = 2;
+const HANDSHAKE_VERSION: i16 = 1;
+const AUTHENTICATE_VERSION: i16 = 2;
 
 /// Encodes a produce request with one batch for one partition.
-pub(in crate::bench) fn produce(
+pub(in crate::bench) fn encode_produce(
     topic: &TopicName,
     partition: u32,
     batch: Bytes,
@@ -26,7 +26,7 @@ pub(in crate::bench) fn produce(
     timeout: Duration,
 ) -> Bytes {
     let partition =
-        produce::PartitionProduceData { index: number(partition), records: Some(batch) };
+        produce::PartitionProduceData { index: partition_index(partition), records: Some(batch) };
     let topic = produce::TopicProduceData {
         name: topic.to_string(),
         partition_data: vec![partition],
@@ -38,26 +38,27 @@ pub(in crate::bench) fn produce(
         Acks::Quorum => -1,
     };
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    frame(
-        PRODUCE,
+    encode_frame(
+        PRODUCE_VERSION,
         &produce::Request { acks, timeout_ms, topic_data: vec![topic], ..Default::default() },
     )
 }
 
 /// Authenticates a new connection with SASL/PLAIN.
-pub(in crate::bench) async fn log_in(
+pub(in crate::bench) async fn authenticate(
     connection: Connection,
     (name, password): &(String, String),
 ) -> io::Result<Connection> {
-    let hello = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
-    let (_mechanisms, connection) = connection.exchange_frames(&frame(HELLO, &hello)).await?;
+    let handshake = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
+    let (_mechanisms, connection) =
+        connection.exchange_frames(&encode_frame(HANDSHAKE_VERSION, &handshake)).await?;
     let auth_bytes = format!("\0{name}\0{password}").into();
-    let login = frame(LOGIN, &sasl_authenticate::Request { auth_bytes });
-    let (answer, connection) = connection.exchange_frames(&login).await?;
-    let answer = read::<sasl_authenticate::Request>(&answer, LOGIN)?;
-    match answer.error_message {
+    let login = encode_frame(AUTHENTICATE_VERSION, &sasl_authenticate::Request { auth_bytes });
+    let (response, connection) = connection.exchange_frames(&login).await?;
+    let response = decode_response::<sasl_authenticate::Request>(&response, AUTHENTICATE_VERSION)?;
+    match response.error_message {
         None => Ok(connection),
-        Some(why) => Err(io::Error::new(io::ErrorKind::PermissionDenied, why)),
+        Some(message) => Err(io::Error::new(io::ErrorKind::PermissionDenied, message)),
     }
 }
 
@@ -66,9 +67,9 @@ pub(in crate::bench) async fn send(
     connection: Connection,
     frame: &[u8],
 ) -> io::Result<(produce::PartitionProduceResponse, Connection)> {
-    let (answer, connection) = connection.exchange_frames(frame).await?;
-    let mut answer = read::<produce::Request>(&answer, PRODUCE)?;
-    let partition = answer.responses.pop().and_then(|mut topic| topic.partition_responses.pop());
+    let (response, connection) = connection.exchange_frames(frame).await?;
+    let mut response = decode_response::<produce::Request>(&response, PRODUCE_VERSION)?;
+    let partition = response.responses.pop().and_then(|mut topic| topic.partition_responses.pop());
     let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
     Ok((partition, connection))
 }
@@ -84,7 +85,7 @@ pub(in crate::bench) async fn fetch(
 ) -> io::Result<(fetch::PartitionData, Connection)> {
     let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
     let partition = fetch::Partition {
-        partition: number(partition),
+        partition: partition_index(partition),
         fetch_offset: i64::try_from(offset).unwrap_or(i64::MAX),
         partition_max_bytes: bytes_max,
         ..Default::default()
@@ -101,14 +102,15 @@ pub(in crate::bench) async fn fetch(
         topics: vec![topic],
         ..Default::default()
     };
-    let (answer, connection) = connection.exchange_frames(&frame(FETCH, &request)).await?;
-    let mut answer = read::<fetch::Request>(&answer, FETCH)?;
-    let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+    let (response, connection) =
+        connection.exchange_frames(&encode_frame(FETCH_VERSION, &request)).await?;
+    let mut response = decode_response::<fetch::Request>(&response, FETCH_VERSION)?;
+    let partition = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
     let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
     Ok((partition, connection))
 }
 
-fn frame<R: Request>(version: i16, request: &R) -> Bytes {
+fn encode_frame<R: Request>(version: i16, request: &R) -> Bytes {
     let api = find_api(R::KEY).expect("the API key is in the table of supported APIs");
     let client_id = Some("ottla-bench".to_owned());
     let header = RequestHeader { key: R::KEY, version, correlation_id: 0, client_id };
@@ -116,15 +118,15 @@ fn frame<R: Request>(version: i16, request: &R) -> Bytes {
 }
 
 /// Decodes the response after the length prefix: the correlation ID, an empty set of tagged fields, and the body.
-fn read<R: Request>(answer: &Bytes, version: i16) -> io::Result<R::Response> {
-    const HEAD_BYTES: usize = 5;
-    if answer.len() < HEAD_BYTES {
+fn decode_response<R: Request>(response: &Bytes, version: i16) -> io::Result<R::Response> {
+    const HEADER_BYTES: usize = 5;
+    if response.len() < HEADER_BYTES {
         return Err(io::Error::other("the response has no header"));
     }
-    let answer = R::decode_response(answer.slice(HEAD_BYTES..), version);
-    answer.map_err(|error| io::Error::other(error.to_string()))
+    let response = R::decode_response(response.slice(HEADER_BYTES..), version);
+    response.map_err(|error| io::Error::other(error.to_string()))
 }
 
-fn number(partition: u32) -> i32 {
+fn partition_index(partition: u32) -> i32 {
     i32::try_from(partition).unwrap_or(i32::MAX)
 }

@@ -26,10 +26,10 @@ pub(in crate::bench) struct Login {
 
 impl Login {
     /// Copies the credentials and trusted CA certificates of `client`.
-    pub(in crate::bench) fn of(client: &Client) -> Result<Self, Failure> {
+    pub(in crate::bench) fn from_client(client: &Client) -> Result<Self, Failure> {
         let security = client.security().clone();
-        let tls = security.authority.as_deref().map(believing).transpose();
-        let tls = tls.map_err(|why| Failure::new(Exit::Usage, format!("--ca: {why}")))?;
+        let tls = security.authority.as_deref().map(tls_config).transpose();
+        let tls = tls.map_err(|reason| Failure::new(Exit::Usage, format!("--ca: {reason}")))?;
         Ok(Self { tls, security })
     }
 
@@ -39,7 +39,7 @@ impl Login {
     }
 
     /// Returns the `authorization` header line for HTTP requests, or an empty string if there is no user.
-    pub(in crate::bench) fn header(&self) -> String {
+    pub(in crate::bench) fn auth_header(&self) -> String {
         let line = |(name, password): &(String, String)| {
             let user = BASE64.encode(format!("{name}:{password}"));
             format!("authorization: Basic {user}\r\n")
@@ -68,9 +68,9 @@ impl Login {
 }
 
 /// Builds a TLS configuration that trusts the given CA certificates.
-fn believing(authority: &[u8]) -> Result<Arc<ClientConfig>, String> {
+fn tls_config(ca_pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authority) {
+    for certificate in CertificateDer::pem_slice_iter(ca_pem) {
         let certificate = certificate.map_err(|error| error.to_string())?;
         roots.add(certificate).map_err(|error| error.to_string())?;
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// The number of low bits of a record number that hold the counter. The remaining bits hold the producer's number.
 const COUNT_BITS: u32 = 40;
 const NUMBER_DIGITS: usize = 16;
-const HEAD_DIGITS: usize = 28;
+const HEADER_DIGITS: usize = 28;
 /// The range of start positions in the random text that pads the values.
 const FILLER_BYTES: usize = 1 << 16;
 
@@ -36,13 +36,13 @@ pub(in crate::bench) struct Tally {
     pub(in crate::bench) records: u64,
     /// The total size of the values.
     pub(in crate::bench) bytes: u64,
-    #[serde(serialize_with = "hexadecimal")]
+    #[serde(serialize_with = "serialize_hex")]
     pub(in crate::bench) hash: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn hexadecimal<S: Serializer>(hash: &u64, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(&format_args!("{hash:016x}"))
+fn serialize_hex<S: Serializer>(hash: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("{hash:016x}"))
 }
 
 impl RecordWriter {
@@ -58,32 +58,34 @@ impl RecordWriter {
     }
 
     /// Returns the number of the next record.
-    pub(in crate::bench) fn next(&self) -> u64 {
+    pub(in crate::bench) fn next_number(&self) -> u64 {
         self.next
     }
 
-    /// Appends the value of the next record to `to`, and returns its tally.
-    pub(in crate::bench) fn write(&mut self, due_us: u64, to: &mut Vec<u8>) -> Tally {
-        let begin = to.len();
-        digits(self.next, NUMBER_DIGITS, to);
-        digits(due_us, HEAD_DIGITS - NUMBER_DIGITS, to);
-        let skip = usize::try_from(self.next % 65_521).expect("below 2¹⁶");
-        let rest = self.record_bytes - HEAD_DIGITS;
-        to.extend_from_slice(self.filler.get(skip..skip + rest).unwrap_or_default());
+    /// Appends the value of the next record to `buffer`, and returns its tally.
+    pub(in crate::bench) fn write(&mut self, due_us: u64, buffer: &mut Vec<u8>) -> Tally {
+        let start = buffer.len();
+        write_hex(self.next, NUMBER_DIGITS, buffer);
+        write_hex(due_us, HEADER_DIGITS - NUMBER_DIGITS, buffer);
+        let filler_start = usize::try_from(self.next % 65_521).expect("below 2¹⁶");
+        let padding = self.record_bytes - HEADER_DIGITS;
+        buffer.extend_from_slice(
+            self.filler.get(filler_start..filler_start + padding).unwrap_or_default(),
+        );
         self.next += 1;
-        Tally::of_number(self.next - 1, to.get(begin..).unwrap_or_default())
+        Tally::with_number(self.next - 1, buffer.get(start..).unwrap_or_default())
     }
 }
 
 impl Tally {
     /// Returns the tally of a single record.
     pub(in crate::bench) fn of(value: &[u8]) -> Self {
-        Self::of_number(number(value).unwrap_or(u64::MAX), value)
+        Self::with_number(parse_number(value).unwrap_or(u64::MAX), value)
     }
 
-    fn of_number(number: u64, value: &[u8]) -> Self {
+    fn with_number(number: u64, value: &[u8]) -> Self {
         let bytes = u64::try_from(value.len()).unwrap_or(u64::MAX);
-        let hash = mixed(number ^ mixed(u64::from(crc32c::crc32c(value)) ^ (bytes << 32)));
+        let hash = mix64(number ^ mix64(u64::from(crc32c::crc32c(value)) ^ (bytes << 32)));
         Self { records: 1, bytes, hash }
     }
 }
@@ -107,39 +109,39 @@ impl AddAssign for Tally {
 }
 
 /// Parses the record number from a value.
-pub(in crate::bench) fn number(value: &[u8]) -> Option<u64> {
-    read(value.get(..NUMBER_DIGITS)?)
+pub(in crate::bench) fn parse_number(value: &[u8]) -> Option<u64> {
+    parse_hex(value.get(..NUMBER_DIGITS)?)
 }
 
 /// Returns the producer's number that is encoded in a record number.
-pub(in crate::bench) fn producer(number: u64) -> usize {
+pub(in crate::bench) fn producer_id(number: u64) -> usize {
     usize::try_from(number >> COUNT_BITS).unwrap_or(usize::MAX)
 }
 
 /// Parses the scheduled send time from a value, in µs from the start of the run.
-pub(in crate::bench) fn due_us(value: &[u8]) -> Option<u64> {
-    read(value.get(NUMBER_DIGITS..HEAD_DIGITS)?)
+pub(in crate::bench) fn parse_due_us(value: &[u8]) -> Option<u64> {
+    parse_hex(value.get(NUMBER_DIGITS..HEADER_DIGITS)?)
 }
 
-fn read(digits: &[u8]) -> Option<u64> {
+fn parse_hex(digits: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
 /// Appends the last `count` hexadecimal digits of a number.
-fn digits(number: u64, count: usize, to: &mut Vec<u8>) {
+fn write_hex(number: u64, count: usize, buffer: &mut Vec<u8>) {
     let mut text = [0; NUMBER_DIGITS];
     for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(number.to_be_bytes()) {
-        *pair = [digit(byte >> 4), digit(byte & 0xf)];
+        *pair = [hex_digit(byte >> 4), hex_digit(byte & 0xf)];
     }
-    to.extend_from_slice(text.split_at(NUMBER_DIGITS - count).1);
+    buffer.extend_from_slice(text.split_at(NUMBER_DIGITS - count).1);
 }
 
-fn digit(nibble: u8) -> u8 {
+fn hex_digit(nibble: u8) -> u8 {
     if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 }
 }
 
 /// Mixes the bits of a number, using the finalizer of `SplitMix64`.
-const fn mixed(number: u64) -> u64 {
+const fn mix64(number: u64) -> u64 {
     let a = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let b = (a ^ (a >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     b ^ (b >> 31)
@@ -149,11 +151,11 @@ const fn mixed(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn three() -> Vec<Vec<u8>> {
-        let mut pen = RecordWriter::new(3, 100, RecordWriter::filler(100));
+    fn three_values() -> Vec<Vec<u8>> {
+        let mut writer = RecordWriter::new(3, 100, RecordWriter::filler(100));
         let value = |due| {
             let mut value = Vec::new();
-            pen.write(due, &mut value);
+            writer.write(due, &mut value);
             value
         };
         [0, 1_000_000, u64::from(u32::MAX)].map(value).to_vec()
@@ -165,23 +167,23 @@ mod tests {
 
     #[test]
     fn a_record_encodes_its_sequence_number_and_timestamp() {
-        let values = three();
+        let values = three_values();
         assert!(values.iter().all(|value| value.len() == 100));
-        assert_eq!(number(&values[1]), Some((3 << COUNT_BITS) + 1));
-        assert_eq!(due_us(&values[2]), Some(u64::from(u32::MAX)));
-        assert_eq!((number(b"short"), due_us(b"zz")), (None, None));
+        assert_eq!(parse_number(&values[1]), Some((3 << COUNT_BITS) + 1));
+        assert_eq!(parse_due_us(&values[2]), Some(u64::from(u32::MAX)));
+        assert_eq!((parse_number(b"short"), parse_due_us(b"zz")), (None, None));
     }
 
     #[test]
     fn a_tally_ignores_order_but_detects_different_records() {
-        let values = three();
+        let values = three_values();
         let [a, b, c] = [&values[0], &values[1], &values[2]];
         let all = tally(&[a, b, c]);
         assert_eq!(all, tally(&[c, a, b]));
         assert_ne!(all, tally(&[a, b, b]), "one record is duplicated and one is missing");
-        let mut damaged = c.clone();
-        damaged[99] ^= 1;
-        assert_ne!(all, tally(&[a, b, &damaged]));
+        let mut corrupted = c.clone();
+        corrupted[99] ^= 1;
+        assert_ne!(all, tally(&[a, b, &corrupted]));
         assert_eq!((all.records, all.bytes), (3, 300));
     }
 }

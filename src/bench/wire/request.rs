@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The estimated framing overhead of a record, in addition to its value.
-const FRAME_BYTES: usize = 16;
+const RECORD_OVERHEAD_BYTES: usize = 16;
 
 /// The media type of record batches encoded by the client.
-pub(in crate::bench) const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
+pub(in crate::bench) const BATCH_MEDIA_TYPE: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// An encoded request and a description of its records.
 #[derive(Debug)]
@@ -34,10 +34,10 @@ pub(in crate::bench) struct RequestEncoder {
     topic: TopicName,
     query: String,
     /// The `authorization` header line of each request.
-    login: String,
+    auth_header: String,
     /// The request timeout that is passed to the broker.
     timeout: Duration,
-    pen: RecordWriter,
+    writer: RecordWriter,
     value: Vec<u8>,
 }
 
@@ -46,28 +46,33 @@ impl RequestEncoder {
     pub(in crate::bench) fn new(
         load: Arc<Load>,
         target: &Target,
-        pen: RecordWriter,
+        writer: RecordWriter,
         timeout: Duration,
     ) -> Self {
         let acks = load.acks.as_str();
         let query = format!("acks={acks}&timeout_ms={}", timeout.as_millis());
-        let (topic, login) = (target.topic.clone(), target.login.header());
-        Self { load, topic, query, login, timeout, pen, value: Vec::new() }
+        let (topic, auth_header) = (target.topic.clone(), target.login.auth_header());
+        Self { load, topic, query, auth_header, timeout, writer, value: Vec::new() }
     }
 
     /// Encodes the next request. `partition` is ignored if the path writes to the topic rather than to a partition.
-    pub(in crate::bench) fn request(&mut self, partition: u32, due_us: u64) -> Request {
-        let first = self.pen.next();
-        let (media, body, tally) = match self.load.path {
-            WritePath::Raw => self.batch(due_us),
+    pub(in crate::bench) fn next_request(&mut self, partition: u32, due_us: u64) -> Request {
+        let first = self.writer.next_number();
+        let (media_type, body, tally) = match self.load.path {
+            WritePath::Raw => self.encode_batch(due_us),
             WritePath::Kafka => {
-                let (_, batch, tally) = self.batch(due_us);
-                let bytes =
-                    kafka::produce(&self.topic, partition, batch, self.load.acks, self.timeout);
-                return Request { bytes, tally, numbers: first..self.pen.next() };
+                let (_, batch, tally) = self.encode_batch(due_us);
+                let bytes = kafka::encode_produce(
+                    &self.topic,
+                    partition,
+                    batch,
+                    self.load.acks,
+                    self.timeout,
+                );
+                return Request { bytes, tally, numbers: first..self.writer.next_number() };
             }
-            WritePath::Json | WritePath::Single | WritePath::Keyless => self.json(due_us),
-            WritePath::Ndjson => self.lines(due_us),
+            WritePath::Json | WritePath::Single | WritePath::Keyless => self.encode_json(due_us),
+            WritePath::Ndjson => self.encode_ndjson(due_us),
         };
         let topic = &self.topic;
         let target = match self.load.path {
@@ -78,62 +83,70 @@ impl RequestEncoder {
                 format!("/v1/topics/{topic}/records")
             }
         };
-        let bytes = post(&format!("{target}?{}", self.query), media, &body, &self.login);
-        Request { bytes, tally, numbers: first..self.pen.next() }
+        let bytes = post(&format!("{target}?{}", self.query), media_type, &body, &self.auth_header);
+        Request { bytes, tally, numbers: first..self.writer.next_number() }
     }
 
-    fn batch(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+    fn encode_batch(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
         let (mut tally, now) = (Tally::default(), clock::now_ms());
         let records = self.load.records_per_request;
-        let room = records * (self.load.record_bytes + FRAME_BYTES);
-        let mut batch = BatchBuilder::with_capacity(room);
+        let capacity = records * (self.load.record_bytes + RECORD_OVERHEAD_BYTES);
+        let mut batch = BatchBuilder::with_capacity(capacity);
         for _ in 0..records {
             self.value.clear();
-            tally += self.pen.write(due_us, &mut self.value);
+            tally += self.writer.write(due_us, &mut self.value);
             batch.push(now, None, Some(&self.value), std::iter::empty());
         }
         let batch = batch.finish(self.load.compression).into_bytes();
-        (BATCHES, batch, tally)
+        (BATCH_MEDIA_TYPE, batch, tally)
     }
 
-    fn json(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
-        let (mut tally, mut text) = (Tally::default(), self.room());
+    fn encode_json(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+        let (mut tally, mut text) = (Tally::default(), self.new_buffer());
         text.extend_from_slice(br#"{"records":["#);
-        for at in 0..self.load.records_per_request {
-            text.extend_from_slice(if at == 0 { br#"{"value":""# } else { br#",{"value":""# });
-            tally += self.pen.write(due_us, &mut text);
+        for index in 0..self.load.records_per_request {
+            text.extend_from_slice(if index == 0 { br#"{"value":""# } else { br#",{"value":""# });
+            tally += self.writer.write(due_us, &mut text);
             text.extend_from_slice(br#""}"#);
         }
         text.extend_from_slice(b"]}");
         ("application/json", text.into(), tally)
     }
 
-    fn lines(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
-        let (mut tally, mut text) = (Tally::default(), self.room());
+    fn encode_ndjson(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+        let (mut tally, mut text) = (Tally::default(), self.new_buffer());
         for _ in 0..self.load.records_per_request {
             text.extend_from_slice(br#"{"value":""#);
-            tally += self.pen.write(due_us, &mut text);
+            tally += self.writer.write(due_us, &mut text);
             text.extend_from_slice(b"\"}\n");
         }
         ("application/x-ndjson", text.into(), tally)
     }
 
-    fn room(&self) -> Vec<u8> {
+    fn new_buffer(&self) -> Vec<u8> {
         let records = self.load.records_per_request;
-        Vec::with_capacity(records * (self.load.record_bytes + FRAME_BYTES) + FRAME_BYTES)
+        Vec::with_capacity(
+            records * (self.load.record_bytes + RECORD_OVERHEAD_BYTES) + RECORD_OVERHEAD_BYTES,
+        )
     }
 }
 
 /// Encodes a complete HTTP/1.1 `GET` request.
-pub(in crate::bench) fn get(target: &str, media: &str, login: &str) -> Bytes {
-    format!("GET {target} HTTP/1.1\r\nhost: localhost\r\naccept: {media}\r\n{login}\r\n").into()
+pub(in crate::bench) fn get(target: &str, media_type: &str, auth_header: &str) -> Bytes {
+    format!("GET {target} HTTP/1.1\r\nhost: localhost\r\naccept: {media_type}\r\n{auth_header}\r\n")
+        .into()
 }
 
 /// Encodes a complete HTTP/1.1 `POST` request.
-pub(in crate::bench) fn post(target: &str, media: &str, body: &[u8], login: &str) -> Bytes {
-    let head = format!(
-        "POST {target} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {media}\r\ncontent-length: {}\r\n{login}\r\n",
+pub(in crate::bench) fn post(
+    target: &str,
+    media_type: &str,
+    body: &[u8],
+    auth_header: &str,
+) -> Bytes {
+    let header = format!(
+        "POST {target} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {media_type}\r\ncontent-length: {}\r\n{auth_header}\r\n",
         body.len()
     );
-    [head.as_bytes(), body].concat().into()
+    [header.as_bytes(), body].concat().into()
 }

@@ -18,9 +18,9 @@ use std::time::Duration;
 use tokio::time::{Instant, interval};
 
 /// The interval between checks that all replicas are in sync.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The additional time allowed per partition for the replicas to get in sync.
-const OPEN_PARTITION: Duration = Duration::from_millis(100);
+const TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(100);
 
 /// A topic and the addresses of its partitions' leaders.
 #[derive(Debug, Clone)]
@@ -47,42 +47,43 @@ pub(in crate::bench) struct Addresses {
 }
 
 /// Generates a unique topic name.
-pub(in crate::bench) fn name() -> TopicName {
+pub(in crate::bench) fn unique_name() -> TopicName {
     let name = format!("bench-{}", uuid::Uuid::new_v4().simple());
     TopicName::new(&name).expect("letters, digits and a hyphen")
 }
 
 /// Creates the topic with the partitions and settings that the load needs.
-pub(in crate::bench) async fn make(
+pub(in crate::bench) async fn create(
     client: &Client,
     topic: &TopicName,
     load: &Load,
 ) -> Result<(), Failure> {
     let settings = load.settings().into_iter();
-    let new = NewTopic {
+    let new_topic = NewTopic {
         partitions: Some(load.partitions),
         replication_factor: load.replication_factor,
         config: settings.map(|(name, value)| (name.to_owned(), value)).collect(),
     };
-    client.create(topic, &new).await?;
+    client.create(topic, &new_topic).await?;
     Ok(())
 }
 
 /// Deletes the topic if it exists. If that fails or is interrupted, the error names the topic and how to delete it.
-pub(in crate::bench) async fn remove(
+pub(in crate::bench) async fn delete(
     client: &Client,
     topic: &TopicName,
-    stop: &mut ShutdownSignals,
+    signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
-    let deleted = stop.unless(async {
+    let deleted = signals.run_cancellable(async {
         match client.delete(topic).await {
             Ok(()) | Err(Error::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
     });
     deleted.await.map_err(|failure| {
-        let why = if failure.message.is_empty() { "interrupted again" } else { &failure.message };
-        let message = format!("topic {topic} was not deleted: {why}");
+        let reason =
+            if failure.message.is_empty() { "interrupted again" } else { &failure.message };
+        let message = format!("topic {topic} was not deleted: {reason}");
         Failure::new(failure.exit, message).hint(format!("ottla topic delete {topic}"))
     })
 }
@@ -90,15 +91,19 @@ pub(in crate::bench) async fn remove(
 impl Target {
     /// Waits until each partition of the topic has its leader and all replicas are in sync.
     pub(in crate::bench) async fn open(client: &Client, topic: TopicName) -> Result<Self, Failure> {
-        let (brokers, login) = (client.discover().await?, Login::of(client)?);
-        let began = Instant::now();
-        let mut every = interval(LOOK_EVERY);
+        let (brokers, login) = (client.discover().await?, Login::from_client(client)?);
+        let start = Instant::now();
+        let mut ticker = interval(POLL_INTERVAL);
         loop {
-            every.tick().await;
+            ticker.tick().await;
             let view = client.describe(&topic).await?;
             let broker = |id: u64| brokers.iter().find(|broker| broker.id == id);
-            let ready = view.partitions.iter().filter(|at| at.in_sync.len() == at.replicas.len());
-            let leaders: Vec<&BrokerView> = ready.filter_map(|at| broker(at.leader?)).collect();
+            let ready = view
+                .partitions
+                .iter()
+                .filter(|partition| partition.in_sync.len() == partition.replicas.len());
+            let leaders: Vec<&BrokerView> =
+                ready.filter_map(|partition| broker(partition.leader?)).collect();
             if leaders.len() == view.partitions.len() {
                 let addresses = |address: fn(&BrokerView) -> Option<String>| {
                     Some(Addresses {
@@ -112,13 +117,13 @@ impl Target {
                 let (client, replicas) = (client.clone(), view.replication_factor);
                 return Ok(Self { client, topic, http, kafka, login, replicas });
             }
-            let (ready, all) = (leaders.len(), view.partitions.len());
-            let partitions = u32::try_from(all).unwrap_or(u32::MAX);
-            let patience = client.timeout() + OPEN_PARTITION.saturating_mul(partitions);
-            if began.elapsed() >= patience {
-                let seconds = patience.as_secs();
-                let why = format!("{ready} of {all} partitions are in sync after {seconds} s");
-                return Err(Failure::new(Exit::Unavailable, why));
+            let (ready, total) = (leaders.len(), view.partitions.len());
+            let partitions = u32::try_from(total).unwrap_or(u32::MAX);
+            let timeout = client.timeout() + TIMEOUT_PER_PARTITION.saturating_mul(partitions);
+            if start.elapsed() >= timeout {
+                let seconds = timeout.as_secs();
+                let reason = format!("{ready} of {total} partitions are in sync after {seconds} s");
+                return Err(Failure::new(Exit::Unavailable, reason));
             }
         }
     }
@@ -132,7 +137,7 @@ impl Target {
     ) -> io::Result<Connection> {
         let connection = Connection::open(broker, &self.login).await?;
         match self.login.user() {
-            Some(user) if path == WritePath::Kafka => kafka::log_in(connection, user).await,
+            Some(user) if path == WritePath::Kafka => kafka::authenticate(connection, user).await,
             Some(_) | None => Ok(connection),
         }
     }
@@ -157,13 +162,17 @@ impl Target {
 impl Addresses {
     /// Returns the address of the partition's leader at the start of the run.
     pub(in crate::bench) fn leader(&self, partition: u32) -> &str {
-        let at = usize::try_from(partition).unwrap_or(usize::MAX);
-        self.leaders.get(at).map_or("", String::as_str)
+        let index = usize::try_from(partition).unwrap_or(usize::MAX);
+        self.leaders.get(index).map_or("", String::as_str)
     }
 
-    /// Returns a broker's address, selected round-robin by the counter `turn`.
-    pub(in crate::bench) fn broker(&self, turn: usize) -> &str {
-        self.brokers.iter().cycle().nth(turn % self.brokers.len().max(1)).map_or("", String::as_str)
+    /// Returns a broker's address, selected round-robin by the counter `counter`.
+    pub(in crate::bench) fn broker(&self, counter: usize) -> &str {
+        self.brokers
+            .iter()
+            .cycle()
+            .nth(counter % self.brokers.len().max(1))
+            .map_or("", String::as_str)
     }
 }
 
@@ -174,16 +183,16 @@ mod tests {
     #[tokio::test]
     async fn a_failed_topic_deletion_is_reported_with_a_remedy() {
         let client = Client::new(&["127.0.0.1:1".to_owned()], Duration::from_millis(1));
-        let (topic, mut stop) = (name(), ShutdownSignals::listen().unwrap());
-        let failure = remove(&client, &topic, &mut stop).await.unwrap_err();
+        let (topic, mut signals) = (unique_name(), ShutdownSignals::listen().unwrap());
+        let failure = delete(&client, &topic, &mut signals).await.unwrap_err();
         assert_eq!(failure.exit, Exit::Unavailable);
-        let said = format!("topic {topic} was not deleted: no broker is reachable");
-        assert!(failure.message.starts_with(&said), "{}", failure.message);
+        let expected = format!("topic {topic} was not deleted: no broker is reachable");
+        assert!(failure.message.starts_with(&expected), "{}", failure.message);
         assert_eq!(failure.hint, Some(format!("ottla topic delete {topic}")));
     }
 
     #[test]
     fn no_two_runs_have_the_same_topic() {
-        assert_ne!(name(), name());
+        assert_ne!(unique_name(), unique_name());
     }
 }

@@ -8,13 +8,13 @@ use tracing_subscriber::fmt::format::debug_fn;
 
 /// Formats the message and the fields of a text log line.
 pub(crate) fn escaped_fields() -> impl for<'writer> FormatFields<'writer> + Send + Sync + 'static {
-    let field = debug_fn(|to, field, value| {
+    let field = debug_fn(|writer, field, value| {
         let text = format!("{value:?}");
         match field.name() {
-            "message" => to.write_str(&escape_line(&text)),
+            "message" => writer.write_str(&escape_line(&text)),
             // The bridge from the `log` crate adds the source location as fields.
             name if name.starts_with("log.") => Ok(()),
-            name => write!(to, "{name}={}", escape_line(&text)),
+            name => write!(writer, "{name}={}", escape_line(&text)),
         }
     });
     field.delimited(" ")

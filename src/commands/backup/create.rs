@@ -1,17 +1,17 @@
 //! `ottla backup create`: backs up a cluster, and reports everything that it had to omit.
 
 use super::prune::prune;
-use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
+use super::snapshot::{self, RECORDS_DIR, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
 use super::writer::{BackupWriter, PartitionSaveError, PartitionSaveJob};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, counted};
+use crate::cli::size::{Size, pluralize};
 use crate::commands::copy::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, Offsets};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster, is_deleted};
+use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
 use crate::commands::copy::source::{SourceTopic, TopicPattern};
 use clap::{Args, ValueEnum};
 use client::Client;
@@ -24,11 +24,11 @@ use tokio::time::interval;
 use uuid::Uuid;
 
 /// The interval between checkpoints of the snapshot, from which an interrupted backup is resumed.
-const CHECKPOINT_EVERY: Duration = Duration::from_mins(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 /// The refresh interval of the progress display.
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of earlier snapshots that are searched for files to reuse.
-const EARLIER_MAX: usize = 16;
+const PREVIOUS_SNAPSHOTS_MAX: usize = 16;
 /// The maximum number of omissions that a snapshot lists.
 const OMITTED_MAX: usize = 100;
 
@@ -90,33 +90,33 @@ pub(super) async fn run(
     let storage = args.location.open(true)?;
     let cluster = RemoteCluster::connect(client).await?;
     let names = Snapshot::names(&storage).await?;
-    let mut earlier = earlier_topics(&storage, &names, cluster.cluster_id(), output).await?;
-    let existing = if args.full { Listing::new() } else { storage.list(RECORDS).await? };
+    let mut previous = previous_topics(&storage, &names, cluster.cluster_id(), output).await?;
+    let existing = if args.full { Listing::new() } else { storage.list(RECORDS_DIR).await? };
     if args.full {
-        earlier.clear();
+        previous.clear();
     }
-    let mut backup = Backup::plan(args, &cluster, &storage, earlier, output).await?;
-    backup.snapshot = backup.current();
+    let mut backup = Backup::plan(args, &cluster, &storage, previous, output).await?;
+    backup.snapshot = backup.current_snapshot();
     backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
 
-    let saver = BackupWriter::new(&storage, &existing);
-    let result = backup.save(&saver, output).await;
-    let mut snapshot = backup.current();
+    let writer = BackupWriter::new(&storage, &existing);
+    let result = backup.save(&writer, output).await;
+    let mut snapshot = backup.current_snapshot();
     if let Err(failure) = result {
         // Save the progress for the next backup to resume from. If this write fails too, report the original failure.
         drop(snapshot.write(&storage).await);
         return Err(failure);
     }
     // A concurrent `--keep` may have removed a file that this backup reuses.
-    let listing = storage.list(RECORDS).await?;
-    if let Some((path, _)) = snapshot.files().find(|(path, file)| !file.is_in(&listing, path)) {
+    let listing = storage.list(RECORDS_DIR).await?;
+    if let Some((path, _)) = snapshot.files().find(|(path, file)| !file.is_listed(&listing, path)) {
         let message = format!("{}/{path} was removed while the backup ran", storage.name());
         return Err(Failure::new(Exit::Failed, message).hint("run the backup again"));
     }
     snapshot.is_complete = backup.exit.is_none();
     snapshot.write(&storage).await?;
     if let Some(exit) = backup.exit {
-        return Err(snapshot.incomplete(exit).hint(
+        return Err(snapshot.incomplete_failure(exit).hint(
             "everything else was saved, and no earlier backup was removed; use --topics to back up a subset",
         ));
     }
@@ -125,26 +125,26 @@ pub(super) async fn run(
         None => Vec::new(),
     };
     let (topics, bytes, bytes_written) =
-        (snapshot.topics.len(), snapshot.bytes(), saver.bytes_written());
-    let created =
+        (snapshot.topics.len(), snapshot.bytes(), writer.bytes_written());
+    let summary =
         BackupSummary { snapshot: snapshot.name(), topics, bytes, bytes_written, removed };
-    output.done(&created, |it| {
-        let (name, topics) = (&it.snapshot, counted(it.topics, "topic"));
-        let (all, new) = (Size(it.bytes), Size(it.bytes_written));
-        format!("backup {name}: {topics}, {all} in total, {new} written")
+    output.done(&summary, |it| {
+        let (name, topics) = (&it.snapshot, pluralize(it.topics, "topic"));
+        let (total, written) = (Size(it.bytes), Size(it.bytes_written));
+        format!("backup {name}: {topics}, {total} in total, {written} written")
     })?;
     Ok(Exit::Done)
 }
 
 /// Returns the newest saved state of each topic, by id, going back to the last complete backup of the whole cluster.
-async fn earlier_topics(
+async fn previous_topics(
     storage: &Storage,
     names: &[String],
     cluster_id: Uuid,
     output: &Output,
 ) -> Result<BTreeMap<Uuid, SavedTopic>, Failure> {
     let mut topics = BTreeMap::new();
-    for name in names.iter().rev().take(EARLIER_MAX) {
+    for name in names.iter().rev().take(PREVIOUS_SNAPSHOTS_MAX) {
         let snapshot = match Snapshot::read(storage, name).await {
             Err(failure) if matches!(failure.exit, Exit::DiskFailed | Exit::NotFound) => {
                 output.warn(failure.message);
@@ -165,11 +165,11 @@ async fn earlier_topics(
         if snapshot.version < snapshot::VERSION {
             break;
         }
-        let is_last = snapshot.is_complete && snapshot.selection.is_none();
+        let is_full_backup = snapshot.is_complete && snapshot.selection.is_none();
         for topic in snapshot.topics.into_values() {
             topics.entry(topic.id).or_insert(topic);
         }
-        if is_last {
+        if is_full_backup {
             break;
         }
     }
@@ -182,7 +182,7 @@ impl<'a> Backup<'a> {
         args: &CreateArgs,
         cluster: &'a RemoteCluster,
         storage: &'a Storage,
-        mut earlier: BTreeMap<Uuid, SavedTopic>,
+        mut previous: BTreeMap<Uuid, SavedTopic>,
         output: &Output,
     ) -> Result<Self, Failure> {
         let selection = args.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
@@ -206,11 +206,12 @@ impl<'a> Backup<'a> {
         let hidden_topics = inventory.hidden_topics.unwrap_or(0);
         for (count, noun) in [(hidden_topics, "topic"), (committed.hidden_groups, "consumer group")]
         {
-            let what = format!("{}: this user lacks the describe permission", counted(count, noun));
+            let omission =
+                format!("{}: this user lacks the describe permission", pluralize(count, noun));
             match (count, &args.topics) {
                 (0, _) => {}
-                (_, None) => backup.omit(Exit::Failed, what),
-                (_, Some(_)) => output.warn(format!("the backup omits {what}")),
+                (_, None) => backup.omit(Exit::Failed, omission),
+                (_, Some(_)) => output.warn(format!("the backup omits {omission}")),
             }
         }
         if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
@@ -235,70 +236,73 @@ impl<'a> Backup<'a> {
         });
         backup.snapshot.cluster.add_offsets(&inventory.topics, committed);
         for topic in inventory.topics {
-            let topic = SourceTopic::of(cluster.cluster_id(), topic)?;
-            let saved = earlier.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
-            backup.topics.insert(topic.name.to_string(), (topic.id, work(cluster, &topic, saved)));
+            let topic = SourceTopic::from_inventory(cluster.cluster_id(), topic)?;
+            let saved =
+                previous.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
+            backup
+                .topics
+                .insert(topic.name.to_string(), (topic.id, partition_jobs(cluster, &topic, saved)));
         }
         Ok(backup)
     }
 
-    fn omit(&mut self, exit: Exit, what: String) {
+    fn omit(&mut self, exit: Exit, omission: String) {
         self.exit.get_or_insert(exit);
         match self.snapshot.omitted.len() {
-            ..OMITTED_MAX => self.snapshot.omitted.push(what),
+            ..OMITTED_MAX => self.snapshot.omitted.push(omission),
             OMITTED_MAX => self.snapshot.omitted.push("and more".to_owned()),
             _ => {}
         }
     }
 
     /// Returns the snapshot with everything that is saved so far.
-    fn current(&self) -> Snapshot {
+    fn current_snapshot(&self) -> Snapshot {
         let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<PartitionSaveJob<'_>>))| {
-            let partitions = partitions.iter().map(|work| work.saved.lock().clone()).collect();
+            let partitions = partitions.iter().map(|job| job.saved.lock().clone()).collect();
             (name.clone(), SavedTopic { id: *id, partitions })
         };
         Snapshot { topics: self.topics.iter().map(topic).collect(), ..self.snapshot.clone() }
     }
 
     /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.
-    async fn save(&mut self, saver: &BackupWriter<'_>, output: &Output) -> Result<(), Failure> {
+    async fn save(&mut self, writer: &BackupWriter<'_>, output: &Output) -> Result<(), Failure> {
         let bar = output.spinner("reading");
         let failed = {
-            let all = self
+            let jobs = self
                 .topics
                 .iter()
-                .flat_map(|(name, (_, all))| all.iter().map(move |it| (name, it)));
-            let saving = stream::iter(all).map(|(topic, work)| async move {
-                (topic.clone(), work.log.name(), saver.save(work).await)
+                .flat_map(|(name, (_, jobs))| jobs.iter().map(move |it| (name, it)));
+            let saving = stream::iter(jobs).map(|(topic, job)| async move {
+                (topic.clone(), job.log.name(), writer.save(job).await)
             });
-            let mut saving = saving.buffer_unordered(REQUESTS_AT_ONCE);
-            let (mut progress, mut failed) = (interval(PROGRESS_EVERY), Vec::new());
+            let mut saving = saving.buffer_unordered(CONCURRENT_REQUESTS_MAX);
+            let (mut progress, mut failed) = (interval(PROGRESS_INTERVAL), Vec::new());
             let mut checkpoints = Box::pin(self.write_checkpoints());
             loop {
                 tokio::select! {
                     next = saving.next() => match next {
                         Some((_, _, Err(PartitionSaveError::Storage(failure)))) => return Err(failure),
-                        Some((topic, name, Err(why))) => failed.push((topic, name, why)),
+                        Some((topic, name, Err(error))) => failed.push((topic, name, error)),
                         Some((_, _, Ok(()))) => {}
                         None => break failed,
                     },
                     failure = &mut checkpoints => return Err(failure),
-                    _ = progress.tick() => bar.set_message(format!("{} written", Size(saver.bytes_written()))),
+                    _ = progress.tick() => bar.set_message(format!("{} written", Size(writer.bytes_written()))),
                 }
             }
         };
         bar.finish_and_clear();
-        saver.take_warnings().into_iter().for_each(|warning| output.warn(warning));
-        for (topic, _, why) in &failed {
-            if matches!(why, PartitionSaveError::Source(it) if is_deleted(it))
+        writer.take_warnings().into_iter().for_each(|warning| output.warn(warning));
+        for (topic, _, error) in &failed {
+            if matches!(error, PartitionSaveError::Source(it) if is_deleted(it))
                 && self.topics.remove(topic).is_some()
             {
                 self.snapshot.cluster.remove_topic(topic);
                 output.note(format!("topic {topic} was deleted during the backup and was skipped"));
             }
         }
-        for (topic, name, why) in failed {
-            match why {
+        for (topic, name, error) in failed {
+            match error {
                 _ if !self.topics.contains_key(&topic) => {}
                 PartitionSaveError::Source(it) | PartitionSaveError::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
                 PartitionSaveError::Stale => self.omit(
@@ -313,8 +317,8 @@ impl<'a> Backup<'a> {
     /// Writes a checkpoint of the snapshot periodically. Returns only if a write fails.
     async fn write_checkpoints(&self) -> Failure {
         loop {
-            tokio::time::sleep(CHECKPOINT_EVERY).await;
-            if let Err(failure) = self.current().write(self.storage).await {
+            tokio::time::sleep(CHECKPOINT_INTERVAL).await;
+            if let Err(failure) = self.current_snapshot().write(self.storage).await {
                 return failure;
             }
         }
@@ -322,22 +326,22 @@ impl<'a> Backup<'a> {
 }
 
 /// Returns one job for each partition of a topic, starting from the partition's state in an earlier backup.
-fn work<'a>(
+fn partition_jobs<'a>(
     cluster: &'a RemoteCluster,
     topic: &SourceTopic,
     saved: Vec<SavedPartition>,
 ) -> Vec<PartitionSaveJob<'a>> {
     let mut saved = saved.into_iter();
     let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
-    let all = partitions.map(|((number, log), ends)| PartitionSaveJob {
+    let jobs = partitions.map(|((number, log), ends)| PartitionSaveJob {
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
-        goal: ends.map(|ends| ends.high_watermark),
+        target_end: ends.map(|ends| ends.high_watermark),
         is_compacted_only: topic.settings().is_compacted_only(),
         saved: Mutex::new(SavedPartition {
             is_complete: false,
             ..saved.next().unwrap_or_default()
         }),
     });
-    all.collect()
+    jobs.collect()
 }

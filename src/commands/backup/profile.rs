@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 
 /// Temporary credentials are renewed this long before they expire.
-const RENEW_BEFORE: SignedDuration = SignedDuration::from_mins(2);
+const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_mins(2);
 
 /// Environment variables by name, excluding those with an empty value.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -31,8 +31,8 @@ pub(super) struct Profile {
 impl Profile {
     /// Reads the profile that `AWS_PROFILE` names, or else the default profile, which need not exist.
     pub(super) fn read(env: &Environment) -> Result<Self, String> {
-        let named = env.get("AWS_PROFILE").or_else(|| env.get("AWS_DEFAULT_PROFILE"));
-        let name = named.map_or("default", String::as_str);
+        let selected = env.get("AWS_PROFILE").or_else(|| env.get("AWS_DEFAULT_PROFILE"));
+        let name = selected.map_or("default", String::as_str);
         let path = |variable: &str, file: &str| {
             let in_home = || env.get("HOME").map(|home| Path::new(home).join(".aws").join(file));
             env.get(variable).map(PathBuf::from).or_else(in_home)
@@ -41,7 +41,7 @@ impl Profile {
         let credentials = read_file(path("AWS_SHARED_CREDENTIALS_FILE", "credentials").as_deref())?;
         let in_config = config.get(&format!("profile {name}"));
         let in_config = in_config.or_else(|| config.get("default").filter(|_| name == "default"));
-        if named.is_some() && in_config.is_none() && !credentials.contains_key(name) {
+        if selected.is_some() && in_config.is_none() && !credentials.contains_key(name) {
             return Err(format!(
                 "there is no AWS profile {name:?} in the credentials or config file"
             ));
@@ -77,9 +77,9 @@ fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, St
     let sections = parser.read(text.trim_start_matches('\u{feff}').to_owned());
     let sections = sections.map_err(|error| format!("{}: {error}", path.display()))?;
     let sections = sections.into_iter().map(|(name, values)| {
-        let set =
+        let entries =
             values.into_iter().filter_map(|(key, value)| Some((key.to_ascii_lowercase(), value?)));
-        (name, set.collect())
+        (name, entries.collect())
     });
     Ok(sections.collect())
 }
@@ -110,7 +110,8 @@ impl CredentialProcess {
     async fn credential(&self) -> Result<Arc<AwsCredential>, String> {
         let mut cached = self.cached.lock().await;
         if let Some((credential, expires)) = &*cached
-            && expires.is_none_or(|expires| Timestamp::now().duration_until(expires) > RENEW_BEFORE)
+            && expires
+                .is_none_or(|expires| Timestamp::now().duration_until(expires) > RENEWAL_MARGIN)
         {
             return Ok(Arc::clone(credential));
         }
@@ -147,11 +148,11 @@ impl CredentialProvider for CredentialProcess {
         'this: 'call,
         Self: 'call,
     {
-        let failed = |why: String| object_store::Error::Generic {
+        let to_error = |reason: String| object_store::Error::Generic {
             store: "S3",
-            source: format!("the profile's credential_process: {why}").into(),
+            source: format!("the profile's credential_process: {reason}").into(),
         };
-        self.credential().map(move |result| result.map_err(failed)).boxed()
+        self.credential().map(move |result| result.map_err(to_error)).boxed()
     }
 }
 

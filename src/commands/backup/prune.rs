@@ -1,17 +1,17 @@
 //! Removes old backups, and the files that no remaining backup needs.
 
-use super::snapshot::{RECORDS, Snapshot};
+use super::snapshot::{RECORDS_DIR, Snapshot};
 use super::storage::Storage;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::commands::copy::remote::REQUESTS_AT_ONCE;
+use crate::commands::copy::remote::CONCURRENT_REQUESTS_MAX;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
 /// Files younger than this are kept, because a backup that is still running may need them.
-const YOUNG_MS: i64 = 24 * 60 * 60 * 1000;
+const GRACE_PERIOD_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and returns the names of those removed.
 ///
@@ -22,7 +22,7 @@ pub(super) async fn prune(
     keep: u32,
     output: &Output,
 ) -> Result<Vec<String>, Failure> {
-    let (mut needed, mut removed, mut kept) = (BTreeSet::new(), Vec::new(), 0);
+    let (mut referenced, mut removed, mut kept) = (BTreeSet::new(), Vec::new(), 0);
     let mut is_any_unreadable = false;
     for name in Snapshot::names(storage).await?.into_iter().rev() {
         let snapshot = match Snapshot::read(storage, &name).await {
@@ -51,7 +51,7 @@ pub(super) async fn prune(
                 continue;
             }
         }
-        needed.extend(snapshot.files().map(|(path, _)| path));
+        referenced.extend(snapshot.files().map(|(path, _)| path));
     }
     // Delete the snapshots first, so that no snapshot refers to a deleted file.
     removed.reverse();
@@ -61,10 +61,10 @@ pub(super) async fn prune(
     if is_any_unreadable {
         return Ok(removed);
     }
-    let old = Timestamp::now().as_millisecond() - YOUNG_MS;
-    let mut files = storage.list(RECORDS).await?;
-    files.retain(|path, file| file.written_ms < old && !needed.contains(path));
+    let cutoff_ms = Timestamp::now().as_millisecond() - GRACE_PERIOD_MS;
+    let mut files = storage.list(RECORDS_DIR).await?;
+    files.retain(|path, file| file.modified_ms < cutoff_ms && !referenced.contains(path));
     let removals = stream::iter(files.keys()).map(|path| storage.remove(path));
-    removals.buffer_unordered(REQUESTS_AT_ONCE).try_collect::<()>().await?;
+    removals.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect::<()>().await?;
     Ok(removed)
 }

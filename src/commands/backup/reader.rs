@@ -7,11 +7,11 @@ use crate::cli::failure::Failure;
 use crate::commands::copy::batch::{self, span};
 use crate::commands::copy::log::{Log, Page};
 use crate::commands::copy::remote::UNKNOWN_COMPACTION;
-use crate::commands::copy::source::{SourceTopic, topic_name};
+use crate::commands::copy::source::{SourceTopic, parse_topic_name};
 use parking_lot::Mutex;
 use protocol::api::{PartitionEnds, PartitionHistory};
 use protocol::batch::{BatchError, Compression, RecordBatch};
-use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use server::metadata::settings;
 use server::tasks::blocking;
 use sha2::{Digest, Sha256};
@@ -40,7 +40,7 @@ pub(super) struct SavedLog<'a> {
 pub(super) struct FileCheckResult {
     pub(super) records: u64,
     /// The offset of the first record whose timestamp is at or after `--until`.
-    pub(super) cut: Option<u64>,
+    pub(super) cutoff: Option<u64>,
 }
 
 /// Opens a topic of a backup and its partitions. Fails if the snapshot is inconsistent, or a file is missing or has the
@@ -51,38 +51,38 @@ pub(super) fn open_topic<'a>(
     snapshot: &'a Snapshot,
     name: &str,
 ) -> Result<(SourceTopic, Vec<SavedLog<'a>>), Failure> {
-    let damaged = |why: &str| {
+    let corruption = |reason: &str| {
         Failure::new(
             Exit::DiskFailed,
-            format!("snapshot {} is damaged: topic {name} {why}", snapshot.name()),
+            format!("snapshot {} is damaged: topic {name} {reason}", snapshot.name()),
         )
     };
     let (Some(declared), Some(saved)) =
         (snapshot.cluster.topics.get(name), snapshot.topics.get(name))
     else {
-        return Err(damaged("is missing its settings or its partitions"));
+        return Err(corruption("is missing its settings or its partitions"));
     };
     // A version 1 backup read the partitions after the topic metadata, so it may contain more partitions than it
     // declares.
     if saved.partitions.len() < usize::try_from(declared.partitions.max(1)).unwrap_or(usize::MAX) {
-        return Err(damaged("is missing partitions"));
+        return Err(corruption("is missing partitions"));
     }
     let values = declared.config.iter().map(|(name, value)| (name, Some(value)));
     settings::check(values)
-        .map_err(|error| damaged(&format!("has an invalid setting: {error}")))?;
+        .map_err(|error| corruption(&format!("has an invalid setting: {error}")))?;
     if !saved.partitions.iter().all(|partition| is_covered(partition, snapshot.version)) {
-        return Err(damaged("has offsets that no file covers"));
+        return Err(corruption("has offsets that no file covers"));
     }
-    if let Some((path, _)) = saved.files(name).find(|(path, file)| !file.is_in(listing, path)) {
-        let (exit, why) = match listing.get(&path) {
+    if let Some((path, _)) = saved.files(name).find(|(path, file)| !file.is_listed(listing, path)) {
+        let (exit, reason) = match listing.get(&path) {
             Some(_) => (Exit::DiskFailed, "is damaged: it has the wrong size"),
             None => (Exit::NotFound, "is missing"),
         };
-        return Err(Failure::new(exit, format!("{}/{path} {why}", storage.name()))
+        return Err(Failure::new(exit, format!("{}/{path} {reason}", storage.name()))
             .hint("the next backup writes it again, if the cluster still has its records"));
     }
     let mut topic = SourceTopic {
-        name: topic_name(name)?,
+        name: parse_topic_name(name)?,
         cluster_id: snapshot.cluster_id,
         id: saved.id,
         replication_factor: declared.replication_factor,
@@ -132,7 +132,7 @@ impl<'a> SavedLog<'a> {
     }
 
     /// Lowers the end offset of the log to `offset`. Does nothing if the log ends earlier.
-    pub(super) fn cut(&mut self, offset: u64) {
+    pub(super) fn truncate(&mut self, offset: u64) {
         self.end = self.end.min(offset);
     }
 
@@ -153,36 +153,35 @@ impl<'a> SavedLog<'a> {
         until: Option<i64>,
     ) -> Result<FileCheckResult, Failure> {
         let (batches, log_start) = (self.load(file).await?, self.saved.log_start);
-        let checked = blocking(move || {
-            batches.into_iter().try_fold(FileCheckResult::default(), |mut checked, batch| {
-                checked.records += u64::from(batch.record_count());
-                batch.validate_records(INFLATED_BATCH_BYTES_MAX)?;
-                if let (None, Some(until)) = (checked.cut, until) {
-                    checked.cut = first_at_or_after(&batch, log_start, until)?;
+        let result = blocking(move || {
+            batches.into_iter().try_fold(FileCheckResult::default(), |mut result, batch| {
+                result.records += u64::from(batch.record_count());
+                batch.validate_records(DECOMPRESSED_BATCH_BYTES_MAX)?;
+                if let (None, Some(until)) = (result.cutoff, until) {
+                    result.cutoff = first_at_or_after(&batch, log_start, until)?;
                 }
-                Ok(checked)
+                Ok(result)
             })
         });
-        let checked =
-            checked.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        checked.map_err(|error: BatchError| self.damaged(file, &error.to_string()))
+        let result = result.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        result.map_err(|error: BatchError| self.corruption_failure(file, &error.to_string()))
     }
 
     /// Reads a file and checks its checksum and the order of its batches.
     async fn load(&self, file: &SavedFile) -> Result<Vec<RecordBatch>, Failure> {
         let bytes = self.storage.read(&file.path(&self.directory)).await?;
         let read = blocking(move || (Sha256::digest(&bytes), RecordBatch::split_stored(bytes)));
-        let (sum, batches) =
+        let (digest, batches) =
             read.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        if format!("{sum:x}") != file.sha256 {
-            return Err(self.damaged(file, "checksum mismatch"));
+        if format!("{digest:x}") != file.sha256 {
+            return Err(self.corruption_failure(file, "checksum mismatch"));
         }
-        let batches = batches.map_err(|error| self.damaged(file, &error.to_string()))?;
-        let is_inside = |it: &RecordBatch| file.first < span(it).end && span(it).end <= file.next;
-        if !batches.iter().all(is_inside)
+        let batches = batches.map_err(|error| self.corruption_failure(file, &error.to_string()))?;
+        let is_in_range = |it: &RecordBatch| file.first < span(it).end && span(it).end <= file.next;
+        if !batches.iter().all(is_in_range)
             || !batches.is_sorted_by(|a, b| span(a).end <= span(b).start)
         {
-            return Err(self.damaged(file, "its batches are out of order"));
+            return Err(self.corruption_failure(file, "its batches are out of order"));
         }
         Ok(batches)
     }
@@ -200,9 +199,9 @@ impl<'a> SavedLog<'a> {
         Ok(batches)
     }
 
-    fn damaged(&self, file: &SavedFile, why: &str) -> Failure {
+    fn corruption_failure(&self, file: &SavedFile, reason: &str) -> Failure {
         let (location, path) = (self.storage.name(), file.path(&self.directory));
-        Failure::new(Exit::DiskFailed, format!("{location}/{path} is damaged: {why}")).hint(
+        Failure::new(Exit::DiskFailed, format!("{location}/{path} is damaged: {reason}")).hint(
             "`ottla backup create --full` writes it again, if the cluster still has its records",
         )
     }
@@ -235,8 +234,8 @@ impl Log for SavedLog<'_> {
             return Ok(Page { batches: Vec::new(), log_start, next: self.end.max(from) });
         };
         let next = file.next.min(self.end);
-        let batches = batch::within(self.load_cached(file).await?, &(from..next));
-        let batches = batches.map_err(|error| self.damaged(file, &error.to_string()))?;
+        let batches = batch::clip_to_range(self.load_cached(file).await?, &(from..next));
+        let batches = batches.map_err(|error| self.corruption_failure(file, &error.to_string()))?;
         Ok(Page { batches, log_start, next })
     }
 
@@ -264,7 +263,9 @@ fn first_at_or_after(
         return Ok(None);
     }
     let mut records = batch::records(batch)?.into_iter();
-    Ok(records.find(|(at, record)| *at >= log_start && record.timestamp >= until).map(|(at, _)| at))
+    Ok(records
+        .find(|(offset, record)| *offset >= log_start && record.timestamp >= until)
+        .map(|(offset, _)| offset))
 }
 
 #[cfg(test)]
@@ -276,9 +277,9 @@ mod tests {
     fn a_log_is_cut_at_the_first_readable_record_at_or_after_a_timestamp() {
         let records = [3, 9, 4, 9].map(|timestamp| Record { timestamp, ..Record::default() });
         let batch = RecordBatch::build(&records, Compression::None).with_base_offset(10);
-        let cut = |log_start, until| first_at_or_after(&batch, log_start, until).unwrap();
+        let cutoff = |log_start, until| first_at_or_after(&batch, log_start, until).unwrap();
         assert_eq!(
-            [cut(0, 10), cut(0, 9), cut(0, 3), cut(12, 9)],
+            [cutoff(0, 10), cutoff(0, 9), cutoff(0, 3), cutoff(12, 9)],
             [None, Some(11), Some(10), Some(13)]
         );
     }

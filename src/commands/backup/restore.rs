@@ -1,24 +1,24 @@
 //! `ottla backup restore`: checks a backup and the target, prints a plan, and only then changes anything.
 
 use super::reader::{SavedLog, open_topic};
-use super::snapshot::{RECORDS, SavedFile, Snapshot};
+use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
-use super::verify::{check_files, choose, topic_names};
+use super::verify::{check_files, select_snapshot, topic_names};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, counted};
+use crate::cli::size::{Size, pluralize};
 use crate::commands::copy::cluster_state::{
-    ClusterStateKind, ClusterWideState, ClusterWideStatePlan, by_owner, left_out,
+    ClusterStateKind, ClusterWideState, ClusterWideStatePlan, quotas_by_entity, skipped_warning,
 };
 use crate::commands::copy::lineage::{self, Lineage};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster};
+use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
-use crate::commands::copy::source::{SourceTopic, naming};
+use crate::commands::copy::source::{SourceTopic, with_topic_name};
 use crate::commands::topic;
 use clap::Args;
 use client::{Client, TopicName};
@@ -31,10 +31,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
 /// The maximum number of partitions that are restored concurrently. Each holds up to two files in memory.
-const PARTITIONS_AT_ONCE: usize = 4;
+const CONCURRENT_PARTITIONS_MAX: usize = 4;
 /// The maximum number of topics that are planned concurrently. Checking a non-empty partition holds up to two files in
 /// memory.
-const PLANS_AT_ONCE: usize = 2;
+const CONCURRENT_PLANS_MAX: usize = 2;
 /// The maximum number of groups, and of rejected topics, that are listed individually.
 const LISTED_MAX: usize = 20;
 
@@ -48,7 +48,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
     /// Restore only this topic and its consumer group offsets; repeatable
-    #[arg(long, value_name = "NAME", value_parser = topic::name)]
+    #[arg(long, value_name = "NAME", value_parser = topic::parse_name)]
     topic: Vec<TopicName>,
     /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970)
     #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
@@ -101,12 +101,12 @@ struct Restore<'a> {
 
 /// Everything that a restore will do.
 struct Plan<'a> {
-    access: ClusterWideStatePlan,
+    cluster_state: ClusterWideStatePlan,
     topics: Vec<(TopicPlan, Vec<SavedLog<'a>>)>,
     /// The offsets to commit, keyed by the topic ids in the backup.
     offsets: BTreeMap<GroupPartitionKey, CommittedPosition>,
     /// Maps a topic's id in the backup to its id in the target, for the topics that exist there.
-    ids: BTreeMap<Uuid, Uuid>,
+    target_ids: BTreeMap<Uuid, Uuid>,
     lines: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let storage = args.location.open(false)?;
-    let snapshot = choose(&storage, args.snapshot.as_deref(), &args.topic, output).await?;
+    let snapshot = select_snapshot(&storage, args.snapshot.as_deref(), &args.topic, output).await?;
     let target = RemoteCluster::connect(client).await?;
     let session = Session::new(&target, CopyKind::Restore, &args.session);
     let restore = Restore {
@@ -131,17 +131,17 @@ pub(super) async fn run(
         plan::print(&plan.lines, output)?;
         if args.dry_run {
             let bytes_max = plan.missing_files().map(|(_, file)| file.bytes).sum();
-            let planned = RestoreDryRun { snapshot: snapshot.name(), dry_run: true, bytes_max };
-            return Ok(output.result(&planned, planned_text)?);
+            let dry_run = RestoreDryRun { snapshot: snapshot.name(), dry_run: true, bytes_max };
+            return Ok(output.result(&dry_run, format_dry_run)?);
         }
-        let restored = restore.apply(plan, output).await?;
-        Ok(output.done(&restored, restored_text)?)
+        let summary = restore.apply(plan, output).await?;
+        Ok(output.done(&summary, format_summary)?)
     };
     session.run(Box::pin(work), || None).await?.map_err(|_signal| Failure::interrupted())?;
     Ok(Exit::Done)
 }
 
-fn planned_text(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> String {
+fn format_dry_run(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> String {
     match bytes_max {
         0 => format!("the target has all records of {snapshot}; nothing was changed"),
         _ => format!(
@@ -151,33 +151,33 @@ fn planned_text(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> St
     }
 }
 
-fn restored_text(restored: &RestoreSummary) -> String {
-    let (records, size) = (counted(restored.records, "record"), Size(restored.bytes));
+fn format_summary(summary: &RestoreSummary) -> String {
+    let (records, size) = (pluralize(summary.records, "record"), Size(summary.bytes));
     let (topics, partitions) =
-        (counted(restored.topics, "topic"), counted(restored.partitions, "partition"));
-    format!("restored {}: {records} ({size}) in {topics}, {partitions}", restored.snapshot)
+        (pluralize(summary.topics, "topic"), pluralize(summary.partitions, "partition"));
+    format!("restored {}: {records} ({size}) in {topics}, {partitions}", summary.snapshot)
 }
 
 impl<'a> Restore<'a> {
     async fn plan(&self, storage: &'a Storage, output: &Output) -> Result<Plan<'a>, Failure> {
-        let (listing, mut sources) = (storage.list(RECORDS).await?, Vec::new());
+        let (listing, mut sources) = (storage.list(RECORDS_DIR).await?, Vec::new());
         for name in self.selected_topics()? {
             sources.push(open_topic(storage, &listing, self.snapshot, name)?);
         }
         if let Some(until) = self.args.until {
-            cut(&mut sources, until, output).await?;
+            truncate_at_timestamp(&mut sources, until, output).await?;
         }
-        let (access, mut lines) = self.plan_access().await?;
+        let (cluster_state, mut lines) = self.plan_cluster_state().await?;
         lines.extend(self.session.warning());
         let mut plan = Plan {
-            access,
+            cluster_state,
             topics: Vec::new(),
             offsets: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            target_ids: BTreeMap::new(),
             lines,
         };
-        let grouped = self.plan_topics(sources, &mut plan).await?;
-        self.plan_offsets(&grouped, &mut plan).await?;
+        let offset_topics = self.plan_topics(sources, &mut plan).await?;
+        self.plan_offsets(&offset_topics, &mut plan).await?;
         if self.args.until.is_none() && !self.args.skip_verify {
             check_files(&plan.missing_files().collect::<Vec<_>>(), None, output).await?;
         }
@@ -186,18 +186,18 @@ impl<'a> Restore<'a> {
 
     fn selected_topics(&self) -> Result<Vec<&'a str>, Failure> {
         let (args, snapshot) = (self.args, self.snapshot);
-        let mut is_whole = snapshot.is_complete || !args.topic.is_empty();
+        let mut is_complete = snapshot.is_complete || !args.topic.is_empty();
         for name in &args.topic {
             let Some(topic) = snapshot.topics.get(name.as_str()) else {
                 let message = format!("backup {} has no topic {name}", snapshot.name());
                 return Err(Failure::new(Exit::NotFound, message)
                     .hint("select an earlier backup with --snapshot"));
             };
-            is_whole &= snapshot.has_all_of(topic);
+            is_complete &= snapshot.is_topic_complete(topic);
         }
-        if !is_whole && !args.allow_incomplete {
+        if !is_complete && !args.allow_incomplete {
             return Err(snapshot
-                .incomplete(Exit::Conflict)
+                .incomplete_failure(Exit::Conflict)
                 .hint("pass --allow-incomplete to restore it anyway"));
         }
         let mut names = topic_names(snapshot);
@@ -209,68 +209,71 @@ impl<'a> Restore<'a> {
 
     /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only the kinds listed in
     /// `--include`.
-    async fn plan_access(&self) -> Result<(ClusterWideStatePlan, Vec<String>), Failure> {
+    async fn plan_cluster_state(&self) -> Result<(ClusterWideStatePlan, Vec<String>), Failure> {
         let (args, snapshot, target) = (self.args, self.snapshot, &self.inventory);
         if args.include.contains(&ClusterStateKind::Users) && snapshot.credentials.is_none() {
             let message = format!("backup {} was created without --include users", snapshot.name());
             return Err(Failure::new(Exit::NotFound, message));
         }
-        let mut wanted = ClusterWideState {
+        let mut desired = ClusterWideState {
             users: snapshot.credentials.clone().unwrap_or_default(),
-            rules: snapshot.cluster.access_rules.iter().cloned().collect(),
-            quotas: by_owner(snapshot.cluster.quotas.clone()),
+            acls: snapshot.cluster.access_rules.iter().cloned().collect(),
+            quotas: quotas_by_entity(snapshot.cluster.quotas.clone()),
             settings: snapshot.cluster.settings.clone(),
         };
-        let mut parts = vec![
+        let mut kinds = vec![
             ClusterStateKind::Users,
             ClusterStateKind::Acls,
             ClusterStateKind::Quotas,
             ClusterStateKind::Settings,
         ];
-        let is_read = |part: &ClusterStateKind| {
-            args.include.contains(part)
-                || (args.topic.is_empty() && *part != ClusterStateKind::Users)
+        let is_selected = |kind: &ClusterStateKind| {
+            args.include.contains(kind)
+                || (args.topic.is_empty() && *kind != ClusterStateKind::Users)
         };
-        parts.extract_if(.., |part| !is_read(part)).for_each(|part| wanted.clear(part));
-        parts.retain(|part| wanted.len(*part) > 0);
-        let found = ClusterWideState::read(self.session.target(), &parts).await?;
+        kinds.extract_if(.., |kind| !is_selected(kind)).for_each(|kind| desired.clear(kind));
+        kinds.retain(|kind| desired.len(*kind) > 0);
+        let current = ClusterWideState::read(self.session.target(), &kinds).await?;
         let mut lines = Vec::new();
-        let existing = wanted.users.extract_if(.., |name, _| found.users.contains_key(name));
-        let differing = existing.filter(|(name, user)| found.users.get(name) != Some(user));
+        let existing = desired.users.extract_if(.., |name, _| current.users.contains_key(name));
+        let differing = existing.filter(|(name, user)| current.users.get(name) != Some(user));
         lines.extend(
             differing.map(|(name, _)| format!("= user {name} exists and keeps its credentials")),
         );
         let is_new = target.cluster_id != snapshot.cluster_id
             && target.topics.is_empty()
             && target.hidden_topics.unwrap_or(0) == 0;
-        let lacking = wanted.differing_from(&found);
-        for part in parts.into_iter().filter(|part| !args.include.contains(part)) {
-            let why = if part == ClusterStateKind::Acls && target.user.is_none() {
+        let missing = desired.differing_from(&current);
+        for kind in kinds.into_iter().filter(|kind| !args.include.contains(kind)) {
+            let reason = if kind == ClusterStateKind::Acls && target.user.is_none() {
                 "the target cluster is unsecured".to_owned()
             } else if is_new {
                 continue;
             } else {
                 format!(
                     "the target cluster is in use; pass --include {} to restore them",
-                    part.name()
+                    kind.name()
                 )
             };
-            lines.extend((lacking.len(part) > 0).then(|| left_out(part, lacking.len(part), &why)));
-            wanted.clear(part);
+            lines.extend(
+                (missing.len(kind) > 0).then(|| skipped_warning(kind, missing.len(kind), &reason)),
+            );
+            desired.clear(kind);
         }
         if is_new
             && args.topic.is_empty()
             && !args.include.contains(&ClusterStateKind::Users)
             && !snapshot.cluster.users.is_empty()
         {
-            let why = match snapshot.credentials {
+            let reason = match snapshot.credentials {
                 Some(_) => "pass --include users to restore them",
                 None => "the backup has no credentials; create them with `ottla user create`",
             };
-            lines.push(left_out(ClusterStateKind::Users, snapshot.cluster.users.len(), why));
+            let count = snapshot.cluster.users.len();
+            lines.push(skipped_warning(ClusterStateKind::Users, count, reason));
         }
         let plan =
-            ClusterWideStatePlan::new(target, &found, &ClusterWideState::default(), &wanted)?;
+            ClusterWideStatePlan::new(target, &current, &ClusterWideState::default(), &desired)?;
         lines.splice(..0, plan.lines.clone());
         Ok((plan, lines))
     }
@@ -291,33 +294,33 @@ impl<'a> Restore<'a> {
                 (source, logs, existing, planned)
             }
         });
-        let mut planned = planned.buffered(PLANS_AT_ONCE);
-        let (mut grouped, mut refusals) = (Vec::new(), Vec::new());
+        let mut planned = planned.buffered(CONCURRENT_PLANS_MAX);
+        let (mut offset_topics, mut conflicts) = (Vec::new(), Vec::new());
         while let Some((source, logs, existing, planned)) = planned.next().await {
-            plan.ids.extend(existing.map(|topic| (source.id, topic.id)));
-            match planned.map_err(|failure| naming(source.name.as_str(), failure)) {
-                Err(refusal) if refusal.exit == Exit::Conflict => refusals.push(refusal),
+            plan.target_ids.extend(existing.map(|topic| (source.id, topic.id)));
+            match planned.map_err(|failure| with_topic_name(source.name.as_str(), failure)) {
+                Err(conflict) if conflict.exit == Exit::Conflict => conflicts.push(conflict),
                 Err(failure) => return Err(failure),
                 Ok(None) => {
                     plan.lines.push(format!(
                         "= topic {} is the topic that was backed up, and has lost no records",
                         source.name
                     ));
-                    grouped.extend(self.args.rewind_groups.then_some(source));
+                    offset_topics.extend(self.args.rewind_groups.then_some(source));
                 }
                 Ok(Some(topic)) => {
                     plan.lines.extend([topic.lines.clone(), topic.record_lines()].concat());
                     plan.topics.push((topic, logs));
-                    grouped.push(source);
+                    offset_topics.push(source);
                 }
             }
         }
-        let Some(mut refusal) = refusals.into_iter().take(LISTED_MAX).reduce(Failure::and) else {
-            return Ok(grouped);
+        let Some(mut conflict) = conflicts.into_iter().take(LISTED_MAX).reduce(Failure::and) else {
+            return Ok(offset_topics);
         };
-        refusal.message.push_str("\nnothing was changed");
-        let remedy = refusal.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
-        Err(refusal.hint(format!("{remedy}use --topic to restore only the other topics")))
+        conflict.message.push_str("\nnothing was changed");
+        let remedy = conflict.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        Err(conflict.hint(format!("{remedy}use --topic to restore only the other topics")))
     }
 
     /// Plans one topic. Returns `None` if the target still has the original topic and it has lost no records since the
@@ -362,28 +365,33 @@ impl<'a> Restore<'a> {
         }
         let topics: BTreeMap<&TopicName, &SourceTopic> =
             topics.iter().map(|it| (&it.name, it)).collect();
-        let (found, mode) =
-            (offsets::read(target).await?.rows, offsets::mode(self.args.rewind_groups));
+        let (existing, mode) =
+            (offsets::read(target).await?.rows, offsets::import_mode(self.args.rewind_groups));
         let (mut changed, mut ahead) = (BTreeMap::<&str, usize>::new(), BTreeSet::new());
-        for (group, commit) in
-            commits.into_iter().flat_map(|(it, all)| all.into_iter().map(move |one| (it, one)))
+        for (group, commit) in commits
+            .into_iter()
+            .flat_map(|(it, group_commits)| group_commits.into_iter().map(move |one| (it, one)))
         {
             let number = commit.at.partition.0;
             let Some(topic) = topics.get(&commit.at.topic) else { continue };
             let ends = topic.partitions.get(usize::try_from(number).unwrap_or(usize::MAX));
             let Some(Some(ends)) = ends else { continue };
             // Clamp the offset, because the group may have consumed records that `--until` excludes.
-            let wanted = (commit.offset.min(ends.high_watermark), commit.metadata);
-            let current =
-                plan.ids.get(&topic.id).and_then(|id| found.get(&(group.to_owned(), *id, number)));
-            if offsets::changes(current, &wanted, mode) {
-                plan.offsets.insert((group.to_owned(), topic.id, number), wanted);
+            let desired = (commit.offset.min(ends.high_watermark), commit.metadata);
+            let current = plan
+                .target_ids
+                .get(&topic.id)
+                .and_then(|id| existing.get(&(group.to_owned(), *id, number)));
+            if offsets::would_change(current, &desired, mode) {
+                plan.offsets.insert((group.to_owned(), topic.id, number), desired);
                 *changed.entry(group).or_default() += 1;
-            } else if current != Some(&wanted) {
+            } else if current != Some(&desired) {
                 ahead.insert(group);
             }
         }
-        offsets::check(&offsets::commit(target, &plan.offsets, ImportMode::Validate).await?)?;
+        offsets::check_rejected(
+            &offsets::commit(target, &plan.offsets, ImportMode::Validate).await?,
+        )?;
         if self.args.rewind_groups && !changed.is_empty() {
             let mut groups = target.client().groups().await?.into_iter();
             if let Some(active) =
@@ -396,13 +404,14 @@ impl<'a> Restore<'a> {
         }
         let listed = changed.iter().take(LISTED_MAX);
         plan.lines.extend(
-            listed.map(|(group, count)| format!("~ group {group}: {}", counted(*count, "offset"))),
+            listed
+                .map(|(group, count)| format!("~ group {group}: {}", pluralize(*count, "offset"))),
         );
         if let Some(more) = changed.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
-            plan.lines.push(format!("~ the offsets of {}", counted(more, "more group")));
+            plan.lines.push(format!("~ the offsets of {}", pluralize(more, "more group")));
         }
         if !ahead.is_empty() {
-            let groups = counted(ahead.len(), "group");
+            let groups = pluralize(ahead.len(), "group");
             plan.lines.push(format!(
                 "= keeping the later offsets of {groups}; pass --rewind-groups to replace them"
             ));
@@ -414,12 +423,12 @@ impl<'a> Restore<'a> {
         let (session, target) = (self.session, self.session.target());
         // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers the cluster to be
         // in use and skips that state.
-        plan.access.apply(target).await?;
+        plan.cluster_state.apply(target).await?;
         let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
-        let ids: Vec<Uuid> = applied.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        let ids: Vec<Uuid> = applied.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
         let mut copies = Vec::new();
         for ((topic, logs), id) in plan.topics.iter().zip(ids) {
-            plan.ids.insert(topic.source.id, id);
+            plan.target_ids.insert(topic.source.id, id);
             copies.extend(PartitionCopy::all(session, topic, id, logs));
         }
         let (partitions, bar) = (copies.len(), output.spinner("writing"));
@@ -437,20 +446,20 @@ impl<'a> Restore<'a> {
                 Ok::<_, Failure>(())
             }
         });
-        copying.buffer_unordered(PARTITIONS_AT_ONCE).try_collect::<()>().await?;
+        copying.buffer_unordered(CONCURRENT_PARTITIONS_MAX).try_collect::<()>().await?;
         bar.finish_and_clear();
         let rows = plan.offsets.into_iter().filter_map(|((group, id, partition), position)| {
-            Some(((group, *plan.ids.get(&id)?, partition), position))
+            Some(((group, *plan.target_ids.get(&id)?, partition), position))
         });
-        let refused =
-            offsets::commit(target, &rows.collect(), offsets::mode(self.args.rewind_groups))
+        let rejected =
+            offsets::commit(target, &rows.collect(), offsets::import_mode(self.args.rewind_groups))
                 .await?;
-        offsets::check(&refused)?;
-        for refused in refused.iter().take(LISTED_MAX) {
+        offsets::check_rejected(&rejected)?;
+        for rejected in rejected.iter().take(LISTED_MAX) {
             output.warn(format!(
                 "group {:?} has members, so its offsets were not restored; stop its consumers and restore \
                  again with --rewind-groups",
-                refused.group
+                rejected.group
             ));
         }
         let (records, bytes) = (records.into_inner(), bytes.into_inner());
@@ -476,7 +485,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Verifies all files, and ends each partition before its first record whose timestamp is at or after `until`.
-async fn cut(
+async fn truncate_at_timestamp(
     sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
     until: i64,
     output: &Output,
@@ -487,8 +496,9 @@ async fn cut(
     let mut checked = check_files(&files, Some(until), output).await?.into_iter();
     for (topic, logs) in sources {
         for log in logs.iter_mut() {
-            let cuts = checked.by_ref().take(log.saved().files.len()).filter_map(|file| file.cut);
-            log.cut(cuts.min().unwrap_or(u64::MAX));
+            let cutoffs =
+                checked.by_ref().take(log.saved().files.len()).filter_map(|file| file.cutoff);
+            log.truncate(cutoffs.min().unwrap_or(u64::MAX));
         }
         topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
     }

@@ -25,10 +25,10 @@ pub(super) fn open(bucket: &str) -> Result<AmazonS3, Failure> {
     client::prepare_tls();
     let mut store = builder.clone().build();
     if store.is_err()
-        && let Err(why) = client::check_root_certificates()
+        && let Err(reason) = client::check_root_certificates()
     {
         if endpoint(&builder)?.is_none_or(|url| url.scheme() != "http") {
-            return Err(Failure::new(Exit::Failed, why));
+            return Err(Failure::new(Exit::Failed, reason));
         }
         store =
             builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true").build();
@@ -50,7 +50,7 @@ fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
         env.contains_key("AWS_ACCESS_KEY_ID") || env.contains_key("AWS_SECRET_ACCESS_KEY");
     let profile = match Profile::read(env) {
         Err(_unused) if has_keys && !env.contains_key("AWS_PROFILE") => Profile::default(),
-        profile => profile.map_err(|why| Failure::new(Exit::Failed, why))?,
+        profile => profile.map_err(|reason| Failure::new(Exit::Failed, reason))?,
     };
     if let (None, Some(region)) = (builder.get_config_value(&Key::Region), profile.get("region")) {
         builder = builder.with_region(region);
@@ -60,7 +60,7 @@ fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
     }
     let endpoint = endpoint(&builder)?;
     if let Some(url) = endpoint.as_ref().filter(|url| url.scheme() == "http")
-        && !is_set(env, "AWS_ALLOW_HTTP")
+        && !is_enabled(env, "AWS_ALLOW_HTTP")
     {
         let message =
             format!("the endpoint {} is not encrypted", url.origin().ascii_serialization());
@@ -68,7 +68,7 @@ fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
             Failure::new(Exit::Usage, message).hint("use https://, or set AWS_ALLOW_HTTP=true")
         );
     }
-    if has_keys || is_set(env, "AWS_SKIP_SIGNATURE") {
+    if has_keys || is_enabled(env, "AWS_SKIP_SIGNATURE") {
         return Ok(builder);
     }
     with_credentials(builder, env, &profile, endpoint.as_ref())
@@ -119,7 +119,7 @@ fn with_credentials(
         [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|suffix| host.ends_with(suffix))
     });
     if role_variables.iter().any(|name| env.contains_key(*name))
-        || (is_aws && !is_set(env, "AWS_EC2_METADATA_DISABLED"))
+        || (is_aws && !is_enabled(env, "AWS_EC2_METADATA_DISABLED"))
     {
         return Ok(builder);
     }
@@ -127,9 +127,9 @@ fn with_credentials(
     Err(Failure::new(Exit::Failed, message).hint(CREDENTIALS_HINT))
 }
 
-fn is_set(env: &Environment, name: &str) -> bool {
-    let truths = ["1", "true", "on", "yes", "y"];
-    env.get(name).is_some_and(|value| truths.contains(&value.to_ascii_lowercase().as_str()))
+fn is_enabled(env: &Environment, name: &str) -> bool {
+    let truthy = ["1", "true", "on", "yes", "y"];
+    env.get(name).is_some_and(|value| truthy.contains(&value.to_ascii_lowercase().as_str()))
 }
 
 fn endpoint(builder: &AmazonS3Builder) -> Result<Option<Url>, Failure> {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     /// Returns the error for an invalid configuration. No client is built, so no request is sent.
-    fn refusal(variables: &[(&str, &str)]) -> Failure {
+    fn config_error(variables: &[(&str, &str)]) -> Failure {
         let env = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
         configure(&env.collect()).unwrap_err()
     }
@@ -156,12 +156,16 @@ mod tests {
     #[test]
     fn an_invalid_s3_configuration_error_suggests_a_fix() {
         let (plain, encrypted) = ("http://127.0.0.1:9000", "https://127.0.0.1:9000");
-        let missing = refusal(&[("AWS_ENDPOINT_URL", encrypted)]);
+        let missing = config_error(&[("AWS_ENDPOINT_URL", encrypted)]);
         assert!(missing.message.contains("no S3 credentials"), "{missing:?}");
         assert!(missing.hint.unwrap().contains("AWS_PROFILE"));
-        assert!(refusal(&[("AWS_ENDPOINT_URL", plain)]).hint.unwrap().contains("AWS_ALLOW_HTTP"));
-        assert!(refusal(&[("AWS_ENDPOINT_URL", "localhost:9000")]).message.contains("https://"));
-        let unknown = refusal(&[("AWS_ENDPOINT_URL", encrypted), ("AWS_PROFILE", "nope")]);
+        assert!(
+            config_error(&[("AWS_ENDPOINT_URL", plain)]).hint.unwrap().contains("AWS_ALLOW_HTTP")
+        );
+        assert!(
+            config_error(&[("AWS_ENDPOINT_URL", "localhost:9000")]).message.contains("https://")
+        );
+        let unknown = config_error(&[("AWS_ENDPOINT_URL", encrypted), ("AWS_PROFILE", "nope")]);
         assert!(unknown.message.contains("\"nope\""), "{unknown:?}");
     }
 }

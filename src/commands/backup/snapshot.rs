@@ -18,11 +18,11 @@ use uuid::Uuid;
 /// The current format version. Snapshots with a higher version are rejected.
 pub(super) const VERSION: u32 = 2;
 /// The directory of the snapshots.
-const SNAPSHOTS: &str = "snapshots";
+const SNAPSHOTS_DIR: &str = "snapshots";
 /// The directory of the records.
-pub(super) const RECORDS: &str = "records";
+pub(super) const RECORDS_DIR: &str = "records";
 /// The resolution of snapshot names.
-const SECOND: SignedDuration = SignedDuration::from_secs(1);
+const NAME_RESOLUTION: SignedDuration = SignedDuration::from_secs(1);
 
 /// The manifest of one backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,31 +130,31 @@ impl Snapshot {
     /// Writes the snapshot for the first time, under a name that is unused and later than `newest`.
     pub(super) async fn reserve_name(
         &mut self,
-        to: &Storage,
+        storage: &Storage,
         newest: Option<&str>,
     ) -> Result<(), Failure> {
         let newest = newest.and_then(|name| {
             let (date, time) = name.split_once('T')?;
             format!("{date}T{}", time.replace('-', ":")).parse::<Timestamp>().ok()
         });
-        let mut earliest = newest.and_then(|newest| newest.checked_add(SECOND).ok());
+        let mut earliest = newest.and_then(|newest| newest.checked_add(NAME_RESOLUTION).ok());
         loop {
             let now = Timestamp::now();
-            let begun = earliest.map_or(now, |earliest| earliest.max(now));
+            let start = earliest.map_or(now, |earliest| earliest.max(now));
             // Wait at most one second. A longer wait means that a clock was set back; the name is then in the future,
             // so that names still sort chronologically.
-            sleep(now.duration_until(begun).min(SECOND).unsigned_abs()).await;
-            self.begun = begun.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-            if to.create(&path(&self.name()), self.encode()).await? {
+            sleep(now.duration_until(start).min(NAME_RESOLUTION).unsigned_abs()).await;
+            self.begun = start.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+            if storage.create(&path(&self.name()), self.encode()).await? {
                 return Ok(());
             }
-            earliest = Timestamp::from_second(begun.as_second() + 1).ok();
+            earliest = Timestamp::from_second(start.as_second() + 1).ok();
         }
     }
 
     /// Replaces the stored snapshot.
-    pub(super) async fn write(&self, to: &Storage) -> Result<(), Failure> {
-        to.write(&path(&self.name()), vec![self.encode()]).await
+    pub(super) async fn write(&self, storage: &Storage) -> Result<(), Failure> {
+        storage.write(&path(&self.name()), vec![self.encode()]).await
     }
 
     fn encode(&self) -> Bytes {
@@ -162,14 +162,17 @@ impl Snapshot {
     }
 
     /// Reads the snapshot called `name`. Fails with [`Exit::DiskFailed`] if it cannot be parsed.
-    pub(super) async fn read(from: &Storage, name: &str) -> Result<Self, Failure> {
+    pub(super) async fn read(storage: &Storage, name: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
         }
-        let bytes = from.read(&path(name)).await?;
-        let unreadable = |why: String| {
-            Failure::new(Exit::DiskFailed, format!("snapshot {name} of {}: {why}", from.name()))
+        let bytes = storage.read(&path(name)).await?;
+        let unreadable = |reason: String| {
+            Failure::new(
+                Exit::DiskFailed,
+                format!("snapshot {name} of {}: {reason}", storage.name()),
+            )
         };
         let Versioned { version } =
             serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
@@ -182,23 +185,23 @@ impl Snapshot {
     }
 
     /// Returns the names of all snapshots, oldest first.
-    pub(super) async fn names(from: &Storage) -> Result<Vec<String>, Failure> {
+    pub(super) async fn names(storage: &Storage) -> Result<Vec<String>, Failure> {
         let name = |path: &str| Some(path.rsplit_once('/')?.1.strip_suffix(".json")?.to_owned());
-        Ok(from.list(SNAPSHOTS).await?.keys().filter_map(|path| name(path)).collect())
+        Ok(storage.list(SNAPSHOTS_DIR).await?.keys().filter_map(|path| name(path)).collect())
     }
 
     /// Removes a snapshot, but not its files.
-    pub(super) async fn remove(from: &Storage, name: &str) -> Result<(), Failure> {
-        from.remove(&path(name)).await
+    pub(super) async fn remove(storage: &Storage, name: &str) -> Result<(), Failure> {
+        storage.remove(&path(name)).await
     }
 
     /// Returns whether every partition of a topic was saved completely.
-    pub(super) fn has_all_of(&self, topic: &SavedTopic) -> bool {
+    pub(super) fn is_topic_complete(&self, topic: &SavedTopic) -> bool {
         self.is_complete || topic.partitions.iter().all(|partition| partition.is_complete)
     }
 
     /// Returns the error for a command that requires a complete backup.
-    pub(super) fn incomplete(&self, exit: Exit) -> Failure {
+    pub(super) fn incomplete_failure(&self, exit: Exit) -> Failure {
         let name = self.name();
         let message = match self.omitted.as_slice() {
             [] => format!("backup {name} is incomplete: it was interrupted, or is still running"),
@@ -221,12 +224,12 @@ impl Snapshot {
 }
 
 fn path(name: &str) -> String {
-    format!("{SNAPSHOTS}/{name}.json")
+    format!("{SNAPSHOTS_DIR}/{name}.json")
 }
 
 /// Returns the directory of a partition's files.
 pub(super) fn directory(topic: &str, id: Uuid, partition: u32) -> String {
-    format!("{RECORDS}/{topic}/{id}/{partition}")
+    format!("{RECORDS_DIR}/{topic}/{id}/{partition}")
 }
 
 impl SavedTopic {
@@ -255,7 +258,7 @@ impl SavedFile {
     }
 
     /// Returns whether the listing contains a file at `path` with the expected size.
-    pub(super) fn is_in(&self, listing: &Listing, path: &str) -> bool {
+    pub(super) fn is_listed(&self, listing: &Listing, path: &str) -> bool {
         listing.get(path).is_some_and(|listed| listed.bytes == self.bytes)
     }
 }

@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// The address of the EC2 instance metadata service, which provides the credentials of an instance's IAM role.
-const ROLE_SERVICE: &str = "169.254.169.254";
+const IMDS_ADDRESS: &str = "169.254.169.254";
 /// The timeout for a delete request, and for each result of a listing.
-const ANSWER_TIMEOUT: Duration = Duration::from_mins(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(4);
 /// The duration after which `object_store` no longer retries a request, and the number of additional attempts for a
 /// transfer that fails after that long.
 const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
@@ -44,7 +44,7 @@ pub(super) struct Storage {
 pub(super) struct ListedFile {
     pub(super) bytes: u64,
     /// The modification time, in milliseconds since the Unix epoch.
-    pub(super) written_ms: i64,
+    pub(super) modified_ms: i64,
 }
 
 /// Files by path.
@@ -54,12 +54,15 @@ impl Location {
     /// Opens the location. A missing directory is created if `create` is set.
     pub(super) fn open(&self, create: bool) -> Result<Storage, Failure> {
         let name = self.place.clone();
-        let in_bucket = name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
-        let store: Arc<dyn ObjectStore> = match in_bucket.filter(|(bucket, _)| !bucket.is_empty()) {
+        let bucket_and_prefix =
+            name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
+        let store: Arc<dyn ObjectStore> = match bucket_and_prefix
+            .filter(|(bucket, _)| !bucket.is_empty())
+        {
             Some((bucket, prefix)) => {
-                let named =
+                let add_location =
                     |it: Failure| Failure { message: format!("{name}: {}", it.message), ..it };
-                let store = s3::open(bucket).map_err(named)?;
+                let store = s3::open(bucket).map_err(add_location)?;
                 match prefix.trim_matches('/') {
                     "" => Arc::new(store),
                     prefix => Arc::new(PrefixStore::new(store, prefix)),
@@ -78,7 +81,7 @@ impl Location {
                 let path = fs::canonicalize(path).map_err(|error| Failure::file(path, &error))?;
                 let store = LocalFileSystem::new_with_prefix(path);
                 // Enable fsync, so that every file that a snapshot refers to survives a power failure.
-                Arc::new(store.map_err(|error| failure(&name, &error))?.with_fsync(true))
+                Arc::new(store.map_err(|error| store_failure(&name, &error))?.with_fsync(true))
             }
         };
         Ok(Storage { store, name })
@@ -100,9 +103,9 @@ impl Storage {
     }
 
     /// Writes a file atomically.
-    pub(super) async fn write(&self, path: &str, pieces: Vec<Bytes>) -> Result<(), Failure> {
+    pub(super) async fn write(&self, path: &str, chunks: Vec<Bytes>) -> Result<(), Failure> {
         let location = Path::from(path);
-        let put = || self.store.put(&location, pieces.iter().cloned().collect());
+        let put = || self.store.put(&location, chunks.iter().cloned().collect());
         self.transfer(path, put).await.map(drop)
     }
 
@@ -128,26 +131,26 @@ impl Storage {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (slow, mut attempts_left) = SLOW_TRANSFER;
+        let (threshold, mut attempts_left) = SLOW_TRANSFER;
         loop {
-            let began = Instant::now();
+            let start = Instant::now();
             match attempt().await {
-                Err(Error::Generic { .. }) if began.elapsed() > slow && attempts_left > 0 => {
+                Err(Error::Generic { .. }) if start.elapsed() > threshold && attempts_left > 0 => {
                     attempts_left -= 1;
                 }
-                result => return result.map_err(|error| self.failed(path, &error)),
+                result => return result.map_err(|error| self.path_failure(path, &error)),
             }
         }
     }
 
     /// Lists the files below a directory.
     pub(super) async fn list(&self, directory: &str) -> Result<Listing, Failure> {
-        let (mut found, mut files) =
+        let (mut objects, mut files) =
             (self.store.list(Some(&Path::from(directory))), Listing::new());
-        while let Some(file) = self.answer(directory, found.try_next()).await? {
+        while let Some(file) = self.with_timeout(directory, objects.try_next()).await? {
             let ObjectMeta { location, size: bytes, last_modified, .. } = file;
-            let written_ms = last_modified.timestamp_millis();
-            files.insert(location.to_string(), ListedFile { bytes, written_ms });
+            let modified_ms = last_modified.timestamp_millis();
+            files.insert(location.to_string(), ListedFile { bytes, modified_ms });
         }
         Ok(files)
     }
@@ -160,53 +163,53 @@ impl Storage {
                 deleted => deleted,
             }
         };
-        self.answer(path, delete).await
+        self.with_timeout(path, delete).await
     }
 
     /// Awaits a list or delete request, with a shorter timeout than a transfer has.
-    async fn answer<T>(
+    async fn with_timeout<T>(
         &self,
         path: &str,
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        let answered = timeout(ANSWER_TIMEOUT, request).await.map_err(|_elapsed| {
-            let (name, seconds) = (&self.name, ANSWER_TIMEOUT.as_secs());
+        let result = timeout(RESPONSE_TIMEOUT, request).await.map_err(|_elapsed| {
+            let (name, seconds) = (&self.name, RESPONSE_TIMEOUT.as_secs());
             Failure::new(Exit::Unavailable, format!("{name}: no response within {seconds} s"))
         })?;
-        answered.map_err(|error| self.failed(path, &error))
+        result.map_err(|error| self.path_failure(path, &error))
     }
 
-    fn failed(&self, path: &str, error: &Error) -> Failure {
-        failure(&format!("{}/{path}", self.name.trim_end_matches('/')), error)
+    fn path_failure(&self, path: &str, error: &Error) -> Failure {
+        store_failure(&format!("{}/{path}", self.name.trim_end_matches('/')), error)
     }
 }
 
-fn failure(what: &str, error: &Error) -> Failure {
+fn store_failure(location: &str, error: &Error) -> Failure {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string));
-    if text.contains(ROLE_SERVICE) {
+    if text.contains(IMDS_ADDRESS) {
         let message =
-            format!("{what}: no S3 credentials were found, and this machine has no AWS role");
+            format!("{location}: no S3 credentials were found, and this machine has no AWS role");
         return Failure::new(Exit::Failed, message).hint(s3::CREDENTIALS_HINT);
     }
-    let told = between(&text, "Code").zip(between(&text, "Message"));
+    let s3_error = xml_element(&text, "Code").zip(xml_element(&text, "Message"));
     let is_missing = matches!(error, Error::NotFound { .. })
-        || told.is_some_and(|(code, _)| code == "NoSuchBucket");
+        || s3_error.is_some_and(|(code, _)| code == "NoSuchBucket");
     let exit = if is_missing { Exit::NotFound } else { Exit::Failed };
-    let why = match (told, cause.filter(|cause| !text.contains(cause))) {
+    let reason = match (s3_error, cause.filter(|cause| !text.contains(cause))) {
         (Some((code, message)), _) => format!("{code}: {message}"),
         (None, Some(cause)) => format!("{text}: {cause}"),
         (None, None) => text.clone(),
     };
-    let failure = Failure::new(exit, format!("{what}: {why}"));
-    if !why.contains("timed out") {
+    let failure = Failure::new(exit, format!("{location}: {reason}"));
+    if !reason.contains("timed out") {
         return failure;
     }
     failure.hint(format!("AWS_TIMEOUT limits each request; the default is {}", s3::REQUEST_TIMEOUT))
 }
 
 /// Extracts an element from the XML error response that `object_store` includes in its error message.
-fn between<'a>(text: &'a str, element: &str) -> Option<&'a str> {
+fn xml_element<'a>(text: &'a str, element: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{element}>"))?;
     Some(rest.split_once(&format!("</{element}>"))?.0)
 }
@@ -217,19 +220,19 @@ mod tests {
 
     #[test]
     fn a_storage_service_error_is_formatted_on_one_line() {
-        let answer = "Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n\
+        let response = "Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n\
                       <Error><Code>NoSuchBucket</Code><Message>There is none.</Message></Error>";
-        let error = Error::Generic { store: "S3", source: answer.into() };
-        let failure = failure("s3://logs", &error);
+        let error = Error::Generic { store: "S3", source: response.into() };
+        let failure = store_failure("s3://logs", &error);
         assert_eq!(failure.message, "s3://logs: NoSuchBucket: There is none.");
         assert_eq!(failure.exit, Exit::NotFound);
     }
 
     #[test]
     fn a_missing_role_names_the_variables_for_credentials() {
-        let answer = "Error performing PUT http://169.254.169.254/latest/api/token in 1.0s";
-        let error = Error::Generic { store: "S3", source: answer.into() };
-        let failure = failure("s3://logs", &error);
+        let response = "Error performing PUT http://169.254.169.254/latest/api/token in 1.0s";
+        let error = Error::Generic { store: "S3", source: response.into() };
+        let failure = store_failure("s3://logs", &error);
         assert!(!failure.message.contains("169.254"), "{}", failure.message);
         assert!(failure.hint.unwrap().contains("AWS_ACCESS_KEY_ID"));
     }
@@ -238,8 +241,8 @@ mod tests {
     fn a_mistyped_url_is_not_a_directory() {
         for name in ["s3:/b/p", "S3://b", "s3:b", "s3//b", "s3://", "gs://b", "https:/b", " s3://b"]
         {
-            let refused = Location { place: name.to_owned() }.open(false).unwrap_err();
-            assert_eq!(refused.exit, Exit::Usage, "{name}");
+            let failure = Location { place: name.to_owned() }.open(false).unwrap_err();
+            assert_eq!(failure.exit, Exit::Usage, "{name}");
         }
         for name in ["s3", "s3/backups", "./s3:/b", "/mnt/a:/b", "12:30"] {
             assert!(!looks_like_url(name), "{name}");

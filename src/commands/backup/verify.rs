@@ -1,12 +1,12 @@
 //! `ottla backup list` and `verify`, and the snapshot selection that `verify` and `restore` share.
 
 use super::reader::{FileCheckResult, SavedLog, open_topic};
-use super::snapshot::{RECORDS, SavedFile, Snapshot};
+use super::snapshot::{RECORDS_DIR, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::{Size, counted};
+use crate::cli::size::{Size, pluralize};
 use crate::cli::table::Table;
 use clap::Args;
 use client::TopicName;
@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 /// The maximum number of files that are verified concurrently. Each is held in memory.
-const FILES_AT_ONCE: usize = 4;
+const CONCURRENT_FILES_MAX: usize = 4;
 
 /// Flags of `ottla backup list`.
 #[derive(Debug, Args)]
@@ -58,19 +58,19 @@ struct VerifySummary {
 
 /// Lists the backups, oldest first.
 pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, Failure> {
-    let from = args.location.open(false)?;
-    let mut all = Vec::new();
-    for snapshot in Snapshot::names(&from).await? {
-        all.push(match Snapshot::read(&from, &snapshot).await {
+    let storage = args.location.open(false)?;
+    let mut entries = Vec::new();
+    for snapshot in Snapshot::names(&storage).await? {
+        entries.push(match Snapshot::read(&storage, &snapshot).await {
             Err(failure) if failure.exit == Exit::DiskFailed => BackupListEntry {
                 snapshot,
                 error: Some(failure.message),
                 ..BackupListEntry::default()
             },
-            read => {
-                let read = read?;
-                let (topics, bytes) = (read.topics.len(), read.bytes());
-                let Snapshot { is_complete, selection, omitted, .. } = read;
+            manifest => {
+                let manifest = manifest?;
+                let (topics, bytes) = (manifest.topics.len(), manifest.bytes());
+                let Snapshot { is_complete, selection, omitted, .. } = manifest;
                 BackupListEntry {
                     snapshot,
                     is_complete,
@@ -83,48 +83,49 @@ pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, F
             }
         });
     }
-    output.result(&all, |all| {
-        let mut table = Table::new(["SNAPSHOT", "TOPICS", "SIZE", "COMPLETE"]).numbers([1, 2]);
-        for listed in all {
-            let complete = match (listed.is_complete, &listed.selection, listed.omitted.first()) {
-                _ if listed.error.is_some() => "no, unreadable".to_owned(),
+    output.result(&entries, |entries| {
+        let mut table = Table::new(["SNAPSHOT", "TOPICS", "SIZE", "COMPLETE"]).right_align([1, 2]);
+        for entry in entries {
+            let complete = match (entry.is_complete, &entry.selection, entry.omitted.first()) {
+                _ if entry.error.is_some() => "no, unreadable".to_owned(),
                 (true, None, _) => "yes".to_owned(),
                 (true, Some(pattern), _) => format!("yes, for --topics {pattern}"),
                 (false, _, Some(first)) => format!("no, missing {first}"),
                 (false, _, None) => "no, interrupted or running".to_owned(),
             };
-            let (topics, size) = (listed.topics.to_string(), Size(listed.bytes).to_string());
-            table.row([listed.snapshot.clone(), topics, size, complete]);
+            let (topics, size) = (entry.topics.to_string(), Size(entry.bytes).to_string());
+            table.row([entry.snapshot.clone(), topics, size, complete]);
         }
-        table.lines()
+        table.render()
     })?;
     Ok(Exit::Done)
 }
 
 /// Runs all checks that a restore runs on the backup itself.
 pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, Failure> {
-    let from = args.location.open(false)?;
-    let snapshot = choose(&from, args.snapshot.as_deref(), &[], output).await?;
+    let storage = args.location.open(false)?;
+    let snapshot = select_snapshot(&storage, args.snapshot.as_deref(), &[], output).await?;
     if !snapshot.is_complete {
-        return Err(snapshot.incomplete(Exit::Failed));
+        return Err(snapshot.incomplete_failure(Exit::Failed));
     }
-    let (listing, mut logs) = (from.list(RECORDS).await?, Vec::new());
+    let (listing, mut logs) = (storage.list(RECORDS_DIR).await?, Vec::new());
     for name in topic_names(&snapshot) {
-        logs.extend(open_topic(&from, &listing, &snapshot, name)?.1);
+        logs.extend(open_topic(&storage, &listing, &snapshot, name)?.1);
     }
     snapshot.cluster.commits()?;
     let files: Vec<_> =
         logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
     let records = check_files(&files, None, output).await?.iter().map(|it| it.records).sum();
-    let read = VerifySummary {
+    let summary = VerifySummary {
         snapshot: snapshot.name(),
         files: files.len(),
         bytes: snapshot.bytes(),
         records,
     };
-    output.done(&read, |read| {
-        let (files, records) = (counted(read.files, "file"), counted(read.records, "record"));
-        format!("backup {} is complete and intact: {files}, {records}", read.snapshot)
+    output.done(&summary, |summary| {
+        let (files, records) =
+            (pluralize(summary.files, "file"), pluralize(summary.records, "record"));
+        format!("backup {} is complete and intact: {files}, {records}", summary.snapshot)
     })?;
     Ok(Exit::Done)
 }
@@ -145,14 +146,14 @@ pub(super) async fn check_files(
     until: Option<i64>,
     output: &Output,
 ) -> Result<Vec<FileCheckResult>, Failure> {
-    let (all, mut read) = (files.iter().map(|(_, file)| file.bytes).sum(), 0);
+    let (total_bytes, mut checked_bytes) = (files.iter().map(|(_, file)| file.bytes).sum(), 0);
     let bar = output.spinner("checking");
     let checks = stream::iter(files).map(|(log, file)| async move {
         log.check(file, until).await.map(|checked| (checked, file.bytes))
     });
-    let checked = checks.buffered(FILES_AT_ONCE).map_ok(|(checked, bytes)| {
-        read += bytes;
-        bar.set_message(format!("checked {} of {}", Size(read), Size(all)));
+    let checked = checks.buffered(CONCURRENT_FILES_MAX).map_ok(|(checked, bytes)| {
+        checked_bytes += bytes;
+        bar.set_message(format!("checked {} of {}", Size(checked_bytes), Size(total_bytes)));
         checked
     });
     let checked = checked.try_collect().await;
@@ -164,15 +165,15 @@ pub(super) async fn check_files(
 ///
 /// A backup created with `--topics` is selected only if it contains all of `topics`, or if there is no complete backup
 /// of the whole cluster.
-pub(super) async fn choose(
-    from: &Storage,
+pub(super) async fn select_snapshot(
+    storage: &Storage,
     name: Option<&str>,
     topics: &[TopicName],
     output: &Output,
 ) -> Result<Snapshot, Failure> {
     let snapshot = match name {
-        Some(name) => Snapshot::read(from, name).await?,
-        None => newest(from, topics, output).await?,
+        Some(name) => Snapshot::read(storage, name).await?,
+        None => newest_complete(storage, topics, output).await?,
     };
     if snapshot.version == 1 {
         output.warn(format!(
@@ -190,15 +191,15 @@ pub(super) async fn choose(
     Ok(snapshot)
 }
 
-async fn newest(
-    from: &Storage,
+async fn newest_complete(
+    storage: &Storage,
     topics: &[TopicName],
     output: &Output,
 ) -> Result<Snapshot, Failure> {
     let mut subset = None;
-    for name in Snapshot::names(from).await?.iter().rev() {
-        let hinted = |failure: Failure| failure.hint("select an earlier backup with --snapshot");
-        let snapshot = Snapshot::read(from, name).await.map_err(hinted)?;
+    for name in Snapshot::names(storage).await?.iter().rev() {
+        let add_hint = |failure: Failure| failure.hint("select an earlier backup with --snapshot");
+        let snapshot = Snapshot::read(storage, name).await.map_err(add_hint)?;
         let has_topics = topics.iter().all(|topic| snapshot.topics.contains_key(topic.as_str()));
         if !snapshot.is_complete {
             output.warn(format!("skipped the newer backup {name}, which is incomplete"));
@@ -209,6 +210,6 @@ async fn newest(
         }
     }
     subset.ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("{} has no complete backup", from.name()))
+        Failure::new(Exit::NotFound, format!("{} has no complete backup", storage.name()))
     })
 }

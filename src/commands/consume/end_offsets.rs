@@ -17,38 +17,47 @@ pub(super) struct DrainEndOffsets {
 
 impl DrainEndOffsets {
     /// Returns whether the consumer has reached the end offset of every assigned partition and the group is stable.
-    pub(super) async fn is_all(&mut self, consumer: &Consumer, group: &str) -> Result<bool, Error> {
-        let ours = consumer.partitions();
-        for at in &ours {
-            if !self.ends.contains_key(at) {
-                let ends = consumer.client().ends(&at.topic, at.partition).await?;
-                self.ends.insert(Arc::clone(at), ends.high_watermark);
+    pub(super) async fn is_drained(
+        &mut self,
+        consumer: &Consumer,
+        group: &str,
+    ) -> Result<bool, Error> {
+        let assigned = consumer.partitions();
+        for partition in &assigned {
+            if !self.ends.contains_key(partition) {
+                let ends =
+                    consumer.client().offset_range(&partition.topic, partition.partition).await?;
+                self.ends.insert(Arc::clone(partition), ends.high_watermark);
             }
         }
-        let is_read =
-            |at: &Arc<TopicPartition>| consumer.position(at) >= self.ends.get(at).copied();
-        if !ours.iter().all(is_read) {
+        let is_read = |partition: &Arc<TopicPartition>| {
+            consumer.position(partition) >= self.ends.get(partition).copied()
+        };
+        if !assigned.iter().all(is_read) {
             return Ok(false);
         }
         let Some(id) = consumer.member_id() else { return Ok(false) };
         let group = match consumer.client().describe_group(group).await {
             Ok(group) => group,
-            Err(error) if error.is_passing() => return Ok(false),
+            Err(error) if error.is_transient() => return Ok(false),
             Err(error) => return Err(error),
         };
-        let ours: BTreeSet<(&str, u32)> =
-            ours.iter().map(|at| (at.topic.as_str(), at.partition.0)).collect();
-        let has_all =
-            group.members.iter().find(|member| member.member_id == id).is_some_and(|us| {
-                us.assigned
+        let assigned: BTreeSet<(&str, u32)> = assigned
+            .iter()
+            .map(|partition| (partition.topic.as_str(), partition.partition.0))
+            .collect();
+        let has_target_assignment =
+            group.members.iter().find(|member| member.member_id == id).is_some_and(|member| {
+                member
+                    .assigned
                     .iter()
-                    .map(|at| (at.topic.as_str(), at.partition))
+                    .map(|partition| (partition.topic.as_str(), partition.partition))
                     .collect::<BTreeSet<_>>()
-                    == ours
+                    == assigned
             });
-        Ok(has_all && group.state == AT_REST)
+        Ok(has_target_assignment && group.state == STABLE_STATE)
     }
 }
 
 /// The state of a group in which every member has its target assignment.
-const AT_REST: &str = "stable";
+const STABLE_STATE: &str = "stable";

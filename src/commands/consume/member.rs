@@ -11,7 +11,7 @@ use crate::cli::output::{Format, Output};
 use crate::cli::position::Position;
 use crate::cli::record::RecordAsJson;
 use crate::commands::topic;
-use client::consumer::{Begin, Delay, Place, Record};
+use client::consumer::{AutoOffsetReset, Delay, Record, StartPosition};
 use client::{Client, Consumer};
 use protocol::TopicPartition;
 use server::coordinator::GroupName;
@@ -23,11 +23,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 /// The interval between offset commits.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of records per poll.
 const RECORDS_MAX: usize = 500;
 /// How long one poll waits for records. The next poll follows immediately.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Prints the records of the member's partitions until the `--num` limit is reached or a signal arrives.
 pub(super) async fn run(
@@ -36,45 +36,45 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let begin = begin(args.offset)?;
+    let start = start_position(args.offset)?;
     // Fail early: the consumer would wait forever for a cluster or topic that does not exist.
     client.discover().await?;
     if let Some(topic) = &args.topic {
-        topic::found(client, topic).await?;
+        topic::describe_existing(client, topic).await?;
     }
     let mut drained = args.no_follow.then(DrainEndOffsets::default);
-    let stop = stopped()?;
-    tokio::pin!(stop);
-    let mut left = args.num.unwrap_or(u64::MAX);
-    let mut consumer = consumer(&args, begin, group, client)?;
-    let shape = args.shape.unwrap_or_default();
+    let shutdown = shutdown_signal()?;
+    tokio::pin!(shutdown);
+    let mut remaining = args.num.unwrap_or(u64::MAX);
+    let mut consumer = build_consumer(&args, start, group, client)?;
+    let template = args.template.unwrap_or_default();
     // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
-    let patience = args.no_follow.then(|| client.timeout());
-    let mut is_held_up = false;
-    let ended = loop {
-        if left == 0 {
+    let stall_timeout = args.no_follow.then(|| client.timeout());
+    let mut is_stalled = false;
+    let result = loop {
+        if remaining == 0 {
             break Ok(Exit::Done);
         }
         let polled = tokio::select! {
-            () = &mut stop => break Err(Failure::interrupted()),
-            polled = next(&mut consumer, left) => polled,
+            () = &mut shutdown => break Err(Failure::interrupted()),
+            polled = poll_records(&mut consumer, remaining) => polled,
         };
         let records = match polled {
             Ok(records) => records,
             Err(error) => break Err(error.into()),
         };
-        left -= u64::try_from(records.len()).unwrap_or(left).min(left);
-        if let Err(error) = print(&records, &shape, output) {
-            give_back(&mut consumer, &records)?;
+        remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
+        if let Err(error) = print(&records, &template, output) {
+            rewind(&mut consumer, &records)?;
             break Err(error.into());
         }
         let delay = consumer.delay();
-        if let Some(delay) = delay.as_ref().filter(|delay| is_over(delay, patience)) {
+        if let Some(delay) = delay.as_ref().filter(|delay| has_timed_out(delay, stall_timeout)) {
             break Err(delay.error.clone().into());
         }
-        tell_delay(&mut is_held_up, delay.as_ref(), output);
+        report_delay(&mut is_stalled, delay.as_ref(), output);
         if let Some(drained) = &mut drained {
-            match drained.is_all(&consumer, group.as_str()).await {
+            match drained.is_drained(&consumer, group.as_str()).await {
                 Ok(true) => break Ok(Exit::Done),
                 Ok(false) => {}
                 Err(error) => break Err(error.into()),
@@ -82,33 +82,33 @@ pub(super) async fn run(
         }
     };
     let closed = consumer.close().await.map_err(Failure::from);
-    match (ended, closed) {
+    match (result, closed) {
         (Ok(_), Err(closed)) => Err(closed),
-        (ended, _) => ended,
+        (result, _) => result,
     }
 }
 
 /// Returns whether a delay has lasted for the whole timeout, if there is one.
-fn is_over(delay: &Delay, patience: Option<Duration>) -> bool {
-    patience.is_some_and(|patience| delay.since.elapsed() >= patience)
+fn has_timed_out(delay: &Delay, limit: Option<Duration>) -> bool {
+    limit.is_some_and(|limit| delay.since.elapsed() >= limit)
 }
 
 /// Prints a note when consumption stalls and when it resumes.
-fn tell_delay(is_held_up: &mut bool, delay: Option<&Delay>, output: &Output) {
+fn report_delay(is_stalled: &mut bool, delay: Option<&Delay>, output: &Output) {
     match delay {
-        Some(delay) if !*is_held_up => output.note(format!("{}; retrying", delay.error)),
-        None if *is_held_up => output.note("reading resumed"),
+        Some(delay) if !*is_stalled => output.note(format!("{}; retrying", delay.error)),
+        None if *is_stalled => output.note("reading resumed"),
         Some(_) | None => {}
     }
-    *is_held_up = delay.is_some();
+    *is_stalled = delay.is_some();
 }
 
 /// Returns the start position for partitions without a committed offset.
-fn begin(offset: Position) -> Result<Begin, Failure> {
+fn start_position(offset: Position) -> Result<AutoOffsetReset, Failure> {
     match offset {
-        Position::Earliest => Ok(Begin::Earliest),
-        Position::Latest => Ok(Begin::Latest),
-        Position::At(_) | Position::Last(_) | Position::Since(_) | Position::Ago(_) => {
+        Position::Earliest => Ok(AutoOffsetReset::Earliest),
+        Position::Latest => Ok(AutoOffsetReset::Latest),
+        Position::Offset(_) | Position::BeforeEnd(_) | Position::Since(_) | Position::Ago(_) => {
             let message = "with --group, --offset must be earliest or latest, and applies only where \
                            the group has no committed offset";
             Err(Failure::new(Exit::Usage, message)
@@ -118,20 +118,20 @@ fn begin(offset: Position) -> Result<Begin, Failure> {
 }
 
 /// Builds a group consumer from the flags.
-fn consumer(
+fn build_consumer(
     args: &ConsumeArgs,
-    begin: Begin,
+    start: AutoOffsetReset,
     group: &GroupName,
     client: &Client,
 ) -> Result<Consumer, Failure> {
-    let wanted = args.num.and_then(|num| usize::try_from(num).ok()).unwrap_or(RECORDS_MAX);
+    let limit = args.num.and_then(|num| usize::try_from(num).ok()).unwrap_or(RECORDS_MAX);
     let builder = client
         .consumer()
         .group(group.as_str())
         .client_id("ottla-consume")
-        .begin(begin)
-        .auto_commit(COMMIT_EVERY)
-        .records_max(wanted.clamp(1, RECORDS_MAX))
+        .begin(start)
+        .auto_commit(COMMIT_INTERVAL)
+        .records_max(limit.clamp(1, RECORDS_MAX))
         .request_timeout(client.timeout());
     let builder = match (&args.topic, &args.topic_pattern) {
         (Some(topic), _) => builder.topics([topic.as_str()]),
@@ -146,20 +146,23 @@ fn consumer(
     Ok(builder.build()?)
 }
 
-/// Returns the next records, at most `left` of them, because every record that the consumer returns will be committed.
-async fn next(consumer: &mut Consumer, left: u64) -> Result<Vec<Record>, client::Error> {
-    if left < u64::try_from(RECORDS_MAX).unwrap_or(u64::MAX) {
-        let next = timeout(POLL, consumer.next()).await;
+/// Returns the next records, at most `remaining` of them, because every record that the consumer returns will be committed.
+async fn poll_records(
+    consumer: &mut Consumer,
+    remaining: u64,
+) -> Result<Vec<Record>, client::Error> {
+    if remaining < u64::try_from(RECORDS_MAX).unwrap_or(u64::MAX) {
+        let next = timeout(POLL_TIMEOUT, consumer.next()).await;
         return next.map_or_else(|_elapsed| Ok(Vec::new()), |next| Ok(vec![next?]));
     }
-    consumer.poll(POLL).await
+    consumer.poll(POLL_TIMEOUT).await
 }
 
-fn print(records: &[Record], shape: &OutputTemplate, output: &mut Output) -> io::Result<()> {
+fn print(records: &[Record], template: &OutputTemplate, output: &mut Output) -> io::Result<()> {
     for record in records {
         match output.format() {
             Format::Json => output.json(&RecordAsJson(record))?,
-            Format::Text => shape.print(record, output)?,
+            Format::Text => template.print(record, output)?,
         }
     }
     // Records count as printed only once they are flushed.
@@ -167,19 +170,19 @@ fn print(records: &[Record], shape: &OutputTemplate, output: &mut Output) -> io:
 }
 
 /// Seeks back to the first of `records` in each partition, so that they are not committed.
-fn give_back(consumer: &mut Consumer, records: &[Record]) -> Result<(), Failure> {
-    let mut firsts: BTreeMap<&Arc<TopicPartition>, u64> = BTreeMap::new();
+fn rewind(consumer: &mut Consumer, records: &[Record]) -> Result<(), Failure> {
+    let mut first_offsets: BTreeMap<&Arc<TopicPartition>, u64> = BTreeMap::new();
     for record in records {
-        firsts.entry(&record.at).or_insert(record.offset);
+        first_offsets.entry(&record.at).or_insert(record.offset);
     }
-    for (at, first) in firsts {
-        consumer.seek(at, Place::Offset(first))?;
+    for (partition, first) in first_offsets {
+        consumer.seek(partition, StartPosition::Offset(first))?;
     }
     Ok(())
 }
 
 /// Returns a future that resolves on SIGINT or SIGTERM.
-fn stopped() -> Result<impl Future<Output = ()>, Failure> {
+fn shutdown_signal() -> Result<impl Future<Output = ()>, Failure> {
     let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
         return Err(Failure::new(Exit::Failed, "cannot install the signal handlers"));

@@ -47,10 +47,10 @@ Examples:
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
 pub(crate) struct ConsumeArgs {
     /// The topic to read from
-    #[arg(value_parser = topic::name, required_unless_present = "topic_pattern")]
+    #[arg(value_parser = topic::parse_name, required_unless_present = "topic_pattern")]
     topic: Option<TopicName>,
     /// Join this consumer group: its members share the partitions, and printed records are committed
-    #[arg(long, short, value_name = "GROUP", value_parser = group::name)]
+    #[arg(long, short, value_name = "GROUP", value_parser = group::parse_name)]
     group: Option<GroupName>,
     /// Subscribe to every existing or future topic whose whole name matches; requires --group
     #[arg(long, value_name = "REGEX", requires = "group", conflicts_with = "topic")]
@@ -70,7 +70,7 @@ pub(crate) struct ConsumeArgs {
     offset: Position,
     /// Read only these partitions; -1 means all
     #[arg(long, short, visible_alias = "partition", value_name = "P,P…", value_delimiter = ',')]
-    #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
+    #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]
     #[arg(conflicts_with = "group")]
     partitions: Vec<PartitionChoice>,
     /// Exit after this many records
@@ -78,7 +78,7 @@ pub(crate) struct ConsumeArgs {
     num: Option<u64>,
     /// Format string for each record in text output [default: %v\n]
     #[arg(long = "output", short = 'f', value_name = "FORMAT")]
-    shape: Option<OutputTemplate>,
+    template: Option<OutputTemplate>,
     /// Exit at the current end of the partitions instead of waiting for new records
     #[arg(long)]
     no_follow: bool,
@@ -90,7 +90,7 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    if args.shape.is_some() && output.format() == Format::Json {
+    if args.template.is_some() && output.format() == Format::Json {
         let message = "-f formats text output and cannot be used with --format json";
         return Err(Failure::new(Exit::Usage, message)
             .hint("omit one of them; the environment variable OTTLA_FORMAT also sets --format"));

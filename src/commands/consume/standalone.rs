@@ -11,8 +11,8 @@ use crate::cli::position::{PartitionChoice, Position};
 use crate::cli::record::{BorrowedRecord, RecordAsJson};
 use crate::cli::size::Count;
 use crate::commands::topic;
-use client::consumer::{Begin, PartitionEvent, Place};
-use client::{Client, Consumer, Ends, Error};
+use client::consumer::{AutoOffsetReset, PartitionEvent, StartPosition};
+use client::{Client, Consumer, Error, OffsetRange};
 use indicatif::ProgressBar;
 use protocol::batch::RecordBatch;
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -40,13 +40,13 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     client.discover().await?;
-    let topic = topic::found(client, &name).await?;
+    let topic = topic::describe_existing(client, &name).await?;
     let all = topic.partitions.iter().map(|at| at.partition);
     let partitions = requested_partitions(&args, &name, &all.collect())?;
     let share = FETCH_BYTES_ALL / u64::try_from(partitions.len().max(1)).unwrap_or(u64::MAX);
     let consumer = client
         .consumer()
-        .begin(Begin::Nowhere)
+        .begin(AutoOffsetReset::Nowhere)
         .manual_commit()
         .fetch_bytes(share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX))
         .request_timeout(client.timeout())
@@ -60,12 +60,12 @@ pub(super) async fn run(
     let mut reader = TopicReader {
         consumer,
         start: args.offset,
-        template: args.shape.unwrap_or_default(),
+        template: args.template.unwrap_or_default(),
         unfinished: partitions.len(),
         limit: args.num.unwrap_or(u64::MAX),
         printed: 0,
         is_stalled: false,
-        bar: output.spinner_beside_a_file("reading"),
+        bar: output.spinner_if_redirected("reading"),
     };
     reader.read(lookups, output).await?;
     reader.bar.finish_and_clear();
@@ -78,7 +78,8 @@ fn requested_partitions(
     topic: &TopicName,
     all: &BTreeSet<u32>,
 ) -> Result<BTreeSet<u32>, Failure> {
-    let named: BTreeSet<u32> = args.partitions.iter().filter_map(|choice| choice.one()).collect();
+    let named: BTreeSet<u32> =
+        args.partitions.iter().filter_map(|choice| choice.number()).collect();
     if named.is_empty() || args.partitions.contains(&PartitionChoice::Any) {
         return Ok(all.clone());
     }
@@ -102,8 +103,8 @@ async fn look_up_range(
     start: Position,
     no_follow: bool,
 ) -> RangeLookup {
-    let ends = client.ends(&at.topic, at.partition).await?;
-    let start = start.offset(&client, &at.topic, at.partition, ends).await?;
+    let ends = client.offset_range(&at.topic, at.partition).await?;
+    let start = start.resolve(&client, &at.topic, at.partition, ends).await?;
     let end = if no_follow { ends.high_watermark } else { u64::MAX };
     if start > end {
         return Err(out_of_range(&at, start, ends));
@@ -111,9 +112,9 @@ async fn look_up_range(
     Ok((at, start..end))
 }
 
-fn out_of_range(at: &TopicPartition, offset: u64, ends: Ends) -> Failure {
+fn out_of_range(at: &TopicPartition, offset: u64, ends: OffsetRange) -> Failure {
     let TopicPartition { topic, partition } = at;
-    let Ends { log_start, high_watermark } = ends;
+    let OffsetRange { log_start, high_watermark } = ends;
     let message = format!(
         "{topic} partition {partition}: offset {offset} is not in {log_start}..{high_watermark}"
     );
@@ -197,15 +198,15 @@ impl TopicReader {
             return Err(error.into());
         };
         let client = self.consumer.client().clone();
-        let ends = client.ends(&at.topic, at.partition).await?;
-        if next >= ends.log_start || self.start == Position::At(next) {
+        let ends = client.offset_range(&at.topic, at.partition).await?;
+        if next >= ends.log_start || self.start == Position::Offset(next) {
             return Err(out_of_range(at, next, ends));
         }
         output.note(format!(
             "partition {}: offsets {next}..{} were removed before they were read",
             at.partition, ends.log_start
         ));
-        Ok(self.consumer.seek(at, Place::Offset(ends.log_start))?)
+        Ok(self.consumer.seek(at, StartPosition::Offset(ends.log_start))?)
     }
 
     /// Prints a note when the first partition stalls and when the last one resumes.

@@ -40,20 +40,20 @@ impl FromStr for OutputTemplate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+        let mut tokens = Vec::new();
         let mut chars = text.chars();
         while let Some(char) = chars.next() {
-            pieces.push(match char {
-                '%' => escape(chars.next())?,
-                '\\' => TemplateToken::Char(escapes::letter(chars.next())?),
+            tokens.push(match char {
+                '%' => parse_placeholder(chars.next())?,
+                '\\' => TemplateToken::Char(escapes::decode_escape(chars.next())?),
                 other => TemplateToken::Char(other),
             });
         }
-        Ok(Self(pieces))
+        Ok(Self(tokens))
     }
 }
 
-fn escape(letter: Option<char>) -> Result<TemplateToken, String> {
+fn parse_placeholder(letter: Option<char>) -> Result<TemplateToken, String> {
     Ok(match letter {
         Some('%') => TemplateToken::Char('%'),
         Some('t') => TemplateToken::Topic,
@@ -84,31 +84,39 @@ impl OutputTemplate {
         output.bytes(&bytes)
     }
 
-    /// Appends a formatted record to `to`. A null key or value produces no output.
-    fn write(&self, to: &mut Vec<u8>, record: &impl PrintableRecord, is_terminal: bool) {
-        let data = |to: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
+    /// Appends a formatted record to `buffer`. A null key or value produces no output.
+    fn write(&self, buffer: &mut Vec<u8>, record: &impl PrintableRecord, is_terminal: bool) {
+        let write_data = |buffer: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
             if is_terminal {
-                to.write_all(escape_bytes(bytes, escape).as_bytes())
+                buffer.write_all(escape_bytes(bytes, escape).as_bytes())
             } else {
-                to.write_all(bytes)
+                buffer.write_all(bytes)
             }
         };
-        for piece in &self.0 {
-            let written = match *piece {
-                TemplateToken::Char(char) => write!(to, "{char}"),
-                TemplateToken::Topic => write!(to, "{}", record.topic()),
-                TemplateToken::Partition => write!(to, "{}", record.partition()),
-                TemplateToken::Offset => write!(to, "{}", record.offset()),
-                TemplateToken::Key => data(to, record.key().unwrap_or_default(), escape_line),
-                TemplateToken::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
-                TemplateToken::Value => data(to, record.value().unwrap_or_default(), escape_text),
-                TemplateToken::ValueBytes => {
-                    write!(to, "{}", record.value().unwrap_or_default().len())
+        for token in &self.0 {
+            let written = match *token {
+                TemplateToken::Char(char) => write!(buffer, "{char}"),
+                TemplateToken::Topic => write!(buffer, "{}", record.topic()),
+                TemplateToken::Partition => write!(buffer, "{}", record.partition()),
+                TemplateToken::Offset => write!(buffer, "{}", record.offset()),
+                TemplateToken::Key => {
+                    write_data(buffer, record.key().unwrap_or_default(), escape_line)
                 }
-                TemplateToken::TimestampMs => write!(to, "{}", record.timestamp()),
-                TemplateToken::Time => write!(to, "{}", clock::shown(record.timestamp())),
-                TemplateToken::Headers => data(to, &headers(record), escape_line),
-                TemplateToken::HeaderCount => write!(to, "{}", record.headers().count()),
+                TemplateToken::KeyBytes => {
+                    write!(buffer, "{}", record.key().unwrap_or_default().len())
+                }
+                TemplateToken::Value => {
+                    write_data(buffer, record.value().unwrap_or_default(), escape_text)
+                }
+                TemplateToken::ValueBytes => {
+                    write!(buffer, "{}", record.value().unwrap_or_default().len())
+                }
+                TemplateToken::TimestampMs => write!(buffer, "{}", record.timestamp()),
+                TemplateToken::Time => {
+                    write!(buffer, "{}", clock::format_timestamp(record.timestamp()))
+                }
+                TemplateToken::Headers => write_data(buffer, &format_headers(record), escape_line),
+                TemplateToken::HeaderCount => write!(buffer, "{}", record.headers().count()),
             };
             written.expect("writing to a Vec cannot fail");
         }
@@ -116,7 +124,7 @@ impl OutputTemplate {
 }
 
 /// Formats the headers of a record as `name=value,name=value`.
-fn headers(record: &impl PrintableRecord) -> Vec<u8> {
+fn format_headers(record: &impl PrintableRecord) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (name, value) in record.headers() {
         if !bytes.is_empty() {
@@ -145,12 +153,12 @@ mod tests {
         check(&records.iter().next().unwrap().unwrap())
     }
 
-    fn printed(shape: &str, value: Option<&[u8]>) -> String {
-        let (shape, topic) =
-            (shape.parse::<OutputTemplate>().unwrap(), TopicName::new("t").unwrap());
+    fn render(template: &str, value: Option<&[u8]>) -> String {
+        let (template, topic) =
+            (template.parse::<OutputTemplate>().unwrap(), TopicName::new("t").unwrap());
         let mut bytes = Vec::new();
         with_record(value, |record| {
-            shape.write(
+            template.write(
                 &mut bytes,
                 &BorrowedRecord { topic: &topic, partition: PartitionId(4), record },
                 false,
@@ -161,7 +169,7 @@ mod tests {
 
     #[test]
     fn every_format_escape_prints_its_field() {
-        for (shape, expected) in [
+        for (template, expected) in [
             ("%v\\n", "value\n"),
             ("%t/%p/%o", "t/4/0"),
             ("%k=%v", "key=value"),
@@ -171,15 +179,18 @@ mod tests {
             ("%d", "2023-11-14T22:13:20.123Z"),
             ("100%%\\t\\\\", "100%\t\\"),
         ] {
-            assert_eq!(printed(shape, Some(b"value")), expected, "{shape}");
+            assert_eq!(render(template, Some(b"value")), expected, "{template}");
         }
-        assert_eq!(printed("[%v]", None), "[]");
+        assert_eq!(render("[%v]", None), "[]");
     }
 
     #[test]
     fn invalid_format_escapes_are_named_in_the_error() {
-        for (shape, why) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
-            assert!(shape.parse::<OutputTemplate>().unwrap_err().contains(why), "{shape}");
+        for (template, expected) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
+            assert!(
+                template.parse::<OutputTemplate>().unwrap_err().contains(expected),
+                "{template}"
+            );
         }
     }
 }

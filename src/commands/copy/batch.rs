@@ -4,7 +4,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, Record, RecordBatch};
-use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use std::ops::Range;
 
 /// The size at which a new batch of generated tombstones is started.
@@ -13,101 +13,101 @@ const TOMBSTONE_BATCH_BYTES: usize = 512 << 10;
 /// A record with its offset.
 pub(crate) type RecordWithOffset = (u64, Record);
 
-/// Splits the bytes of a log into batches and checks their checksums. `what` names the log in the error.
-pub(crate) fn split(what: &str, bytes: Bytes) -> Result<Vec<RecordBatch>, Failure> {
-    RecordBatch::split_stored(bytes).map_err(|error| damaged(what, &error))
+/// Splits the bytes of a log into batches and checks their checksums. `log_name` names the log in the error.
+pub(crate) fn split(log_name: &str, bytes: Bytes) -> Result<Vec<RecordBatch>, Failure> {
+    RecordBatch::split_stored(bytes).map_err(|error| corruption_failure(log_name, &error))
 }
 
 /// Converts a batch decoding error into a failure that names the log.
-pub(crate) fn damaged(what: &str, error: &BatchError) -> Failure {
-    Failure::new(Exit::DiskFailed, format!("{what}: {error}"))
+pub(crate) fn corruption_failure(log_name: &str, error: &BatchError) -> Failure {
+    Failure::new(Exit::DiskFailed, format!("{log_name}: {error}"))
 }
 
 /// Returns the offsets that a batch spans.
 pub(crate) fn span(batch: &RecordBatch) -> Range<u64> {
     let [first, next] =
-        [batch.base_offset(), batch.next_offset()].map(|at| u64::try_from(at).unwrap_or(0));
+        [batch.base_offset(), batch.next_offset()].map(|offset| u64::try_from(offset).unwrap_or(0));
     first..next
 }
 
 /// Returns whether a batch has a record at every offset that it spans, that is, compaction has removed none.
-pub(crate) fn is_whole(batch: &RecordBatch) -> bool {
+pub(crate) fn is_dense(batch: &RecordBatch) -> bool {
     batch.record_count() == batch.span()
 }
 
 /// Returns the total size of batches.
-pub(crate) fn bytes_of(batches: &[RecordBatch]) -> u64 {
+pub(crate) fn total_bytes(batches: &[RecordBatch]) -> u64 {
     batches.iter().map(|batch| u64::try_from(batch.bytes().len()).unwrap_or(0)).sum()
 }
 
 /// Returns an empty batch that advances the log end offset to `end`. The broker fills any gap before it.
 pub(crate) fn hole_before(end: u64) -> RecordBatch {
-    RecordBatch::hole(signed(end) - 1, 1)
+    RecordBatch::hole(to_signed(end) - 1, 1)
 }
 
 /// Decodes the records of a batch.
 pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<RecordWithOffset>, BatchError> {
-    let decoded = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
-    let placed = decoded.iter().map(|record| {
+    let decoded = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX)?;
+    let with_offsets = decoded.iter().map(|record| {
         record.map(|record| (u64::try_from(record.offset).unwrap_or(0), record.to_record()))
     });
-    placed.collect()
+    with_offsets.collect()
 }
 
 /// Returns the batches that have records in `range`. A batch that crosses an end of the range is rebuilt.
-pub(crate) fn within(
+pub(crate) fn clip_to_range(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,
 ) -> Result<Vec<RecordBatch>, BatchError> {
-    let mut kept = Vec::with_capacity(batches.len());
+    let mut clipped = Vec::with_capacity(batches.len());
     for batch in batches.into_iter().filter(|batch| batch.record_count() > 0) {
         let Range { start, end } = span(&batch);
         if range.start <= start && end <= range.end {
-            kept.push(batch);
+            clipped.push(batch);
         } else if start < range.end && range.start < end {
             let mut inside = records(&batch)?;
             inside.retain(|(offset, _)| range.contains(offset));
-            kept.extend(rebuild(inside, batch.compression()));
+            clipped.extend(rebuild(inside, batch.compression()));
         }
     }
-    Ok(kept)
+    Ok(clipped)
 }
 
 /// Moves tombstones from `pending` into the lowest offsets of `range` that have no record, splitting batches as needed.
-pub(crate) fn fill(
+pub(crate) fn insert_tombstones(
     batches: Vec<RecordBatch>,
     range: &Range<u64>,
     pending: &mut Vec<Record>,
 ) -> Result<Vec<RecordBatch>, BatchError> {
     let (mut filled, mut next) = (Vec::with_capacity(batches.len()), range.start);
     for batch in batches {
-        let pieces = if pending.is_empty() || is_whole(&batch) {
+        let runs = if pending.is_empty() || is_dense(&batch) {
             vec![batch]
         } else {
             rebuild(records(&batch)?, batch.compression())
         };
-        for piece in pieces {
-            filled.extend(tombstones(next..span(&piece).start, pending));
-            next = span(&piece).end;
-            filled.push(piece);
+        for run in runs {
+            filled.extend(tombstone_batches(next..span(&run).start, pending));
+            next = span(&run).end;
+            filled.push(run);
         }
     }
-    filled.extend(tombstones(next..range.end, pending));
+    filled.extend(tombstone_batches(next..range.end, pending));
     Ok(filled)
 }
 
-fn tombstones(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<RecordBatch> {
+fn tombstone_batches(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<RecordBatch> {
     let mut batches = Vec::new();
     while !free.is_empty() && !pending.is_empty() {
-        let (mut placed, mut bytes) = (Vec::new(), 0);
+        let (mut with_offsets, mut bytes) = (Vec::new(), 0);
         while bytes < TOMBSTONE_BATCH_BYTES
             && let Some(offset) = free.next()
             && let Some(tombstone) = pending.pop()
         {
             bytes += size_of::<Record>() + tombstone.key.as_ref().map_or(0, Bytes::len);
-            placed.push((offset, tombstone));
+            with_offsets.push((offset, tombstone));
         }
-        batches.extend(rebuild(placed, Compression::None));
+        batches.extend(rebuild(with_offsets, Compression::None));
     }
     batches
 }
@@ -125,12 +125,12 @@ fn rebuild(records: Vec<RecordWithOffset>, compression: Compression) -> Vec<Reco
         }
     }
     let build = |(offsets, run): (Range<u64>, Vec<Record>)| {
-        RecordBatch::build(&run, compression).with_base_offset(signed(offsets.start))
+        RecordBatch::build(&run, compression).with_base_offset(to_signed(offsets.start))
     };
     runs.into_iter().map(build).collect()
 }
 
-fn signed(offset: u64) -> i64 {
+fn to_signed(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 
@@ -144,30 +144,30 @@ mod tests {
 
     /// Returns offsets 10 to 13, of which compaction has removed 11.
     fn compacted() -> RecordBatch {
-        let all = ["a", "b", "c", "d"].map(|key| record(key, Some("v")));
-        let batch = RecordBatch::build(&all, Compression::Lz4).with_base_offset(10);
+        let input = ["a", "b", "c", "d"].map(|key| record(key, Some("v")));
+        let batch = RecordBatch::build(&input, Compression::Lz4).with_base_offset(10);
         batch.retain(usize::MAX, |record| record.offset != 11).unwrap().unwrap()
     }
 
     fn contents(batches: &[RecordBatch]) -> Vec<(u64, String, bool)> {
-        let all = batches.iter().flat_map(|batch| records(batch).unwrap());
+        let decoded = batches.iter().flat_map(|batch| records(batch).unwrap());
         let key = |record: &Record| String::from_utf8(record.key.clone().unwrap().into()).unwrap();
-        all.map(|(offset, record)| (offset, key(&record), record.value.is_some())).collect()
+        decoded.map(|(offset, record)| (offset, key(&record), record.value.is_some())).collect()
     }
 
     #[test]
     fn a_batch_is_cut_at_both_ends_of_a_range() {
-        let cut = within(vec![compacted()], &(11..13)).unwrap();
-        assert_eq!(contents(&cut), [(12, "c".into(), true)]);
-        assert_eq!(span(&cut[0]), 12..13);
-        assert_eq!(within(vec![compacted()], &(0..99)).unwrap(), [compacted()]);
-        assert_eq!(within(vec![compacted(), hole_before(20)], &(14..20)).unwrap(), []);
+        let clipped = clip_to_range(vec![compacted()], &(11..13)).unwrap();
+        assert_eq!(contents(&clipped), [(12, "c".into(), true)]);
+        assert_eq!(span(&clipped[0]), 12..13);
+        assert_eq!(clip_to_range(vec![compacted()], &(0..99)).unwrap(), [compacted()]);
+        assert_eq!(clip_to_range(vec![compacted(), hole_before(20)], &(14..20)).unwrap(), []);
     }
 
     #[test]
     fn tombstones_take_the_first_free_offsets() {
         let mut pending = ["z", "y", "x", "w"].map(|key| record(key, None)).to_vec();
-        let filled = fill(vec![compacted()], &(9..15), &mut pending).unwrap();
+        let filled = insert_tombstones(vec![compacted()], &(9..15), &mut pending).unwrap();
         let expected = [
             (9, "w", false),
             (10, "a", true),
@@ -176,7 +176,10 @@ mod tests {
             (13, "d", true),
             (14, "y", false),
         ];
-        assert_eq!(contents(&filled), expected.map(|(at, key, live)| (at, key.to_owned(), live)));
+        assert_eq!(
+            contents(&filled),
+            expected.map(|(offset, key, live)| (offset, key.to_owned(), live))
+        );
         assert_eq!(pending, [record("z", None)]);
     }
 }

@@ -3,17 +3,17 @@
 use super::remote::RemoteCluster;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::counted;
-use crate::commands::user::check_rule;
+use crate::cli::size::pluralize;
+use crate::commands::user::validate_acl;
 use clap::ValueEnum;
-use client::{AccessRule, OwnedQuota};
+use client::{AccessRule, QuotaEntry};
 use protocol::api::{Inventory, UserCredentials};
 use server::config::check_live;
 use server::security::{Password, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of ACLs per request.
-const RULES_AT_ONCE: usize = 5000;
+const ACLS_PER_REQUEST: usize = 5000;
 
 /// A kind of cluster-wide state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -29,33 +29,33 @@ pub(crate) enum ClusterStateKind {
 }
 
 /// The user, the client id and the address that a quota applies to.
-type QuotaOwner = (Option<String>, Option<String>, Option<String>);
+type QuotaKey = (Option<String>, Option<String>, Option<String>);
 
 /// The cluster-wide state of a cluster or a backup. Kinds that were not read are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ClusterWideState {
     pub(crate) users: BTreeMap<String, UserCredentials>,
-    pub(crate) rules: BTreeSet<AccessRule>,
-    pub(crate) quotas: BTreeMap<QuotaOwner, OwnedQuota>,
+    pub(crate) acls: BTreeSet<AccessRule>,
+    pub(crate) quotas: BTreeMap<QuotaKey, QuotaEntry>,
     pub(crate) settings: BTreeMap<String, String>,
 }
 
 /// The changes that make the target's cluster-wide state match the source's.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterWideStatePlan {
-    set: ClusterWideState,
-    remove: ClusterWideState,
+    upserts: ClusterWideState,
+    removals: ClusterWideState,
     pub(crate) lines: Vec<String>,
 }
 
 /// Indexes quotas by the entity that they apply to.
-pub(crate) fn by_owner(quotas: Vec<OwnedQuota>) -> BTreeMap<QuotaOwner, OwnedQuota> {
-    let owner = |it: &OwnedQuota| (it.user.clone(), it.client_id.clone(), it.ip.clone());
-    quotas.into_iter().map(|quota| (owner(&quota), quota)).collect()
+pub(crate) fn quotas_by_entity(quotas: Vec<QuotaEntry>) -> BTreeMap<QuotaKey, QuotaEntry> {
+    let entity = |it: &QuotaEntry| (it.user.clone(), it.client_id.clone(), it.ip.clone());
+    quotas.into_iter().map(|quota| (entity(&quota), quota)).collect()
 }
 
 /// Formats the entity that a quota applies to, such as `user alice, client app`.
-pub(crate) fn quota_owner(quota: &OwnedQuota) -> String {
+pub(crate) fn format_quota_entity(quota: &QuotaEntry) -> String {
     let part =
         |kind: &str, name: &Option<String>| name.as_ref().map(|name| format!("{kind} {name}"));
     let parts =
@@ -79,13 +79,13 @@ impl ClusterWideState {
     /// Reads the given kinds of state from a cluster.
     pub(crate) async fn read(
         remote: &RemoteCluster,
-        parts: &[ClusterStateKind],
+        kinds: &[ClusterStateKind],
     ) -> Result<Self, Failure> {
-        let (client, mut access) = (remote.client(), Self::default());
-        for part in parts {
-            match part {
+        let (client, mut state) = (remote.client(), Self::default());
+        for kind in kinds {
+            match kind {
                 ClusterStateKind::Users => {
-                    access.users = match remote.retry(|| client.export_credentials()).await {
+                    state.users = match remote.retry(|| client.export_credentials()).await {
                         Err(error) if error.code() == Some(404) => {
                             let message = "this cluster's version does not support exporting or importing users";
                             return Err(
@@ -96,37 +96,38 @@ impl ClusterWideState {
                     };
                 }
                 ClusterStateKind::Acls => {
-                    access.rules =
+                    state.acls =
                         remote.retry(|| client.access_rules()).await?.into_iter().collect();
                 }
                 ClusterStateKind::Quotas => {
-                    access.quotas = by_owner(remote.retry(|| client.quotas()).await?);
+                    state.quotas = quotas_by_entity(remote.retry(|| client.quotas()).await?);
                 }
                 ClusterStateKind::Settings => {
-                    let all = remote.retry(|| client.cluster_config()).await?.into_iter();
-                    let set = all.filter(|setting| !setting.is_default);
-                    access.settings = set.map(|setting| (setting.name, setting.value)).collect();
+                    let settings = remote.retry(|| client.cluster_config()).await?.into_iter();
+                    let overridden = settings.filter(|setting| !setting.is_default);
+                    state.settings =
+                        overridden.map(|setting| (setting.name, setting.value)).collect();
                 }
             }
         }
-        Ok(access)
+        Ok(state)
     }
 
     /// Returns the number of entries of one kind.
-    pub(crate) fn len(&self, part: ClusterStateKind) -> usize {
-        match part {
+    pub(crate) fn len(&self, kind: ClusterStateKind) -> usize {
+        match kind {
             ClusterStateKind::Users => self.users.len(),
-            ClusterStateKind::Acls => self.rules.len(),
+            ClusterStateKind::Acls => self.acls.len(),
             ClusterStateKind::Quotas => self.quotas.len(),
             ClusterStateKind::Settings => self.settings.len(),
         }
     }
 
     /// Removes all entries of one kind.
-    pub(crate) fn clear(&mut self, part: ClusterStateKind) {
-        match part {
+    pub(crate) fn clear(&mut self, kind: ClusterStateKind) {
+        match kind {
             ClusterStateKind::Users => self.users.clear(),
-            ClusterStateKind::Acls => self.rules.clear(),
+            ClusterStateKind::Acls => self.acls.clear(),
             ClusterStateKind::Quotas => self.quotas.clear(),
             ClusterStateKind::Settings => self.settings.clear(),
         }
@@ -134,36 +135,36 @@ impl ClusterWideState {
 
     /// Returns the entries that are missing from `other` or have a different value there.
     pub(crate) fn differing_from(&self, other: &Self) -> Self {
-        let mut left = self.clone();
-        left.users.retain(|name, user| other.users.get(name) != Some(user));
-        left.rules.retain(|rule| !other.rules.contains(rule));
-        left.quotas.retain(|owner, quota| other.quotas.get(owner) != Some(quota));
-        left.settings.retain(|name, value| other.settings.get(name) != Some(value));
-        left
+        let mut difference = self.clone();
+        difference.users.retain(|name, credentials| other.users.get(name) != Some(credentials));
+        difference.acls.retain(|rule| !other.acls.contains(rule));
+        difference.quotas.retain(|entity, quota| other.quotas.get(entity) != Some(quota));
+        difference.settings.retain(|name, value| other.settings.get(name) != Some(value));
+        difference
     }
 
     /// Keeps only the entries whose keys are in `other` if `is_in_other` is set, and only the remaining entries
     /// otherwise.
     fn retain_by_name(&mut self, other: &Self, is_in_other: bool) {
         self.users.retain(|name, _| other.users.contains_key(name) == is_in_other);
-        self.rules.retain(|rule| other.rules.contains(rule) == is_in_other);
-        self.quotas.retain(|owner, _| other.quotas.contains_key(owner) == is_in_other);
+        self.acls.retain(|rule| other.acls.contains(rule) == is_in_other);
+        self.quotas.retain(|entity, _| other.quotas.contains_key(entity) == is_in_other);
         self.settings.retain(|name, _| other.settings.contains_key(name) == is_in_other);
     }
 
     /// Removes the entries that an earlier release accepted and this one rejects, and returns a warning for each.
     pub(crate) fn remove_invalid(&mut self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let mut keep = |what: &str, checked: Result<(), String>| {
-            checked
-                .map_err(|why| warnings.push(format!("! skipped an invalid {what}: {why}")))
+        let mut keep = |kind: &str, result: Result<(), String>| {
+            result
+                .map_err(|reason| warnings.push(format!("! skipped an invalid {kind}: {reason}")))
                 .is_ok()
         };
         self.users.retain(|name, user| {
-            let checked = Password::import(&user.verifiers).map(drop);
-            keep("user", checked.map_err(|why| format!("{name}: {why}")))
+            let result = Password::import(&user.verifiers).map(drop);
+            keep("user", result.map_err(|reason| format!("{name}: {reason}")))
         });
-        self.rules.retain(|rule| keep("ACL", check_rule(rule).map_err(|it| it.message)));
+        self.acls.retain(|rule| keep("ACL", validate_acl(rule).map_err(|it| it.message)));
         self.quotas.retain(|(user, ..), _| {
             let user = user.as_deref().filter(|user| *user != "*");
             keep(
@@ -179,48 +180,49 @@ impl ClusterWideState {
 }
 
 impl ClusterWideStatePlan {
-    /// Plans the changes from the target's current state, `found`, to the state `wanted`.
+    /// Plans the changes from the target's current state, `current`, to the state `desired`.
     ///
-    /// An entry that is not in `wanted` is removed only if it is in `removable`. The user who runs the command is never
+    /// An entry that is not in `desired` is removed only if it is in `removable`. The user who runs the command is never
     /// modified and keeps its ACLs, so that the command cannot lock itself out.
     pub(crate) fn new(
         target: &Inventory,
-        found: &ClusterWideState,
+        current: &ClusterWideState,
         removable: &ClusterWideState,
-        wanted: &ClusterWideState,
+        desired: &ClusterWideState,
     ) -> Result<Self, Failure> {
-        let (mut set, mut remove) = (wanted.differing_from(found), found.clone());
-        remove.retain_by_name(wanted, false);
-        remove.retain_by_name(removable, true);
+        let (mut upserts, mut removals) = (desired.differing_from(current), current.clone());
+        removals.retain_by_name(desired, false);
+        removals.retain_by_name(removable, true);
         if let Some(user) = &target.user {
-            let roles = found.users.get(user).map(|user| user.roles.as_slice()).unwrap_or_default();
-            let own: Vec<String> = roles
+            let roles =
+                current.users.get(user).map(|user| user.roles.as_slice()).unwrap_or_default();
+            let own_principals: Vec<String> = roles
                 .iter()
                 .map(|role| format!("Role:{role}"))
                 .chain([format!("User:{user}")])
                 .collect();
-            set.users.remove(user);
-            remove.users.remove(user);
-            remove.rules.retain(|rule| !own.contains(&rule.principal));
+            upserts.users.remove(user);
+            removals.users.remove(user);
+            removals.acls.retain(|rule| !own_principals.contains(&rule.principal));
         }
-        let warnings = set.remove_invalid();
-        let mut plan = Self { set, remove, lines: Vec::new() };
+        let warnings = upserts.remove_invalid();
+        let mut plan = Self { upserts, removals, lines: Vec::new() };
         plan.check_allowed(target)?;
-        plan.lines = [plan.describe(found), warnings].concat();
+        plan.lines = [plan.describe(current), warnings].concat();
         Ok(plan)
     }
 
     fn check_allowed(&self, target: &Inventory) -> Result<(), Failure> {
-        for (part, operation) in [
+        for (kind, operation) in [
             (ClusterStateKind::Users, "alter"),
             (ClusterStateKind::Acls, "alter"),
             (ClusterStateKind::Quotas, "alter-configs"),
             (ClusterStateKind::Settings, "alter-configs"),
         ] {
-            if self.set.len(part) + self.remove.len(part) == 0 {
+            if self.upserts.len(kind) + self.removals.len(kind) == 0 {
                 continue;
             }
-            let name = part.name();
+            let name = kind.name();
             if operation == "alter" && target.user.is_none() {
                 let message = format!("cannot copy {name}: the target cluster is unsecured");
                 return Err(
@@ -235,59 +237,64 @@ impl ClusterWideStatePlan {
         Ok(())
     }
 
-    fn describe(&self, found: &ClusterWideState) -> Vec<String> {
-        let (set, remove, mut lines) = (&self.set, &self.remove, Vec::new());
-        lines.extend(set.settings.iter().map(|(name, value)| {
-            let before = found.settings.get(name).map_or("default", String::as_str);
-            format!("~ setting {name}: from {before} to {value}")
+    fn describe(&self, current: &ClusterWideState) -> Vec<String> {
+        let (upserts, removals, mut lines) = (&self.upserts, &self.removals, Vec::new());
+        lines.extend(upserts.settings.iter().map(|(name, value)| {
+            let previous = current.settings.get(name).map_or("default", String::as_str);
+            format!("~ setting {name}: from {previous} to {value}")
         }));
-        lines.extend(remove.settings.keys().map(|name| format!("- setting {name}")));
-        let sign = |name: &String| if found.users.contains_key(name) { '~' } else { '+' };
-        lines.extend(set.users.keys().map(|name| format!("{} user {name}", sign(name))));
-        lines.extend(remove.users.keys().map(|name| format!("- user {name}")));
-        if !set.rules.is_empty() || !remove.rules.is_empty() {
-            let (more, fewer) = (set.rules.len(), remove.rules.len());
-            lines.push(format!("~ ACLs: {more} to add, {fewer} to remove"));
+        lines.extend(removals.settings.keys().map(|name| format!("- setting {name}")));
+        let sign = |name: &String| if current.users.contains_key(name) { '~' } else { '+' };
+        lines.extend(upserts.users.keys().map(|name| format!("{} user {name}", sign(name))));
+        lines.extend(removals.users.keys().map(|name| format!("- user {name}")));
+        if !upserts.acls.is_empty() || !removals.acls.is_empty() {
+            let (added, removed) = (upserts.acls.len(), removals.acls.len());
+            lines.push(format!("~ ACLs: {added} to add, {removed} to remove"));
         }
-        lines.extend(set.quotas.values().map(|it| format!("~ quota of {}", quota_owner(it))));
-        lines.extend(remove.quotas.values().map(|it| format!("- quota of {}", quota_owner(it))));
+        lines.extend(
+            upserts.quotas.values().map(|it| format!("~ quota of {}", format_quota_entity(it))),
+        );
+        lines.extend(
+            removals.quotas.values().map(|it| format!("- quota of {}", format_quota_entity(it))),
+        );
         lines
     }
 
     /// Applies the changes to the target cluster.
     pub(crate) async fn apply(&self, target: &RemoteCluster) -> Result<(), Failure> {
-        let (client, set, remove) = (target.client(), &self.set, &self.remove);
-        let settings = set.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
+        let (client, upserts, removals) = (target.client(), &self.upserts, &self.removals);
+        let settings =
+            upserts.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let settings: BTreeMap<_, _> =
-            settings.chain(remove.settings.keys().map(|name| (name.clone(), None))).collect();
+            settings.chain(removals.settings.keys().map(|name| (name.clone(), None))).collect();
         if !settings.is_empty() {
             target.retry(|| client.set_cluster_config(&settings)).await?;
         }
-        for (name, user) in &set.users {
+        for (name, user) in &upserts.users {
             target.retry(|| client.import_credentials(name, user)).await?;
         }
         // Add deny ACLs first and remove them last, so that no intermediate state allows more than the source does.
-        let in_order = |rules: &BTreeSet<AccessRule>, first: &str| {
-            let mut rules: Vec<AccessRule> = rules.iter().cloned().collect();
-            rules.sort_by_key(|rule| rule.permission != first);
-            rules
+        let sorted = |acls: &BTreeSet<AccessRule>, first: &str| {
+            let mut acls: Vec<AccessRule> = acls.iter().cloned().collect();
+            acls.sort_by_key(|rule| rule.permission != first);
+            acls
         };
-        for rules in in_order(&set.rules, "deny").chunks(RULES_AT_ONCE) {
-            target.retry(|| client.change_access_rules(rules, &[])).await?;
+        for acls in sorted(&upserts.acls, "deny").chunks(ACLS_PER_REQUEST) {
+            target.retry(|| client.change_access_rules(acls, &[])).await?;
         }
-        for rules in in_order(&remove.rules, "allow").chunks(RULES_AT_ONCE) {
-            target.retry(|| client.change_access_rules(&[], rules)).await?;
+        for acls in sorted(&removals.acls, "allow").chunks(ACLS_PER_REQUEST) {
+            target.retry(|| client.change_access_rules(&[], acls)).await?;
         }
-        let unlimited = remove.quotas.keys().cloned().map(|(user, client_id, ip)| OwnedQuota {
+        let unlimited = removals.quotas.keys().cloned().map(|(user, client_id, ip)| QuotaEntry {
             user,
             client_id,
             ip,
-            ..OwnedQuota::default()
+            ..QuotaEntry::default()
         });
-        for quota in set.quotas.values().cloned().chain(unlimited) {
+        for quota in upserts.quotas.values().cloned().chain(unlimited) {
             target.retry(|| client.set_quota(&quota)).await?;
         }
-        for name in remove.users.keys() {
+        for name in removals.users.keys() {
             client.remove_user(name).await?;
         }
         Ok(())
@@ -295,12 +302,12 @@ impl ClusterWideStatePlan {
 }
 
 /// Returns the warning for entries that are missing from the target but are not copied.
-pub(crate) fn left_out(part: ClusterStateKind, count: usize, why: &str) -> String {
-    let noun = match part {
+pub(crate) fn skipped_warning(kind: ClusterStateKind, count: usize, reason: &str) -> String {
+    let noun = match kind {
         ClusterStateKind::Users => "user",
         ClusterStateKind::Acls => "ACL",
         ClusterStateKind::Quotas => "quota",
         ClusterStateKind::Settings => "broker setting",
     };
-    format!("! skipped {}: {why}", counted(count, noun))
+    format!("! skipped {}: {reason}", pluralize(count, noun))
 }

@@ -20,7 +20,7 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 const PASSES_MAX: u32 = 256;
 
 /// Allows one search at a time, so that [`KEYS_BYTES_MAX`] applies to the whole process.
-static SEARCH: Semaphore = Semaphore::const_new(1);
+static SEARCH_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// The result of comparing the last records that two logs have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,12 +44,12 @@ pub(super) async fn last_records(
     let (mut end, mut width, mut last) = (overlap.end, WINDOW, None);
     while end > overlap.start {
         let window = end.saturating_sub(width).max(overlap.start)..end;
-        let mut theirs = Cursor::new(source, window.clone());
-        let mut ours = Cursor::new(copy, window.clone());
+        let mut source_cursor = Cursor::new(source, window.clone());
+        let mut copy_cursor = Cursor::new(copy, window.clone());
         let mut matched = None;
-        while let Some((offset, record)) = ours.next().await? {
+        while let Some((offset, record)) = copy_cursor.next().await? {
             last = last.max(Some(offset));
-            match theirs.seek(offset).await? {
+            match source_cursor.seek(offset).await? {
                 Some((_, original)) if *original != record => {
                     return Ok(LogTailComparison::Differs(offset));
                 }
@@ -86,23 +86,23 @@ pub(super) async fn missed_tombstones(
     copy: &impl Log,
     copied: Range<u64>,
 ) -> Result<Vec<Record>, Failure> {
-    let _turn = SEARCH.acquire().await;
+    let _permit = SEARCH_PERMITS.acquire().await;
     let (mut tombstones, mut bytes) = (Vec::new(), 0);
     // Each pass covers one hash bucket: the keys whose CRC modulo `modulus` equals `remainder`.
-    let mut parts = vec![(0, 1)];
-    while let Some((remainder, modulus)) = parts.pop() {
-        let is_in_part = |key: &[u8]| crc32c::crc32c(key) % modulus == remainder;
-        match deleted_keys(source, copy, copied.clone(), is_in_part).await? {
+    let mut buckets = vec![(0, 1)];
+    while let Some((remainder, modulus)) = buckets.pop() {
+        let is_in_bucket = |key: &[u8]| crc32c::crc32c(key) % modulus == remainder;
+        match deleted_keys(source, copy, copied.clone(), is_in_bucket).await? {
             Some(keys) if bytes + keys.bytes <= KEYS_BYTES_MAX => {
                 bytes += keys.bytes;
-                tombstones.extend(keys.times.into_iter().map(|(key, timestamp)| Record {
+                tombstones.extend(keys.timestamps.into_iter().map(|(key, timestamp)| Record {
                     timestamp,
                     key: Some(key),
                     ..Record::default()
                 }));
             }
             None if modulus < PASSES_MAX => {
-                parts.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
+                buckets.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
             }
             Some(_) | None => {
                 let message = format!(
@@ -121,20 +121,20 @@ pub(super) async fn missed_tombstones(
 /// Keys with the timestamps of their last values.
 #[derive(Default)]
 struct KeyTimestamps {
-    times: BTreeMap<Bytes, i64>,
+    timestamps: BTreeMap<Bytes, i64>,
     bytes: usize,
 }
 
 impl KeyTimestamps {
     fn insert(&mut self, key: &[u8], timestamp: i64) {
         // The key is copied because a slice would keep its whole batch in memory.
-        if self.times.insert(Bytes::copy_from_slice(key), timestamp).is_none() {
+        if self.timestamps.insert(Bytes::copy_from_slice(key), timestamp).is_none() {
             self.bytes += key.len() + KEY_OVERHEAD_BYTES;
         }
     }
 
     fn remove(&mut self, key: &[u8]) {
-        if self.times.remove(key).is_some() {
+        if self.timestamps.remove(key).is_some() {
             self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
         }
     }
@@ -145,14 +145,14 @@ async fn deleted_keys(
     source: &impl Log,
     copy: &impl Log,
     copied: Range<u64>,
-    is_in_part: impl Fn(&[u8]) -> bool,
+    is_in_bucket: impl Fn(&[u8]) -> bool,
 ) -> Result<Option<KeyTimestamps>, Failure> {
     let mut keys = KeyTimestamps::default();
-    let (mut theirs, mut ours) =
+    let (mut source_cursor, mut copy_cursor) =
         (Cursor::new(source, copied.clone()), Cursor::new(copy, copied.clone()));
-    while let Some((offset, record)) = ours.next().await? {
-        let Some(key) = record.key.filter(|key| is_in_part(key)) else { continue };
-        if record.value.is_none() || theirs.seek(offset).await?.is_some() {
+    while let Some((offset, record)) = copy_cursor.next().await? {
+        let Some(key) = record.key.filter(|key| is_in_bucket(key)) else { continue };
+        if record.value.is_none() || source_cursor.seek(offset).await?.is_some() {
             keys.remove(&key);
         } else {
             keys.insert(&key, record.timestamp);
@@ -165,7 +165,7 @@ async fn deleted_keys(
     // concurrent compaction may have removed a value in favor of a record that was appended after the search started,
     // so keep reading until the latest compaction point is passed.
     let mut unread = copied.end..source.history().await?.ends.high_watermark;
-    while !keys.times.is_empty() && !unread.is_empty() {
+    while !keys.timestamps.is_empty() && !unread.is_empty() {
         let mut later = Cursor::new(source, unread.clone());
         while let Some((_, record)) = later.next().await? {
             record.key.inspect(|key| keys.remove(key));

@@ -58,7 +58,7 @@ pub(super) struct PartitionPair<'a, S, C> {
 
 /// Returns the evidence that a non-empty target topic requires. Fails if it is a copy of a deleted topic of the same
 /// name.
-pub(super) fn required_proof(
+pub(super) fn match_requirement(
     source: &SourceTopic,
     target: &InventoryTopic,
 ) -> Result<TopicMatchRequirement, Failure> {
@@ -84,8 +84,9 @@ pub(super) fn required_proof(
     if planted!(CopyJoinsTopics) {
         return Ok(TopicMatchRequirement::Adopted);
     }
-    let why = "it is a copy of an earlier topic of that name, which was deleted and created again";
-    Err(other_records(source.name.as_str(), why))
+    let reason =
+        "it is a copy of an earlier topic of that name, which was deleted and created again";
+    Err(mismatch_failure(source.name.as_str(), reason))
 }
 
 impl<S: Log, C: Log> PartitionPair<'_, S, C> {
@@ -101,7 +102,7 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
         let overlap = self.copied.start.max(ends.log_start_offset)..end;
         match compare::last_records(self.source, self.copy, overlap).await? {
             LogTailComparison::Differs(offset) => {
-                Err(other_records(&name, &format!("the source differs at offset {offset}")))
+                Err(mismatch_failure(&name, &format!("the source differs at offset {offset}")))
             }
             evidence @ (LogTailComparison::LastMatches
             | LogTailComparison::EarlierMatches
@@ -112,19 +113,23 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
     /// Checks a partition whose end offset is above zero against the required evidence.
     pub(super) async fn check(
         &self,
-        proof: TopicMatchRequirement,
+        requirement: TopicMatchRequirement,
         is_compacted: bool,
     ) -> Result<PartitionCheckResult, Failure> {
         let (lineage, evidence) = self.check_consistent().await?;
-        if evidence == LogTailComparison::LastMatches || proof == TopicMatchRequirement::Adopted {
+        if evidence == LogTailComparison::LastMatches
+            || requirement == TopicMatchRequirement::Adopted
+        {
             return Ok(PartitionCheckResult::Confirmed);
         }
         let (name, source_start) = (self.copy.name(), self.history.ends.log_start_offset);
         let is_empty = compare::first_offset(self.copy, self.copied.clone()).await?.is_none();
-        match proof {
+        match requirement {
             _ if is_empty && self.copied.end <= source_start => Ok(PartitionCheckResult::Plausible),
-            TopicMatchRequirement::Epochs if lineage == Lineage::Recovered => Err(recovered(&name)),
-            TopicMatchRequirement::LastRecord => Err(unverifiable(
+            TopicMatchRequirement::Epochs if lineage == Lineage::Recovered => {
+                Err(recovered_failure(&name))
+            }
+            TopicMatchRequirement::LastRecord => Err(unverifiable_failure(
                 &name,
                 "it has had another writer or source, and its last record is not in the source",
             )),
@@ -155,15 +160,12 @@ impl<S: Log, C: Log> PartitionPair<'_, S, C> {
 }
 
 /// Fails if at least one partition of the topic is unconfirmed and none is confirmed.
-pub(super) fn check_findings(
-    topic: &str,
-    findings: &[PartitionCheckResult],
-) -> Result<(), Failure> {
-    if findings.contains(&PartitionCheckResult::Unconfirmed)
-        && !findings.contains(&PartitionCheckResult::Confirmed)
+pub(super) fn check_results(topic: &str, results: &[PartitionCheckResult]) -> Result<(), Failure> {
+    if results.contains(&PartitionCheckResult::Unconfirmed)
+        && !results.contains(&PartitionCheckResult::Confirmed)
     {
-        let why = "it has no recorded origin, and no record in common with the source";
-        return Err(unverifiable(topic, why));
+        let reason = "it has no recorded origin, and no record in common with the source";
+        return Err(unverifiable_failure(topic, reason));
     }
     Ok(())
 }
@@ -175,7 +177,7 @@ pub(super) fn check_lineage(
     source_end: u64,
     end: u64,
 ) -> Result<(), Failure> {
-    let why = match lineage {
+    let reason = match lineage {
         Lineage::Shorter => format!("it ends at offset {end}, and the source at {source_end}"),
         Lineage::Diverged if !planted!(CopyIgnoresRecovery) => format!(
             "the source lost records before offset {end}, for example in `ottla recover`, and \
@@ -183,25 +185,25 @@ pub(super) fn check_lineage(
         ),
         Lineage::Diverged | Lineage::Same | Lineage::Recovered | Lineage::Unknown => return Ok(()),
     };
-    Err(other_records(name, &why))
+    Err(mismatch_failure(name, &reason))
 }
 
 /// Returns the error for a copy whose source went through `ottla recover` and may have been truncated at an unknown
 /// offset.
-pub(super) fn recovered(name: &str) -> Failure {
-    unverifiable(name, "the source was recovered, and no longer has the records to compare")
+pub(super) fn recovered_failure(name: &str) -> Failure {
+    unverifiable_failure(name, "the source was recovered, and no longer has the records to compare")
 }
 
 /// Returns the error for a topic or partition that is not a copy of its source.
-pub(super) fn other_records(name: &str, why: &str) -> Failure {
+pub(super) fn mismatch_failure(name: &str, reason: &str) -> Failure {
     // The hint deliberately contains no command: if pasted, it would run against the default cluster, which may be the
     // source.
-    Failure::new(Exit::Conflict, format!("{name} does not match its source: {why}"))
+    Failure::new(Exit::Conflict, format!("{name} does not match its source: {reason}"))
         .hint("delete the topic in the target cluster if it is not needed there")
 }
 
-fn unverifiable(name: &str, why: &str) -> Failure {
-    Failure::new(Exit::Conflict, format!("{name} may not match its source: {why}")).hint(
+fn unverifiable_failure(name: &str, reason: &str) -> Failure {
+    Failure::new(Exit::Conflict, format!("{name} may not match its source: {reason}")).hint(
         "if the topic is a copy, pass --adopt TOPIC; otherwise delete it in the target cluster",
     )
 }

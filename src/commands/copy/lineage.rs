@@ -23,8 +23,8 @@ pub(crate) enum Lineage {
 
 /// Returns the leader epoch of an offset, or `None` if the offset precedes the first listed epoch.
 pub(crate) fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u64> {
-    let begun = epochs.partition_point(|start| start.start_offset <= offset);
-    epochs.get(begun.checked_sub(1)?).map(|start| start.epoch)
+    let count = epochs.partition_point(|start| start.start_offset <= offset);
+    epochs.get(count.checked_sub(1)?).map(|start| start.epoch)
 }
 
 /// Compares a source with a copy that ends at `end`. `recorded` holds the source's leader epochs at the time of
@@ -49,7 +49,7 @@ pub(crate) fn compare(recorded: &[EpochStart], source: &PartitionHistory, end: u
 }
 
 /// Returns the epochs to record for a copy that ends at `end`, and the offset up to which they are valid.
-pub(crate) fn window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>, u64) {
+pub(crate) fn epoch_window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>, u64) {
     let first = source.partition_point(|start| start.start_offset < end).saturating_sub(1);
     let mut rest = source.iter().skip(first).copied();
     let window = rest.by_ref().take(ORIGIN_EPOCHS_MAX).collect();
@@ -57,14 +57,16 @@ pub(crate) fn window(source: &[EpochStart], end: u64) -> (Vec<EpochStart>, u64) 
 }
 
 /// Returns whether `recorded` agrees with `source` on the leader epoch of every offset in `range` that `source` covers.
-pub(crate) fn describes(
+pub(crate) fn epochs_agree(
     recorded: &[EpochStart],
     source: &[EpochStart],
     range: &Range<u64>,
 ) -> bool {
     let starts = recorded.iter().chain(source).map(|start| start.start_offset);
     let mut boundaries = starts.chain([range.start]).filter(|offset| range.contains(offset));
-    boundaries.all(|at| epoch_at(source, at).is_none_or(|it| epoch_at(recorded, at) == Some(it)))
+    boundaries.all(|boundary| {
+        epoch_at(source, boundary).is_none_or(|it| epoch_at(recorded, boundary) == Some(it))
+    })
 }
 
 #[cfg(test)]
@@ -111,12 +113,12 @@ mod tests {
 
     #[test]
     fn a_window_covers_the_last_offset_of_the_copy_and_is_bounded() {
-        let all: Vec<(u64, u64)> = (0..20).map(|epoch| (epoch + 1, epoch * 10)).collect();
-        let (recorded, limit) = window(&epochs(&all), 30);
+        let starts: Vec<(u64, u64)> = (0..20).map(|epoch| (epoch + 1, epoch * 10)).collect();
+        let (recorded, limit) = epoch_window(&epochs(&starts), 30);
         assert_eq!((recorded[0].start_offset, recorded.len(), limit), (20, 8, 100));
-        assert!(describes(&recorded, &epochs(&all), &(30..100)));
-        assert!(!describes(&recorded, &epochs(&all), &(30..101)));
+        assert!(epochs_agree(&recorded, &epochs(&starts), &(30..100)));
+        assert!(!epochs_agree(&recorded, &epochs(&starts), &(30..101)));
         // The source lost epoch 5 in a recovery, so the recorded list is wrong from offset 40 on.
-        assert!(!describes(&recorded, &epochs(&all[..4]), &(30..50)));
+        assert!(!epochs_agree(&recorded, &epochs(&starts[..4]), &(30..50)));
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a partition, whether it is in a cluster or in a backup.
 
-use super::batch::{self, RecordWithOffset, is_whole, span};
+use super::batch::{self, RecordWithOffset, is_dense, span};
 use super::lineage::epoch_at;
 use super::remote::RemoteCluster;
 use super::source::SourceTopic;
@@ -81,7 +81,7 @@ impl<'a> RemoteLog<'a> {
     }
 
     /// Returns the topic and the partition.
-    pub(crate) fn place(&self) -> (&TopicName, PartitionId) {
+    pub(crate) fn topic_partition(&self) -> (&TopicName, PartitionId) {
         (&self.topic, self.partition)
     }
 }
@@ -102,7 +102,7 @@ impl Log for RemoteLog<'_> {
     }
 
     async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure> {
-        let (topic, partition) = self.place();
+        let (topic, partition) = self.topic_partition();
         match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
             Ok(fetched) => {
                 let batches = batch::split(&self.name(), fetched.batches)?;
@@ -132,11 +132,11 @@ pub(crate) async fn read_with_history(
     let history = log.history().await?;
     let is_replaced = |batch: &RecordBatch| {
         let current = epoch_at(&history.epochs, span(batch).start);
-        let stamped = u64::try_from(batch.leader_epoch()).ok();
-        current.zip(stamped).is_some_and(|(current, stamped)| current != stamped)
+        let batch_epoch = u64::try_from(batch.leader_epoch()).ok();
+        current.zip(batch_epoch).is_some_and(|(current, batch_epoch)| current != batch_epoch)
     };
-    let is_cut = page.next > from.max(history.ends.high_watermark);
-    if is_cut || page.batches.iter().any(is_replaced) {
+    let is_truncated = page.next > from.max(history.ends.high_watermark);
+    if is_truncated || page.batches.iter().any(is_replaced) {
         let message = format!("{} was truncated while it was read", log.name());
         return Err(Failure::new(Exit::Unavailable, message));
     }
@@ -173,7 +173,7 @@ impl Page {
     ) -> bool {
         let mut first_hole = from;
         for batch in &self.batches {
-            if span(batch).start > first_hole || !is_whole(batch) {
+            if span(batch).start > first_hole || !is_dense(batch) {
                 break;
             }
             first_hole = first_hole.max(span(batch).end);
@@ -188,7 +188,7 @@ pub(super) struct Cursor<'a, L> {
     log: &'a L,
     /// The offsets that are not read yet.
     unread: Range<u64>,
-    wanted: Range<u64>,
+    range: Range<u64>,
     bytes_max: u64,
     batches: VecDeque<RecordBatch>,
     records: VecDeque<RecordWithOffset>,
@@ -198,7 +198,7 @@ impl<'a, L: Log> Cursor<'a, L> {
     pub(super) fn new(log: &'a L, range: Range<u64>) -> Self {
         let (batches, records) = (VecDeque::new(), VecDeque::new());
         let (unread, bytes_max) = (range.clone(), FIRST_READ_BYTES);
-        Self { log, unread, wanted: range, bytes_max, batches, records }
+        Self { log, unread, range, bytes_max, batches, records }
     }
 
     /// Returns the next record.
@@ -211,8 +211,11 @@ impl<'a, L: Log> Cursor<'a, L> {
     pub(super) async fn seek(&mut self, offset: u64) -> Result<Option<&RecordWithOffset>, Failure> {
         loop {
             self.load().await?;
-            if self.records.pop_front_if(|(at, _)| *at < offset).is_none() {
-                return Ok(self.records.front().filter(|(at, _)| *at == offset));
+            if self.records.pop_front_if(|(record_offset, _)| *record_offset < offset).is_none() {
+                return Ok(self
+                    .records
+                    .front()
+                    .filter(|(record_offset, _)| *record_offset == offset));
             }
         }
     }
@@ -221,19 +224,20 @@ impl<'a, L: Log> Cursor<'a, L> {
         while self.records.is_empty() {
             if let Some(next) = self.batches.pop_front() {
                 let records = batch::records(&next);
-                self.records = records.map_err(|it| batch::damaged(&self.log.name(), &it))?.into();
-                self.records.retain(|(offset, _)| self.wanted.contains(offset));
+                self.records =
+                    records.map_err(|it| batch::corruption_failure(&self.log.name(), &it))?.into();
+                self.records.retain(|(offset, _)| self.range.contains(offset));
             } else if self.unread.is_empty() {
                 break;
             } else {
                 let page = self.log.read(self.unread.start, self.bytes_max).await?;
-                self.wanted.start = self.unread.start.max(page.log_start);
+                self.range.start = self.unread.start.max(page.log_start);
                 // A page that does not advance the offset marks the end of the log.
                 let has_advanced = page.next > self.unread.start;
                 self.unread.start = if has_advanced { page.next } else { self.unread.end };
                 self.bytes_max = self.bytes_max.saturating_mul(4);
                 self.batches = page.batches.into();
-                self.batches.retain(|batch| span(batch).start < self.wanted.end);
+                self.batches.retain(|batch| span(batch).start < self.range.end);
             }
         }
         Ok(())

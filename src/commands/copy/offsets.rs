@@ -1,8 +1,8 @@
 //! Reads and commits the offsets of many consumer groups. Below feature level 2 this needs separate requests for each
 //! group.
 
-use super::remote::{REQUESTS_AT_ONCE, RemoteCluster};
-use super::source::topic_name;
+use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
+use super::source::parse_topic_name;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::{Call, Commit, Error, PartitionId, TopicPartition};
@@ -18,7 +18,7 @@ use storage::planted;
 use uuid::Uuid;
 
 /// The maximum number of pages of offsets that are requested concurrently.
-const PAGES_AT_ONCE: usize = 4;
+const CONCURRENT_PAGES_MAX: usize = 4;
 
 /// A group, a topic id and a partition.
 pub(crate) type GroupPartitionKey = (String, Uuid, u32);
@@ -40,7 +40,7 @@ pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Failure> {
     }
     let page = |number| remote.retry(move || remote.client().export_offsets(number));
     let first = page(0).await?;
-    let rest = stream::iter(1..first.pages).map(page).buffer_unordered(PAGES_AT_ONCE);
+    let rest = stream::iter(1..first.pages).map(page).buffer_unordered(CONCURRENT_PAGES_MAX);
     let mut offsets = Offsets::default();
     for page in [first].into_iter().chain(rest.try_collect::<Vec<_>>().await?) {
         offsets.hidden_groups += page.hidden_groups.unwrap_or(0);
@@ -58,9 +58,9 @@ async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, Error> {
     let ids: BTreeMap<String, Uuid> =
         client.topics().await?.into_iter().map(|topic| (topic.name, topic.id)).collect();
     let groups = stream::iter(client.groups().await?).map(|group| async move {
-        committed(remote, &group.group).await.map(|rows| (group.group, rows))
+        fetch_committed(remote, &group.group).await.map(|rows| (group.group, rows))
     });
-    let groups: Vec<_> = groups.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
+    let groups: Vec<_> = groups.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
     let mut offsets = Offsets::default();
     for (group, rows) in groups {
         offsets.rows.extend(rows.into_iter().filter_map(|row| {
@@ -71,7 +71,10 @@ async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, Error> {
     Ok(offsets)
 }
 
-async fn committed(remote: &RemoteCluster, group: &str) -> Result<Vec<CommittedOffset>, Error> {
+async fn fetch_committed(
+    remote: &RemoteCluster,
+    group: &str,
+) -> Result<Vec<CommittedOffset>, Error> {
     #[derive(Deserialize)]
     struct Committed {
         offsets: Vec<CommittedOffset>,
@@ -81,18 +84,19 @@ async fn committed(remote: &RemoteCluster, group: &str) -> Result<Vec<CommittedO
 }
 
 /// Returns the import mode, which moves committed offsets backwards only if `rewind` is set.
-pub(crate) fn mode(rewind: bool) -> ImportMode {
+pub(crate) fn import_mode(rewind: bool) -> ImportMode {
     if rewind || planted!(CopyRewindsGroups) { ImportMode::Replace } else { ImportMode::Forward }
 }
 
-/// Returns whether committing `wanted` in this mode would change the current commit, `found`.
-pub(crate) fn changes(
-    found: Option<&CommittedPosition>,
-    wanted: &CommittedPosition,
+/// Returns whether committing `desired` in this mode would change the current commit, `current`.
+pub(crate) fn would_change(
+    current: Option<&CommittedPosition>,
+    desired: &CommittedPosition,
     mode: ImportMode,
 ) -> bool {
-    found
-        .is_none_or(|found| found != wanted && (found.0 <= wanted.0 || mode == ImportMode::Replace))
+    current.is_none_or(|current| {
+        current != desired && (current.0 <= desired.0 || mode == ImportMode::Replace)
+    })
 }
 
 /// Commits offsets, and returns the groups whose commits the target rejected.
@@ -113,14 +117,14 @@ pub(crate) async fn commit(
     if !target.supports_copies() {
         return commit_by_group(target, &offsets, mode).await;
     }
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     // Send half the maximum per request: with maximum-size metadata, a full request would exceed the size limit of one
     // commit.
     for chunk in offsets.chunks(IMPORT_OFFSETS_MAX / 2) {
         let import = OffsetsImport { offsets: chunk.to_vec(), mode };
-        refused.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
+        rejected.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 async fn commit_by_group(
@@ -133,19 +137,20 @@ async fn commit_by_group(
     }
     let mut names = BTreeMap::new();
     for topic in target.client().topics().await? {
-        names.insert(topic.id, topic_name(&topic.name)?);
+        names.insert(topic.id, parse_topic_name(&topic.name)?);
     }
     let names = &names;
     let groups = stream::iter(offsets.chunk_by(|a, b| a.group == b.group)).map(|rows| async move {
         let Some(GroupOffset { group, .. }) = rows.first() else { return Ok(None) };
-        let found = committed(target, group).await?.into_iter();
-        let found: BTreeMap<_, _> = found.map(|it| ((it.topic, it.partition), it.offset)).collect();
+        let existing = fetch_committed(target, group).await?.into_iter();
+        let existing: BTreeMap<_, _> =
+            existing.map(|it| ((it.topic, it.partition), it.offset)).collect();
         let commit = |row: &GroupOffset| {
             let topic = names.get(&row.topic_id)?.clone();
-            let current = found.get(&(topic.to_string(), row.partition)).copied().flatten();
+            let current = existing.get(&(topic.to_string(), row.partition)).copied().flatten();
             let at = TopicPartition { topic, partition: PartitionId(row.partition) };
-            let is_due = current <= Some(row.offset) || mode == ImportMode::Replace;
-            is_due.then(|| Commit { at, offset: row.offset, metadata: row.metadata.clone() })
+            let should_commit = current <= Some(row.offset) || mode == ImportMode::Replace;
+            should_commit.then(|| Commit { at, offset: row.offset, metadata: row.metadata.clone() })
         };
         let commits: Vec<Commit> = rows.iter().filter_map(commit).collect();
         if commits.is_empty() {
@@ -160,20 +165,20 @@ async fn commit_by_group(
             result => result.map(|()| None),
         }
     });
-    let refused: Vec<_> = groups.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
-    Ok(refused.into_iter().flatten().collect())
+    let rejected: Vec<_> = groups.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+    Ok(rejected.into_iter().flatten().collect())
 }
 
 /// Returns whether a group's commit was rejected because the group has members in the target, whose commits take
 /// precedence.
-pub(crate) fn is_active(refused: &RefusedGroup) -> bool {
+pub(crate) fn is_active(rejected: &RefusedGroup) -> bool {
     let kinds = [ErrorKind::NotOwner, ErrorKind::GroupNotEmpty];
-    kinds.iter().any(|kind| kind.row().code == refused.error_code)
+    kinds.iter().any(|kind| kind.row().code == rejected.error_code)
 }
 
 /// Fails if any commit was rejected for a reason other than the group having members.
-pub(crate) fn check(refused: &[RefusedGroup]) -> Result<(), Failure> {
-    let mut failed = refused.iter().filter(|refused| !is_active(refused));
+pub(crate) fn check_rejected(rejected: &[RefusedGroup]) -> Result<(), Failure> {
+    let mut failed = rejected.iter().filter(|rejected| !is_active(rejected));
     let Some(RefusedGroup { group, error_code, message }) = failed.next() else { return Ok(()) };
     let others = match failed.count() {
         0 => String::new(),

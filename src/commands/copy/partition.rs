@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The interval at which a reader checks whether the source has finished removing tombstones.
-pub(crate) const COMPACTION_CHECK: Duration = Duration::from_millis(250);
+pub(crate) const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum time that a reader waits for the source to finish removing tombstones.
 pub(crate) const COMPACTION_WAIT_MAX: Duration = Duration::from_mins(30);
 
@@ -31,7 +31,7 @@ pub(crate) struct PartitionCopy<'a, L> {
     session: &'a Session<'a>,
     source: &'a L,
     copy: RemoteLog<'a>,
-    at: PartitionPlan,
+    state: PartitionPlan,
     is_compacted_only: bool,
     /// The source's tombstone horizon when the copy was last checked for missed tombstones, or when it was empty.
     horizon: Option<TombstoneHorizon>,
@@ -68,11 +68,11 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         logs: &'a [L],
     ) -> Vec<Self> {
         let partitions = (0..).zip(logs.iter().zip(&plan.partitions));
-        let copy = |(number, (source, at)): (u32, (&'a L, &PartitionPlan))| Self {
+        let copy = |(number, (source, state)): (u32, (&'a L, &PartitionPlan))| Self {
             session,
             source,
             copy: RemoteLog::new(session.target(), &plan.source, id, number),
-            at: at.clone(),
+            state: state.clone(),
             is_compacted_only: plan.source.settings().is_compacted_only(),
             horizon: None,
             tombstones: Vec::new(),
@@ -88,73 +88,75 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
 
     /// Returns the offset at which the copy ends.
     pub(crate) fn end(&self) -> u64 {
-        self.at.end
+        self.state.end
     }
 
     /// Returns whether there are records to copy or to trim, given the source's offset range.
     pub(crate) fn is_behind(&self, source: Range<u64>) -> bool {
-        self.at.end < source.end || self.at.start < source.start.min(self.at.trim_limit)
+        self.state.end < source.end || self.state.start < source.start.min(self.state.trim_limit)
     }
 
     /// Returns whether the copy is empty, or was compared with the source in this leader epoch or a later one.
-    pub(crate) fn is_checked_in(&self, leader_epoch: u64) -> bool {
-        self.at.end == 0 || self.at.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
+    pub(crate) fn is_checked_in_epoch(&self, leader_epoch: u64) -> bool {
+        self.state.end == 0
+            || self.state.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
     }
 
     /// Copies the next page.
     pub(crate) async fn step(&mut self) -> Result<CopyStepOutcome, Failure> {
-        let from = self.at.end;
+        let from = self.state.end;
         if from == 0 && self.horizon.is_none() {
             self.horizon = TombstoneHorizon::of(&self.source.history().await?);
         }
         let (page, history) = read_with_history(self.source, from).await?;
         self.check_source(&history).await?;
-        let mut step = CopyStepOutcome {
+        let mut outcome = CopyStepOutcome {
             source_end: history.ends.high_watermark,
             ..CopyStepOutcome::default()
         };
         let compacted = history.compaction_decided.compacted_below;
-        step.compacted_below = if compacted <= history.ends.high_watermark { compacted } else { 0 };
+        outcome.compacted_below =
+            if compacted <= history.ends.high_watermark { compacted } else { 0 };
         if page.may_lack_tombstones(from, self.horizon, &history) && !planted!(CopyKeepsDeleted) {
             // The next step reads the page again, and thereby checks that the horizon did not move during the search.
-            step.must_wait = !self.find_missed_tombstones(&history).await?;
-            return Ok(step);
+            outcome.must_wait = !self.find_missed_tombstones(&history).await?;
+            return Ok(outcome);
         }
         let log_start = page.log_start;
-        let range = from..page.next.min(lineage::window(&history.epochs, from).1);
+        let range = from..page.next.min(lineage::epoch_window(&history.epochs, from).1);
         if !range.is_empty() {
-            self.append(page, range, &history, &mut step).await?;
+            self.append(page, range, &history, &mut outcome).await?;
         }
         if !self.is_compacted_only && from == 0 {
-            self.at.trim_limit = self.at.trim_limit.max(log_start);
+            self.state.trim_limit = self.state.trim_limit.max(log_start);
         } else if !self.is_compacted_only && from < log_start {
-            step.missed = Some(from..log_start);
+            outcome.missed = Some(from..log_start);
         }
-        let start = log_start.min(self.at.trim_limit).min(self.at.end);
-        if self.at.start < start {
-            let (target, (topic, partition)) = (self.session.target(), self.copy.place());
+        let start = log_start.min(self.state.trim_limit).min(self.state.end);
+        if self.state.start < start {
+            let (target, (topic, partition)) = (self.session.target(), self.copy.topic_partition());
             target.retry(|| target.client().trim(topic, partition, start)).await?;
-            self.at.start = start;
+            self.state.start = start;
         }
-        Ok(step)
+        Ok(outcome)
     }
 
     /// Checks from the leader epochs that the copy is still a prefix of the source. After a leader change in the
     /// source, also compares the last records.
     async fn check_source(&mut self, history: &PartitionHistory) -> Result<(), Failure> {
-        let (name, end, ends) = (self.copy.name(), self.at.end, history.ends);
-        let lineage = lineage::compare(&self.at.epochs, history, end);
+        let (name, end, ends) = (self.copy.name(), self.state.end, history.ends);
+        let lineage = lineage::compare(&self.state.epochs, history, end);
         identity::check_lineage(&name, lineage, ends.high_watermark, end)?;
         if lineage == Lineage::Recovered {
-            return Err(identity::recovered(&name));
+            return Err(identity::recovered_failure(&name));
         }
-        if end > 0 && self.at.checked_epoch != Some(ends.leader_epoch) {
-            let (source, copy, recorded) = (self.source, &self.copy, self.at.epochs.as_slice());
-            PartitionPair { source, history, copy, copied: self.at.start..end, recorded }
+        if end > 0 && self.state.checked_epoch != Some(ends.leader_epoch) {
+            let (source, copy, recorded) = (self.source, &self.copy, self.state.epochs.as_slice());
+            PartitionPair { source, history, copy, copied: self.state.start..end, recorded }
                 .check_consistent()
                 .await?;
         }
-        self.at.checked_epoch = Some(ends.leader_epoch);
+        self.state.checked_epoch = Some(ends.leader_epoch);
         Ok(())
     }
 
@@ -173,7 +175,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         // Records below the log start offset may have been removed by retention, so their absence does not imply a
         // deleted key.
         let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
-        let copied = start.max(self.at.start)..self.at.end;
+        let copied = start.max(self.state.start)..self.state.end;
         self.tombstones = compare::missed_tombstones(self.source, &self.copy, copied).await?;
         (self.horizon, self.waiting_since) = (Some(horizon), None);
         Ok(true)
@@ -184,29 +186,30 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         page: Page,
         range: Range<u64>,
         history: &PartitionHistory,
-        step: &mut CopyStepOutcome,
+        outcome: &mut CopyStepOutcome,
     ) -> Result<(), Failure> {
-        let (topic, partition) = self.copy.place();
-        if !lineage::describes(&self.at.epochs, &history.epochs, &range) {
-            let epochs = lineage::window(&history.epochs, range.start).0;
+        let (topic, partition) = self.copy.topic_partition();
+        if !lineage::epochs_agree(&self.state.epochs, &history.epochs, &range) {
+            let epochs = lineage::epoch_window(&history.epochs, range.start).0;
             self.session.record_epochs(topic, partition.0, epochs.clone()).await?;
-            self.at.epochs = epochs;
+            self.state.epochs = epochs;
         }
-        let damaged = |error| batch::damaged(&self.source.name(), &error);
+        let to_failure = |error| batch::corruption_failure(&self.source.name(), &error);
         let readable = range.start.max(page.log_start)..range.end;
-        let batches = batch::within(page.batches, &readable).map_err(damaged)?;
-        step.records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
-        step.bytes = batch::bytes_of(&batches);
-        step.timestamp = batches.iter().map(RecordBatch::max_timestamp).max();
+        let batches = batch::clip_to_range(page.batches, &readable).map_err(to_failure)?;
+        outcome.records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
+        outcome.bytes = batch::total_bytes(&batches);
+        outcome.timestamp = batches.iter().map(RecordBatch::max_timestamp).max();
         // Work on a clone, so that a failed append is retried with the same tombstones.
         let mut tombstones = self.tombstones.clone();
-        let mut batches = batch::fill(batches, &range, &mut tombstones).map_err(damaged)?;
+        let mut batches =
+            batch::insert_tombstones(batches, &range, &mut tombstones).map_err(to_failure)?;
         if batches.last().is_none_or(|last| span(last).end < range.end) {
             batches.push(batch::hole_before(range.end));
         }
         let append = self.session.target().append(topic, partition, self.session.id(), &batches);
         tokio::join!(append, self.source.prefetch(range.end)).0?;
-        (self.at.end, self.tombstones) = (range.end, tombstones);
+        (self.state.end, self.tombstones) = (range.end, tombstones);
         Ok(())
     }
 }
@@ -215,7 +218,7 @@ impl CopyStepOutcome {
     /// Pauses if the step had to wait for the source's compaction.
     pub(crate) async fn pause(&self) {
         if self.must_wait {
-            sleep(COMPACTION_CHECK).await;
+            sleep(COMPACTION_POLL_INTERVAL).await;
         }
     }
 }

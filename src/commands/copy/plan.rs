@@ -10,7 +10,7 @@ use super::source::{SourceTopic, visible_config};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use client::TopicName;
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::api::{CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds};
@@ -21,7 +21,7 @@ use storage::planted;
 use uuid::Uuid;
 
 /// The maximum number of partitions of one topic that are checked concurrently.
-const PARTITIONS_AT_ONCE: usize = 4;
+const CONCURRENT_PARTITIONS_MAX: usize = 4;
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Changes of settings by name; `None` resets a setting.
@@ -95,7 +95,7 @@ impl Planner<'_> {
         existing: Option<&InventoryTopic>,
     ) -> Result<TopicPlan, Failure> {
         let name = source.name.clone();
-        let (shape, mut lines) = self.fit(&source, existing);
+        let (shape, mut lines) = self.fit_to_target(&source, existing);
         let values = shape.config.iter().map(|(name, value)| (name, Some(value)));
         settings::check(values)
             .map_err(|it| Failure::new(Exit::Failed, format!("{name}: {it}")))?;
@@ -108,22 +108,22 @@ impl Planner<'_> {
             lines: Vec::new(),
         };
         if let Some(existing) = existing {
-            let found = visible_config(existing)?;
+            let current = visible_config(existing)?;
             // When restoring into the original topic, keep any settings that were changed after the backup.
             if existing.id != plan.source.id {
-                plan.settings = setting_changes(found, &plan.shape.config);
+                plan.settings = setting_changes(current, &plan.shape.config);
             }
             if planted!(CopyAltersRefused) {
                 self.target.client().alter(&name, &plan.settings).await?;
             }
-            let had = u32::try_from(existing.partitions.len()).unwrap_or(u32::MAX);
-            plan.existing = Some((existing.id, had));
+            let current_count = u32::try_from(existing.partitions.len()).unwrap_or(u32::MAX);
+            plan.existing = Some((existing.id, current_count));
             self.check_existing(&mut plan, logs, existing).await?;
-            plan.lines.extend(partitions_line(&name, had, plan.shape.partitions));
-            plan.lines.extend(setting_lines(&name, found, &plan.settings));
+            plan.lines.extend(partitions_line(&name, current_count, plan.shape.partitions));
+            plan.lines.extend(setting_lines(&name, current, &plan.settings));
         } else {
-            let partitions = counted(plan.shape.partitions, "partition");
-            let replicas = counted(plan.shape.replication_factor, "replica");
+            let partitions = pluralize(plan.shape.partitions, "partition");
+            let replicas = pluralize(plan.shape.replication_factor, "replica");
             plan.lines.push(format!("+ topic {name}: {partitions}, {replicas}"));
         }
         plan.lines.append(&mut lines);
@@ -132,23 +132,25 @@ impl Planner<'_> {
 
     /// Lowers the replication factor and `min.insync.replicas` to what the target supports, with a warning for each
     /// change.
-    fn fit(
+    fn fit_to_target(
         &self,
         source: &SourceTopic,
         existing: Option<&InventoryTopic>,
     ) -> (CopyShape, Vec<String>) {
-        let (name, wanted) = (&source.name, source.replication_factor);
-        let most = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
-        let factor = existing.map_or(wanted.min(most), |topic| topic.replication_factor);
+        let (name, source_factor) = (&source.name, source.replication_factor);
+        let factor_max = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
+        let factor =
+            existing.map_or(source_factor.min(factor_max), |topic| topic.replication_factor);
         let (mut config, mut warnings) = (source.config.clone(), Vec::new());
-        if factor < wanted {
-            let (replicas, brokers) = (counted(factor, "replica"), counted(self.brokers, "broker"));
+        if factor < source_factor {
+            let (replicas, brokers) =
+                (pluralize(factor, "replica"), pluralize(self.brokers, "broker"));
             warnings.push(format!(
-                "! topic {name}: {replicas} instead of the source's {wanted}; the target has {brokers}"
+                "! topic {name}: {replicas} instead of the source's {source_factor}; the target has {brokers}"
             ));
         }
         let in_sync = config.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse::<u32>().ok());
-        let limit = if factor < wanted { factor / 2 + 1 } else { factor };
+        let limit = if factor < source_factor { factor / 2 + 1 } else { factor };
         if let Some(in_sync) = in_sync.filter(|in_sync| *in_sync > limit) {
             config.insert(MIN_INSYNC_REPLICAS.to_owned(), limit.to_string());
             warnings.push(format!(
@@ -182,26 +184,26 @@ impl Planner<'_> {
         }
         let ends = self.target_ends(source, existing).await?;
         if ends.iter().skip(logs.len()).any(|ends| ends.high_watermark > 0) {
-            let why = format!("the source has only {}", counted(logs.len(), "partition"));
-            return Err(identity::other_records(source.name.as_str(), &why));
+            let reason = format!("the source has only {}", pluralize(logs.len(), "partition"));
+            return Err(identity::mismatch_failure(source.name.as_str(), &reason));
         }
         if ends.iter().all(|ends| ends.high_watermark == 0) {
             return Ok(());
         }
-        let proof = if is_adopted {
+        let requirement = if is_adopted {
             TopicMatchRequirement::Adopted
         } else {
-            identity::required_proof(source, existing)?
+            identity::match_requirement(source, existing)?
         };
         let partitions = (0..).zip(logs.iter().zip(ends));
         let checks = stream::iter(partitions).map(|(number, (log, ends))| {
-            self.check_partition(source, existing, number, log, ends, proof)
+            self.check_partition(source, existing, number, log, ends, requirement)
         });
         let checked: Vec<(PartitionPlan, PartitionCheckResult)> =
-            checks.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
-        let findings: Vec<PartitionCheckResult> =
-            checked.iter().map(|(_, finding)| *finding).collect();
-        identity::check_findings(source.name.as_str(), &findings)?;
+            checks.buffered(CONCURRENT_PARTITIONS_MAX).try_collect().await?;
+        let results: Vec<PartitionCheckResult> =
+            checked.iter().map(|(_, result)| *result).collect();
+        identity::check_results(source.name.as_str(), &results)?;
         for (planned, (checked, _)) in plan.partitions.iter_mut().zip(checked) {
             *planned = checked;
         }
@@ -214,16 +216,16 @@ impl Planner<'_> {
         source: &SourceTopic,
         existing: &InventoryTopic,
     ) -> Result<Vec<PartitionEnds>, Failure> {
-        let mut all = Vec::with_capacity(existing.partitions.len());
+        let mut all_ends = Vec::with_capacity(existing.partitions.len());
         for (number, ends) in (0..).zip(&existing.partitions) {
-            all.push(match ends {
+            all_ends.push(match ends {
                 Some(ends) => *ends,
                 None => {
                     RemoteLog::new(self.target, source, existing.id, number).history().await?.ends
                 }
             });
         }
-        Ok(all)
+        Ok(all_ends)
     }
 
     async fn check_partition(
@@ -233,7 +235,7 @@ impl Planner<'_> {
         number: u32,
         log: &impl Log,
         ends: PartitionEnds,
-        proof: TopicMatchRequirement,
+        requirement: TopicMatchRequirement,
     ) -> Result<(PartitionPlan, PartitionCheckResult), Failure> {
         let mut plan = self.empty_partition(source);
         (plan.start, plan.end) = (ends.log_start_offset, ends.high_watermark);
@@ -257,7 +259,7 @@ impl Planner<'_> {
             copied,
             recorded: &recorded,
         };
-        let finding = pair.check(proof, source.settings().cleaning().is_some()).await?;
+        let result = pair.check(requirement, source.settings().cleaning().is_some()).await?;
         log.release();
         let source_start = history.ends.log_start_offset;
         if plan.trim_limit == 0
@@ -269,9 +271,9 @@ impl Planner<'_> {
             plan.trim_limit =
                 if first.is_none_or(|it| it >= source_start) { source_start } else { 0 };
         }
-        plan.epochs = lineage::window(&history.epochs, plan.end).0;
+        plan.epochs = lineage::epoch_window(&history.epochs, plan.end).0;
         plan.checked_epoch = Some(history.ends.leader_epoch);
-        Ok((plan, finding))
+        Ok((plan, result))
     }
 }
 
@@ -289,15 +291,20 @@ impl TopicPlan {
             };
             offsets += high_watermark.saturating_sub(plan.end.max(start));
             if has_gaps && (1..start).contains(&plan.end) {
-                lines.push(format!("! {}", gap(&format!("{name}-{number}"), plan.end, start)));
+                lines.push(format!(
+                    "! {}",
+                    describe_gap(&format!("{name}-{number}"), plan.end, start)
+                ));
             }
             if plan.trim_limit == u64::MAX && plan.start < start.min(plan.end) {
-                let line = "the source has removed them";
-                lines.push(format!("- {name}-{number}: the records before offset {start}; {line}"));
+                let reason = "the source has removed them";
+                lines.push(format!(
+                    "- {name}-{number}: the records before offset {start}; {reason}"
+                ));
             }
         }
         if offsets > 0 {
-            lines.insert(0, format!("+ topic {name}: up to {}", counted(offsets, "record")));
+            lines.insert(0, format!("+ topic {name}: up to {}", pluralize(offsets, "record")));
         }
         lines
     }
@@ -311,7 +318,11 @@ impl TopicPlan {
         });
         let required =
             [("delete", can_trim && trims), ("alter-configs", !self.settings.is_empty())];
-        required.into_iter().filter(|(_, is)| *is).map(|(name, _)| name.to_owned()).collect()
+        required
+            .into_iter()
+            .filter(|(_, is_required)| *is_required)
+            .map(|(name, _)| name.to_owned())
+            .collect()
     }
 }
 
@@ -321,48 +332,48 @@ pub(crate) fn is_promoted(topic: &InventoryTopic) -> bool {
 }
 
 /// Describes offsets that the source removed before they were copied.
-pub(crate) fn gap(partition: &str, first: u64, next: u64) -> String {
+pub(crate) fn describe_gap(partition: &str, first: u64, next: u64) -> String {
     format!(
         "{partition} is missing offsets {first} to {}: the source removed them before they were copied",
         next - 1
     )
 }
 
-fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {
-    match had.cmp(&wanted) {
+fn partitions_line(name: &TopicName, current: u32, desired: u32) -> Option<String> {
+    match current.cmp(&desired) {
         std::cmp::Ordering::Less => {
-            Some(format!("~ topic {name}: from {had} to {wanted} partitions"))
+            Some(format!("~ topic {name}: from {current} to {desired} partitions"))
         }
         std::cmp::Ordering::Equal => None,
         std::cmp::Ordering::Greater => Some(format!(
-            "! topic {name} has {had} partitions but the source has {wanted}, so keys map to different partitions"
+            "! topic {name} has {current} partitions but the source has {desired}, so keys map to different partitions"
         )),
     }
 }
 
-/// Returns the changes that turn the settings `found` into exactly the settings `wanted`.
+/// Returns the changes that turn the settings `current` into exactly the settings `desired`.
 pub(crate) fn setting_changes(
-    found: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
+    current: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
 ) -> SettingChanges {
-    let set = wanted
+    let updates = desired
         .iter()
-        .filter(|(key, value)| !is_satisfied(key, found.get(*key).map(String::as_str), value));
-    let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
-    let reset = found.keys().filter(|key| !wanted.contains_key(*key));
-    set.chain(reset.map(|key| (key.clone(), None))).collect()
+        .filter(|(key, value)| !is_satisfied(key, current.get(*key).map(String::as_str), value));
+    let updates = updates.map(|(key, value)| (key.clone(), Some(value.clone())));
+    let reset = current.keys().filter(|key| !desired.contains_key(*key));
+    updates.chain(reset.map(|key| (key.clone(), None))).collect()
 }
 
 /// Describes each change of a topic's settings.
 pub(crate) fn setting_lines(
     name: &TopicName,
-    found: &BTreeMap<String, String>,
+    current: &BTreeMap<String, String>,
     changes: &SettingChanges,
 ) -> Vec<String> {
     let line = |(key, value): (&String, &Option<String>)| {
-        let before = found.get(key).map_or("default", String::as_str);
-        let after = value.as_deref().unwrap_or("default");
-        format!("~ topic {name}: {key} from {before} to {after}")
+        let old_value = current.get(key).map_or("default", String::as_str);
+        let new_value = value.as_deref().unwrap_or("default");
+        format!("~ topic {name}: {key} from {old_value} to {new_value}")
     };
     changes.iter().map(line).collect()
 }

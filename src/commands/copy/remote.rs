@@ -3,10 +3,12 @@
 //! A cluster below feature level 2 does not serve partition histories, and may not serve the inventory. This module
 //! derives both from older endpoints, so that a mirror can also migrate a cluster that runs an earlier release.
 
-use super::batch::{bytes_of, span};
+use super::batch::{span, total_bytes};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use client::{Backoff, Call, Client, Ends, Error, FetchAt, Fetched, PartitionId, TopicName};
+use client::{
+    Backoff, Call, Client, Error, FetchRequest, Fetched, OffsetRange, PartitionId, TopicName,
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::ErrorKind;
 use protocol::api::{
@@ -21,15 +23,15 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The maximum number of small requests that a command has in flight.
-pub(crate) const REQUESTS_AT_ONCE: usize = 16;
+pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The placeholder compaction state of a compacted partition whose cluster does not report it.
 pub(crate) const UNKNOWN_COMPACTION: CompactionMark =
     CompactionMark { compacted_below: u64::MAX, tombstones_removed_below: u64::MAX };
 
 /// The minimum and maximum page size, which limits the batches in one request. A single batch may be larger.
-const PAGE_BYTES: (u64, u64) = (64 << 10, 4 << 20);
+const PAGE_BYTES_RANGE: (u64, u64) = (64 << 10, 4 << 20);
 /// The target duration of one request. The page size adapts to it, so that requests do not time out on a slow link.
-const PAGE_TIME: Duration = Duration::from_secs(2);
+const TARGET_REQUEST_TIME: Duration = Duration::from_secs(2);
 /// The lowest supported transfer rate. A request's timeout is extended by the time that its data takes at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 /// How long one request may wait for a partition's leader. It is short because the request holds a concurrency permit
@@ -38,7 +40,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a liveness probe, long enough for a saturated link.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The media type of record batches.
-const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
+const BATCH_MEDIA_TYPE: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// A connection to one cluster.
 #[derive(Debug)]
@@ -48,7 +50,7 @@ pub(crate) struct RemoteCluster {
     feature_level: AtomicU32,
     page_bytes: AtomicU64,
     /// How long transient errors are retried.
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 impl RemoteCluster {
@@ -56,19 +58,19 @@ impl RemoteCluster {
     /// broker.
     pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
         let cluster = client.cluster().await?;
-        client.learn(cluster.brokers.into_iter().map(|broker| broker.http));
+        client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
         Ok(Self {
             client: client.with_probe_timeout(PROBE_TIMEOUT),
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level.into(),
-            page_bytes: (4 * PAGE_BYTES.0).into(),
-            patience: client.timeout(),
+            page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
+            retry_timeout: client.timeout(),
         })
     }
 
     /// Disables retries of transient errors, for a caller that has its own retry loop.
     pub(crate) fn without_retries(self) -> Self {
-        Self { patience: Duration::ZERO, ..self }
+        Self { retry_timeout: Duration::ZERO, ..self }
     }
 
     /// Returns the client for requests that need no fallback.
@@ -92,10 +94,10 @@ impl RemoteCluster {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (deadline, mut backoff) = (Instant::now() + self.patience, Backoff::default());
+        let (deadline, mut backoff) = (Instant::now() + self.retry_timeout, Backoff::default());
         loop {
             match request().await {
-                Err(error) if error.is_passing() && Instant::now() < deadline => {
+                Err(error) if error.is_transient() && Instant::now() < deadline => {
                     sleep(backoff.next(error.retry_after())).await;
                 }
                 result => return result,
@@ -112,8 +114,9 @@ impl RemoteCluster {
             inventory => inventory?,
         };
         if inventory.cluster_id != self.cluster_id {
-            let (now, before) = (inventory.cluster_id, self.cluster_id);
-            let message = format!("the cluster id at this address changed from {before} to {now}");
+            let (actual, expected) = (inventory.cluster_id, self.cluster_id);
+            let message =
+                format!("the cluster id at this address changed from {expected} to {actual}");
             return Err(Failure::new(Exit::Conflict, message));
         }
         self.feature_level.store(inventory.feature_level, Ordering::Relaxed);
@@ -129,16 +132,16 @@ impl RemoteCluster {
                 view => view.map(|view| Some(inventory_topic(view))),
             }
         });
-        let topics: Vec<_> = described.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        let topics: Vec<_> = described.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
         // Assume that the cluster is secured if the client has credentials. With a client certificate, the user name is
         // unknown and left empty.
         let security = self.client.security();
-        let by_password = security.user.as_ref().map(|(name, _)| name.clone());
+        let user_name = security.user.as_ref().map(|(name, _)| name.clone());
         Ok(Inventory {
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level,
             brokers: u32::try_from(cluster.brokers.len()).unwrap_or(u32::MAX),
-            user: by_password.or(security.certificate.as_ref().map(|_| String::new())),
+            user: user_name.or(security.certificate.as_ref().map(|_| String::new())),
             denied: Vec::new(),
             hidden_topics: None,
             topics: topics.into_iter().flatten().collect(),
@@ -156,10 +159,10 @@ impl RemoteCluster {
             return self.retry(|| client.history(topic, partition)).await;
         }
         let view = self.retry(|| client.describe(topic)).await?;
-        let Ends { log_start, high_watermark } =
-            self.retry(|| client.ends(topic, partition)).await?;
-        let led = view.partitions.iter().find(|view| view.partition == partition.0);
-        let leader_epoch = led.and_then(|view| view.leader_epoch).unwrap_or(0);
+        let OffsetRange { log_start, high_watermark } =
+            self.retry(|| client.offset_range(topic, partition)).await?;
+        let partition_view = view.partitions.iter().find(|view| view.partition == partition.0);
+        let leader_epoch = partition_view.and_then(|view| view.leader_epoch).unwrap_or(0);
         let mut settings = view.config.iter();
         let is_compacted =
             settings.any(|it| it.name == "cleanup.policy" && it.value.contains("compact"));
@@ -186,11 +189,12 @@ impl RemoteCluster {
         self.retry(|| async {
             let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
             let wait = Duration::ZERO;
-            let at = FetchAt { topic, partition, offset, bytes_max, wait, leader: None };
-            let began = Instant::now();
-            let fetched = self.client.fetch(at, self.deadline(bytes_max + batch_bytes_max)).await;
+            let request = FetchRequest { topic, partition, offset, bytes_max, wait, leader: None };
+            let start = Instant::now();
+            let fetched =
+                self.client.fetch(request, self.deadline(bytes_max + batch_bytes_max)).await;
             let bytes = fetched.as_ref().map_or(0, |fetched| fetched.batches.len());
-            self.adapt(u64::try_from(bytes).unwrap_or(0), began);
+            self.adapt_page_size(u64::try_from(bytes).unwrap_or(0), start);
             fetched
         })
         .await
@@ -212,13 +216,14 @@ impl RemoteCluster {
             let page;
             (page, batches) = batches.split_at(self.page_length(batches));
             let body: Vec<&[u8]> = page.iter().map(|batch| batch.bytes().as_ref()).collect();
-            let call = Call::new(Method::POST, &target).body(RECORD_BATCH, body.concat().into());
+            let call =
+                Call::new(Method::POST, &target).body(BATCH_MEDIA_TYPE, body.concat().into());
             let call = call.repeatable();
             let appended = self.retry(|| async {
-                let began = Instant::now();
-                let answer = self.client.send(&call, self.deadline(bytes_of(page))).await;
-                self.adapt(if answer.is_ok() { bytes_of(page) } else { 0 }, began);
-                answer?.json::<Ends>()
+                let start = Instant::now();
+                let response = self.client.send(&call, self.deadline(total_bytes(page))).await;
+                self.adapt_page_size(if response.is_ok() { total_bytes(page) } else { 0 }, start);
+                response?.json::<OffsetRange>()
             });
             let end = appended.await?.high_watermark;
             if page.last().is_some_and(|last| span(last).end != end) {
@@ -232,10 +237,10 @@ impl RemoteCluster {
 
     /// Returns how many of the batches go into the next request.
     fn page_length(&self, batches: &[RecordBatch]) -> usize {
-        let mut left = usize::try_from(self.page_bytes.load(Ordering::Relaxed)).ok();
+        let mut remaining = usize::try_from(self.page_bytes.load(Ordering::Relaxed)).ok();
         let fits = |batch: &&RecordBatch| {
-            left = left.and_then(|left| left.checked_sub(batch.bytes().len()));
-            left.is_some()
+            remaining = remaining.and_then(|remaining| remaining.checked_sub(batch.bytes().len()));
+            remaining.is_some()
         };
         batches.iter().take_while(fits).count().max(1)
     }
@@ -245,16 +250,17 @@ impl RemoteCluster {
     }
 
     /// Halves the page size after a slow request, and doubles it after a full page that was fast.
-    fn adapt(&self, bytes: u64, began: Instant) {
-        let (page, took) = (self.page_bytes.load(Ordering::Relaxed), began.elapsed());
-        let next = if took > PAGE_TIME {
+    fn adapt_page_size(&self, bytes: u64, start: Instant) {
+        let (page, elapsed) = (self.page_bytes.load(Ordering::Relaxed), start.elapsed());
+        let next = if elapsed > TARGET_REQUEST_TIME {
             page / 2
-        } else if took < PAGE_TIME / 2 && bytes >= page / 4 {
+        } else if elapsed < TARGET_REQUEST_TIME / 2 && bytes >= page / 4 {
             page * 2
         } else {
             page
         };
-        self.page_bytes.store(next.clamp(PAGE_BYTES.0, PAGE_BYTES.1), Ordering::Relaxed);
+        self.page_bytes
+            .store(next.clamp(PAGE_BYTES_RANGE.0, PAGE_BYTES_RANGE.1), Ordering::Relaxed);
     }
 }
 
@@ -273,12 +279,13 @@ fn inventory_topic(view: TopicView) -> InventoryTopic {
         })
     };
     let is_visible = !view.config.is_empty();
-    let set = view.config.into_iter().filter(|setting| !setting.is_default);
+    let overridden = view.config.into_iter().filter(|setting| !setting.is_default);
     InventoryTopic {
         name: view.name,
         id: view.id,
         replication_factor: view.replication_factor,
-        config: is_visible.then(|| set.map(|setting| (setting.name, setting.value)).collect()),
+        config: is_visible
+            .then(|| overridden.map(|setting| (setting.name, setting.value)).collect()),
         origin: None,
         partitions: view.partitions.iter().map(ends).collect(),
     }

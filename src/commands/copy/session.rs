@@ -3,7 +3,7 @@
 
 use super::log::{Log, RemoteLog};
 use super::plan::{TopicPlan, setting_changes};
-use super::remote::{REQUESTS_AT_ONCE, RemoteCluster};
+use super::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 /// The maximum interval between heartbeats. A broker waits for two heartbeats before it rejects another writer.
-const HEARTBEAT_EVERY_MAX: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The timeout for ending a session on exit. A session that is not ended expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,14 +29,14 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SessionArgs {
     /// Treat this existing topic as a copy even if that cannot be verified; repeatable
-    #[arg(long, value_name = "TOPIC", value_parser = crate::commands::topic::name)]
+    #[arg(long, value_name = "TOPIC", value_parser = crate::commands::topic::parse_name)]
     pub(crate) adopt: Vec<TopicName>,
     /// How long the topics keep rejecting other writers if this command is killed: 1s to 1m
-    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = session_timeout)]
+    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = parse_session_timeout)]
     session_timeout: Duration,
 }
 
-fn session_timeout(text: &str) -> Result<Duration, String> {
+fn parse_session_timeout(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_mins(1);
     Some(duration::parse(text)?)
         .filter(|it| allowed.contains(it))
@@ -102,8 +102,8 @@ impl<'a> Session<'a> {
         let mut terminate = listen(SignalKind::terminate())?;
         let heartbeats = async {
             loop {
-                let pause = sleep(HEARTBEAT_EVERY_MAX.min(self.args.session_timeout / 6));
-                tokio::join!(self.heartbeat(report()), pause);
+                let delay = sleep(HEARTBEAT_INTERVAL_MAX.min(self.args.session_timeout / 6));
+                tokio::join!(self.heartbeat(report()), delay);
             }
         };
         let result = tokio::select! {
@@ -126,8 +126,12 @@ impl<'a> Session<'a> {
     async fn heartbeat(&self, report: Option<MirrorReport>) {
         let Some(id) = self.id else { return };
         // Use short timeouts, so that one unresponsive broker cannot make the session expire.
-        let patience = self.args.session_timeout / 2;
-        let client = self.target.client().with_timeout(patience).with_probe_timeout(patience / 3);
+        let request_timeout = self.args.session_timeout / 2;
+        let client = self
+            .target
+            .client()
+            .with_timeout(request_timeout)
+            .with_probe_timeout(request_timeout / 3);
         drop(client.renew_session(id, &CopyHeartbeat { report }).await);
     }
 
@@ -160,29 +164,34 @@ impl<'a> Session<'a> {
             (None, None) => {
                 let id = client.create(name, &new_topic(plan)).await?.1.id;
                 // The target may have applied its `new-topic-settings`, which the copy must not keep.
-                let set =
+                let overridden =
                     client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
-                let found = set.map(|setting| (setting.name, setting.value)).collect();
-                settings = setting_changes(&found, &plan.shape.config);
+                let current = overridden.map(|setting| (setting.name, setting.value)).collect();
+                settings = setting_changes(&current, &plan.shape.config);
                 id
             }
         };
-        if let Some((_, had)) = plan.existing {
-            self.check_unchanged(plan, id, had).await?;
+        if let Some((_, current_count)) = plan.existing {
+            self.check_unchanged(plan, id, current_count).await?;
         }
         if !settings.is_empty() {
             self.target.retry(|| client.alter(name, &settings)).await?;
         }
-        if plan.existing.is_some_and(|(_, had)| had < plan.shape.partitions) {
+        if plan.existing.is_some_and(|(_, current_count)| current_count < plan.shape.partitions) {
             client.grow(name, plan.shape.partitions).await?;
         }
         Ok(id)
     }
 
     /// Checks that no records were appended to the topic between planning and claiming it.
-    async fn check_unchanged(&self, plan: &TopicPlan, id: Uuid, had: u32) -> Result<(), Failure> {
-        let checks =
-            stream::iter((0..had).zip(&plan.partitions)).map(|(number, planned)| async move {
+    async fn check_unchanged(
+        &self,
+        plan: &TopicPlan,
+        id: Uuid,
+        partition_count: u32,
+    ) -> Result<(), Failure> {
+        let checks = stream::iter((0..partition_count).zip(&plan.partitions)).map(
+            |(number, planned)| async move {
                 let copy = RemoteLog::new(self.target, &plan.source, id, number);
                 if copy.history().await?.ends.high_watermark == planned.end {
                     return Ok(());
@@ -192,8 +201,9 @@ impl<'a> Session<'a> {
                     copy.name()
                 );
                 Err(Failure::new(Exit::Conflict, message).hint("run the command again"))
-            });
-        checks.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await
+            },
+        );
+        checks.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await
     }
 
     /// Records the source's epochs for a partition, before records of these epochs are appended.

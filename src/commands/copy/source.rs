@@ -27,10 +27,10 @@ pub(crate) struct SourceTopic {
 impl SourceTopic {
     /// Converts a topic from an inventory. Fails if the user may not read its settings, which would otherwise be
     /// mistaken for the defaults.
-    pub(crate) fn of(cluster_id: Uuid, topic: InventoryTopic) -> Result<Self, Failure> {
+    pub(crate) fn from_inventory(cluster_id: Uuid, topic: InventoryTopic) -> Result<Self, Failure> {
         let config = visible_config(&topic)?.clone();
         let InventoryTopic { name, id, replication_factor, origin, partitions, .. } = topic;
-        let name = topic_name(&name)?;
+        let name = parse_topic_name(&name)?;
         Ok(Self { name, cluster_id, id, replication_factor, config, origin, partitions })
     }
 
@@ -48,9 +48,9 @@ pub(crate) fn visible_config(topic: &InventoryTopic) -> Result<&BTreeMap<String,
 }
 
 /// Adds the name of a topic to a failure that does not mention it.
-pub(crate) fn naming(topic: &str, failure: Failure) -> Failure {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    let mut words = failure.message.split(|c| !is_part(c));
+pub(crate) fn with_topic_name(topic: &str, failure: Failure) -> Failure {
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let mut words = failure.message.split(|c| !is_name_char(c));
     if words.any(|word| word == topic || word.rsplit_once('-').is_some_and(|(it, _)| it == topic)) {
         return failure;
     }
@@ -58,7 +58,7 @@ pub(crate) fn naming(topic: &str, failure: Failure) -> Failure {
 }
 
 /// Parses a topic name that came from a cluster or a file.
-pub(crate) fn topic_name(name: &str) -> Result<TopicName, Failure> {
+pub(crate) fn parse_topic_name(name: &str) -> Result<TopicName, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(Exit::Usage, error.to_string()))
 }
 

@@ -11,8 +11,8 @@ use std::process::Stdio;
 use tokio::process::{ChildStdin, Command};
 
 /// The maximum number of lines, and of bytes, shown from the end of a dead node's log.
-const LAST_LINES: usize = 8;
-const LAST_BYTES: u64 = 8 * 1024;
+const LOG_TAIL_LINES: usize = 8;
+const LOG_TAIL_BYTES: u64 = 8 * 1024;
 
 /// A running node process, which is killed on drop.
 #[derive(Debug)]
@@ -30,16 +30,16 @@ pub(crate) struct ExitedNode {
     /// The id of the node.
     pub(crate) id: u64,
     /// The exit status of the process.
-    pub(crate) how: NodeExitStatus,
+    pub(crate) status: NodeExitStatus,
 }
 
 /// The exit status of a node process.
 #[derive(Debug)]
 pub(crate) enum NodeExitStatus {
     /// The process exited successfully.
-    Well,
+    Success,
     /// The process failed. Contains the operating system's description of the status.
-    Badly(String),
+    Error(String),
 }
 
 impl Child {
@@ -50,23 +50,23 @@ impl Child {
         data: &Path,
         engine: Option<&str>,
     ) -> Result<Self, Failure> {
-        let failed = |error: std::io::Error| {
+        let to_failure = |error: std::io::Error| {
             Failure::new(Exit::Failed, format!("node {} cannot be started: {error}", node.id))
         };
-        fs::create_dir_all(data).map_err(failed)?;
-        let log = plan::log(data, node.id);
-        let log = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
-        let secure = plan::security(data).join(format!("node-{}", node.id));
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        fs::create_dir_all(data).map_err(to_failure)?;
+        let log = plan::log_path(data, node.id);
+        let log = OpenOptions::new().create(true).append(true).open(log).map_err(to_failure)?;
+        let security_dir = plan::security_dir(data).join(format!("node-{}", node.id));
+        let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
         command
             .arg("server")
             .args(["--node-id", &node.id.to_string(), "--http", &node.http, "--peer", &node.peer])
             .args(["--kafka", &node.kafka, "--auto-create-topics"])
-            .args(["--initial", &plan.initial(), "--exit-with-parent"])
+            .args(["--initial", &plan.initial_members(), "--exit-with-parent"])
             .arg("--data")
-            .arg(plan::directory(data, node.id))
+            .arg(plan::node_dir(data, node.id))
             .args(engine.map(|engine| format!("--engine={engine}")))
-            .args(secure.exists().then(|| format!("--secure={}", secure.display())))
+            .args(security_dir.exists().then(|| format!("--secure={}", security_dir.display())))
             .env_remove("OTTLA_SECURE")
             .env_remove("OTTLA_ALLOW_PLAINTEXT")
             .env_remove("OTTLA_CONFIG")
@@ -77,11 +77,11 @@ impl Child {
             .env_remove("OTTLA_ADDRESSES_FILE")
             .env("NO_COLOR", "1")
             .stdin(Stdio::piped())
-            .stdout(log.try_clone().map_err(failed)?)
+            .stdout(log.try_clone().map_err(to_failure)?)
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
-        let mut process = command.spawn().map_err(failed)?;
+        let mut process = command.spawn().map_err(to_failure)?;
         // Take the pipe out of the process handle, because `wait` would close it.
         let pipe = process.stdin.take();
         Ok(Self { id: node.id, process, pipe })
@@ -93,17 +93,17 @@ impl Child {
     }
 
     /// Waits for the process to exit.
-    pub(crate) async fn death(&mut self) -> ExitedNode {
-        let how = match self.process.wait().await {
-            Ok(status) if status.success() => NodeExitStatus::Well,
-            Ok(status) => NodeExitStatus::Badly(status.to_string()),
-            Err(error) => NodeExitStatus::Badly(error.to_string()),
+    pub(crate) async fn wait(&mut self) -> ExitedNode {
+        let exit_status = match self.process.wait().await {
+            Ok(status) if status.success() => NodeExitStatus::Success,
+            Ok(status) => NodeExitStatus::Error(status.to_string()),
+            Err(error) => NodeExitStatus::Error(error.to_string()),
         };
-        ExitedNode { id: self.id, how }
+        ExitedNode { id: self.id, status: exit_status }
     }
 
     /// Sends SIGTERM to request a graceful shutdown.
-    pub(crate) fn ask_to_stop(&mut self) {
+    pub(crate) fn terminate(&mut self) {
         let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
             // The process may have just exited on its own.
@@ -121,13 +121,14 @@ impl Child {
 impl ExitedNode {
     /// Returns a failure with the exit status and the last lines of the node's log.
     pub(crate) fn failure(&self, data: &Path) -> Failure {
-        let log = plan::log(data, self.id);
-        let how = match &self.how {
-            NodeExitStatus::Well => "stopped",
-            NodeExitStatus::Badly(how) => how.as_str(),
+        let log = plan::log_path(data, self.id);
+        let status = match &self.status {
+            NodeExitStatus::Success => "stopped",
+            NodeExitStatus::Error(status) => status.as_str(),
         };
-        let words = last_lines(&log).unwrap_or_else(|error| format!("  ({error})"));
-        let message = format!("node {} died: {how}; end of {}:\n{words}", self.id, log.display());
+        let log_tail = last_lines(&log).unwrap_or_else(|error| format!("  ({error})"));
+        let message =
+            format!("node {} died: {status}; end of {}:\n{log_tail}", self.id, log.display());
         Failure::new(Exit::Failed, message)
     }
 }
@@ -135,11 +136,11 @@ impl ExitedNode {
 fn last_lines(log: &Path) -> std::io::Result<String> {
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(LAST_BYTES)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
     let mut bytes = Vec::new();
-    file.take(LAST_BYTES).read_to_end(&mut bytes)?;
+    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    let mut lines: Vec<&str> = text.lines().rev().take(LAST_LINES).collect();
+    let mut lines: Vec<&str> = text.lines().rev().take(LOG_TAIL_LINES).collect();
     lines.reverse();
     Ok(lines.iter().map(|line| format!("  {line}")).collect::<Vec<_>>().join("\n"))
 }
@@ -151,14 +152,14 @@ mod tests {
     #[test]
     fn a_crash_message_ends_with_the_last_lines_of_the_node_log() {
         let data = tempfile::tempdir().unwrap();
-        let log = plan::log(data.path(), 1);
+        let log = plan::log_path(data.path(), 1);
         let lines: Vec<String> = (0..5000).map(|n| format!("line {n}")).collect();
         fs::write(&log, lines.join("\n")).unwrap();
-        let stopped =
-            ExitedNode { id: 1, how: NodeExitStatus::Badly("signal: 9 (SIGKILL)".to_owned()) };
-        let message = stopped.failure(data.path()).message;
+        let exited =
+            ExitedNode { id: 1, status: NodeExitStatus::Error("signal: 9 (SIGKILL)".to_owned()) };
+        let message = exited.failure(data.path()).message;
         assert!(message.starts_with("node 1 died: signal: 9 (SIGKILL); end of "), "{message}");
         assert!(message.ends_with("  line 4999"), "{message}");
-        assert_eq!(message.lines().count(), 1 + LAST_LINES);
+        assert_eq!(message.lines().count(), 1 + LOG_TAIL_LINES);
     }
 }

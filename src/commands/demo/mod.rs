@@ -17,11 +17,11 @@ pub(crate) use child::Child;
 pub(crate) use plan::{NodePlan, Plan, Ports};
 pub(crate) use temporary::{ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions};
 
-use super::security::exports;
+use super::security::export_line;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
-use crate::cli::stop::interrupt;
+use crate::cli::stop::ctrl_c;
 use crate::cli::table::Table;
 use crate::cli::{duration, program};
 use child::ExitedNode;
@@ -40,11 +40,11 @@ use tokio::time::{Instant, interval};
 use uuid::Uuid;
 
 /// The default data directory of a demo.
-pub(crate) const DATA: &str = "ottla-demo";
+pub(crate) const DEFAULT_DATA_DIR: &str = "ottla-demo";
 /// The interval between health checks at startup.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of one health check, long enough for a slow machine.
-const LOOK_PATIENCE: Duration = Duration::from_secs(10);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +65,7 @@ pub(crate) struct DemoArgs {
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: Option<u16>,
     /// Directory for the data and log files of the nodes
-    #[arg(long, value_name = "DIR", default_value = DATA)]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data: PathBuf,
     /// Use free ports instead of the default ones
     #[arg(long)]
@@ -90,17 +90,17 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let ports = if args.any_port { Ports::Any } else { Ports::Usual };
-    let plan = Plan::load_or_make(&args.data, args.nodes, ports)?;
+    let ports = if args.any_port { Ports::Any } else { Ports::Default };
+    let plan = Plan::load_or_create(&args.data, args.nodes, ports)?;
     if args.secure {
-        close(&plan, &args.data)?;
+        init_security(&plan, &args.data)?;
     }
-    let client = &client_of(&plan, &args.data, client.timeout())?;
-    let mut stop = std::pin::pin!(asked_to_stop());
-    let mut children = start(&plan, &args)?;
+    let client = &admin_client(&plan, &args.data, client.timeout())?;
+    let mut shutdown = std::pin::pin!(shutdown_signal());
+    let mut children = start_nodes(&plan, &args)?;
     let result = tokio::select! {
         result = serve(&plan, &args, &mut children, client, output) => result,
-        () = &mut stop => Ok(Exit::Done),
+        () = &mut shutdown => Ok(Exit::Done),
     };
     output.note("stopping");
     stop_all(children, &args.data, output).await;
@@ -108,28 +108,28 @@ pub(crate) async fn run(
 }
 
 /// Creates the certificates and the administrator of a secured cluster, unless they already exist.
-fn close(plan: &Plan, data: &Path) -> Result<(), Failure> {
-    let path = plan::security(data);
+fn init_security(plan: &Plan, data: &Path) -> Result<(), Failure> {
+    let path = plan::security_dir(data);
     if path.exists() {
         return Ok(());
     }
-    if plan::directory(data, 1).exists() {
+    if plan::node_dir(data, 1).exists() {
         let message = format!("the cluster in {} is unsecured", data.display());
         return Err(Failure::new(Exit::Conflict, message)
             .hint("start a new cluster with --data DIR; docs/operate/security.md explains how to secure an existing one"));
     }
-    let failed = |error: std::io::Error| Failure::new(Exit::Failed, error.to_string());
-    let folder = ClusterFolder::make(&path, Uuid::new_v4()).map_err(failed)?;
+    let to_failure = |error: std::io::Error| Failure::new(Exit::Failed, error.to_string());
+    let folder = ClusterFolder::create(&path, Uuid::new_v4()).map_err(to_failure)?;
     for node in &plan.nodes {
-        folder.issue_node(NodeId(node.id), &[]).map_err(failed)?;
+        folder.issue_node(NodeId(node.id), &[]).map_err(to_failure)?;
     }
     Ok(())
 }
 
 /// Returns a client for the nodes, which authenticates as the administrator if the cluster is secured.
-fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Failure> {
+fn admin_client(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Failure> {
     let brokers: Vec<String> = plan.nodes.iter().map(|node| node.http.clone()).collect();
-    let path = plan::security(data);
+    let path = plan::security_dir(data);
     if !path.exists() {
         return Ok(Client::new(&brokers, timeout));
     }
@@ -137,24 +137,24 @@ fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Fail
     let user = String::from_utf8(read(ADMIN_PASSWORD)?).unwrap_or_default();
     let security = Security {
         authority: Some(read(AUTHORITY)?),
-        user: Security::user_of(&user),
+        user: Security::parse_credentials(&user),
         certificate: None,
     };
     Ok(Client::secured(&brokers, timeout, &security)?)
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-pub(crate) async fn asked_to_stop() {
+pub(crate) async fn shutdown_signal() {
     let Ok(mut terminate) = signal(SignalKind::terminate()) else {
-        return interrupt().await;
+        return ctrl_c().await;
     };
     tokio::select! {
-        () = interrupt() => {}
+        () = ctrl_c() => {}
         _ = terminate.recv() => {}
     }
 }
 
-fn start(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
+fn start_nodes(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     let engine = args.engine.as_deref();
     plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine)).collect()
 }
@@ -169,30 +169,30 @@ async fn serve(
 ) -> Result<Exit, Failure> {
     let data = &args.data;
     let pids: Vec<Option<u32>> = children.iter().map(Child::pid).collect();
-    let ready = ready(plan, children, data, args.ready_within, client);
-    output.waiting("starting the cluster", ready).await?;
-    tell(plan, data, &pids, output)?;
+    let startup = wait_until_ready(plan, children, data, args.ready_within, client);
+    output.with_spinner("starting the cluster", startup).await?;
+    print_cluster(plan, data, &pids, output)?;
     output.flush()?;
     if args.open {
         open_console(plan, data, output);
     }
-    let mut deaths: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
-    while let Some(stopped) = deaths.next().await {
-        output.note(stopped.failure(data).message);
+    let mut exits: FuturesUnordered<_> = children.iter_mut().map(Child::wait).collect();
+    while let Some(exited) = exits.next().await {
+        output.note(exited.failure(data).message);
     }
     Err(Failure::new(Exit::Failed, "all nodes have died"))
 }
 
 /// Returns the URL of the first node's console.
-fn console(plan: &Plan, data: &Path) -> String {
-    let scheme = if plan::security(data).exists() { "https" } else { "http" };
+fn console_url(plan: &Plan, data: &Path) -> String {
+    let scheme = if plan::security_dir(data).exists() { "https" } else { "http" };
     let first = plan.nodes.first().map_or("", |node| node.http.as_str());
     format!("{scheme}://{first}/")
 }
 
 /// Opens the console in the default browser, or prints its URL if that fails.
 fn open_console(plan: &Plan, data: &Path, output: &Output) {
-    let address = console(plan, data);
+    let address = console_url(plan, data);
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let mut command = Command::new(opener);
     command.arg(&address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -202,56 +202,61 @@ fn open_console(plan: &Plan, data: &Path, output: &Output) {
 }
 
 /// Waits until the cluster is healthy. Fails as soon as a node exits.
-async fn ready(
+async fn wait_until_ready(
     plan: &Plan,
     children: &mut [Child],
     data: &Path,
-    within: Duration,
+    timeout: Duration,
     client: &Client,
 ) -> Result<(), Failure> {
-    let mut deaths: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
+    let mut exits: FuturesUnordered<_> = children.iter_mut().map(Child::wait).collect();
     tokio::select! {
-        ready = healthy(plan, within, client) => ready,
-        Some(stopped) = deaths.next() => Err(stopped.failure(data)),
+        result = wait_until_healthy(plan, timeout, client) => result,
+        Some(exited) = exits.next() => Err(exited.failure(data)),
     }
 }
 
 /// Polls the nodes one after another until each has reported that the cluster is healthy.
-pub(crate) async fn healthy(plan: &Plan, within: Duration, client: &Client) -> Result<(), Failure> {
-    let deadline = Instant::now() + within;
-    let mut every = interval(LOOK_EVERY);
+pub(crate) async fn wait_until_healthy(
+    plan: &Plan,
+    timeout: Duration,
+    client: &Client,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + timeout;
+    let mut ticker = interval(POLL_INTERVAL);
     for node in &plan.nodes {
-        let at = client.to(std::slice::from_ref(&node.http), LOOK_PATIENCE);
+        let node_client =
+            client.with_brokers(std::slice::from_ref(&node.http), HEALTH_CHECK_TIMEOUT);
         loop {
-            every.tick().await;
-            let reason = match not_ready(&at, plan.nodes.len()).await {
+            ticker.tick().await;
+            let reason = match not_ready_reason(&node_client, plan.nodes.len()).await {
                 Ok(None) => break,
                 Ok(Some(reason)) => reason,
                 Err(failure) => failure.message,
             };
             if Instant::now() >= deadline {
-                let (id, seconds) = (node.id, within.as_secs());
+                let (id, seconds) = (node.id, timeout.as_secs());
                 let message = format!("not healthy within {seconds} s: node {id}: {reason}");
                 return Err(Failure::new(Exit::Unhealthy, message));
             }
         }
     }
-    client.learn(plan.nodes.iter().map(|node| node.http.clone()));
+    client.add_brokers(plan.nodes.iter().map(|node| node.http.clone()));
     Ok(())
 }
 
 /// Returns the reason why the cluster is not ready in the view of `node`, if any. Also counts the brokers, because a
 /// node that knows only itself may report a healthy cluster.
-async fn not_ready(node: &Client, nodes: usize) -> Result<Option<String>, Failure> {
+async fn not_ready_reason(node: &Client, node_count: usize) -> Result<Option<String>, Failure> {
     let health = node.health().await?;
     if !health.healthy {
         return Ok(Some(health.reasons.join("; ")));
     }
     let brokers = node.cluster().await?.brokers;
     // New partitions are placed only on live brokers.
-    let answering = brokers.iter().filter(|broker| broker.alive).count();
-    Ok((answering < nodes)
-        .then(|| format!("{answering} of {nodes} nodes have joined and are reachable")))
+    let reachable = brokers.iter().filter(|broker| broker.alive).count();
+    Ok((reachable < node_count)
+        .then(|| format!("{reachable} of {node_count} nodes have joined and are reachable")))
 }
 
 /// A node in the JSON output.
@@ -263,7 +268,7 @@ struct Node<'a> {
     log: PathBuf,
 }
 
-fn tell(
+fn print_cluster(
     plan: &Plan,
     data: &Path,
     pids: &[Option<u32>],
@@ -273,16 +278,17 @@ fn tell(
         .nodes
         .iter()
         .zip(pids)
-        .map(|(plan, &pid)| Node { plan, pid, log: plan::log(data, plan.id) })
+        .map(|(plan, &pid)| Node { plan, pid, log: plan::log_path(data, plan.id) })
         .collect();
     if output.format() == Format::Json {
         output.json(&serde_json::json!({ "data": data, "nodes": nodes }))?;
         return Ok(());
     }
-    let security = plan::security(data);
-    let is_closed = security.exists();
-    let scheme = if is_closed { "https" } else { "http" };
-    let mut table = Table::new(["NODE", "HTTP", "KAFKA", "PEERS", "PID", "LOG"]).numbers([0, 4]);
+    let security = plan::security_dir(data);
+    let is_secured = security.exists();
+    let scheme = if is_secured { "https" } else { "http" };
+    let mut table =
+        Table::new(["NODE", "HTTP", "KAFKA", "PEERS", "PID", "LOG"]).right_align([0, 4]);
     for node in &nodes {
         table.row([
             node.plan.id.to_string(),
@@ -293,13 +299,18 @@ fn tell(
             node.log.display().to_string(),
         ]);
     }
-    let next = if is_closed { closed_next(plan, &security) } else { what_next(plan, pids) };
-    output.line(format!("{}\n\nConsole: {}\n\n{next}", table.lines(), console(plan, data)))?;
+    let examples =
+        if is_secured { secured_next_steps(plan, &security) } else { next_steps(plan, pids) };
+    output.line(format!(
+        "{}\n\nConsole: {}\n\n{examples}",
+        table.render(),
+        console_url(plan, data)
+    ))?;
     Ok(())
 }
 
 /// Returns example commands to run in another terminal.
-fn what_next(plan: &Plan, pids: &[Option<u32>]) -> String {
+fn next_steps(plan: &Plan, pids: &[Option<u32>]) -> String {
     let ottla = program::name();
     let first = plan.nodes.first().map_or("127.0.0.1:8080", |node| node.http.as_str());
     let kafka = plan.nodes.first().map_or("127.0.0.1:9092", |node| node.kafka.as_str());
@@ -332,7 +343,7 @@ The cluster is healthy. In another terminal:
 }
 
 /// Returns example commands for a secured cluster, to run in another terminal.
-fn closed_next(plan: &Plan, security: &Path) -> String {
+fn secured_next_steps(plan: &Plan, security: &Path) -> String {
     let ottla = program::name();
     let first = plan.nodes.first();
     let (http, kafka) = first.map_or(("", ""), |node| (node.http.as_str(), node.kafka.as_str()));
@@ -354,7 +365,7 @@ The cluster is healthy and requires authentication. In another terminal:
     -X sasl.username=admin -X sasl.password=\"$(cut -d: -f2 {password})\" -C -t greetings -e
 
 Ctrl-C stops the cluster and keeps its data.",
-        exports(security, &format!("https://{http}")),
+        export_line(security, &format!("https://{http}")),
     )
 }
 
@@ -363,21 +374,21 @@ async fn stop_all(mut children: Vec<Child>, data: &Path, output: &Output) {
     // Nodes that exited earlier have already been reported.
     children.retain(|child| child.pid().is_some());
     for child in &mut children {
-        child.ask_to_stop();
+        child.terminate();
     }
     let deadline = tokio::time::sleep(STOP_TIMEOUT);
-    let mut stopping: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
-    let all = async {
-        while let Some(stopped) = stopping.next().await {
-            if let ExitedNode { how: child::NodeExitStatus::Badly(_), .. } = stopped {
-                output.note(stopped.failure(data).message);
+    let mut stopping: FuturesUnordered<_> = children.iter_mut().map(Child::wait).collect();
+    let all_exited = async {
+        while let Some(exited) = stopping.next().await {
+            if let ExitedNode { status: child::NodeExitStatus::Error(_), .. } = exited {
+                output.note(exited.failure(data).message);
             }
         }
     };
     let in_time = tokio::select! {
-        () = all => true,
+        () = all_exited => true,
         () = deadline => false,
-        () = interrupt() => false,
+        () = ctrl_c() => false,
     };
     drop(stopping);
     if in_time {
@@ -393,18 +404,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_only_node_cannot_be_killed() {
+    fn killing_a_node_is_suggested_only_with_several_nodes() {
         let node = |id| NodePlan {
             id,
             http: format!("127.0.0.1:{id}"),
             peer: String::new(),
             kafka: String::new(),
         };
-        let next = |pids: &[Option<u32>]| {
+        let examples = |pids: &[Option<u32>]| {
             let nodes = (1..).take(pids.len()).map(node).collect();
-            what_next(&Plan { nodes }, pids)
+            next_steps(&Plan { nodes }, pids)
         };
-        assert!(!next(&[Some(7)]).contains("kill"));
-        assert!(next(&[Some(7), Some(8), Some(9)]).contains("kill -9 9 "));
+        assert!(!examples(&[Some(7)]).contains("kill"));
+        assert!(examples(&[Some(7), Some(8), Some(9)]).contains("kill -9 9 "));
     }
 }

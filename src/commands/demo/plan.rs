@@ -16,13 +16,13 @@ const NODES_DEFAULT: u16 = 3;
 const HTTP_PORT: u16 = 8080;
 const PEER_PORT: u16 = 7001;
 const KAFKA_PORT: u16 = 9092;
-const NODE_STEP: u16 = 1000;
+const PORT_STEP: u16 = 1000;
 
 /// The choice of ports for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ports {
     /// The documented default ports.
-    Usual,
+    Default,
     /// Any ports that are free.
     Any,
 }
@@ -53,33 +53,33 @@ fn no_listener() -> String {
 }
 
 /// Returns the data directory of a node.
-pub(crate) fn directory(data: &Path, id: u64) -> PathBuf {
+pub(crate) fn node_dir(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}"))
 }
 
 /// Returns the directory with the certificates and credentials of a secured cluster.
-pub(crate) fn security(data: &Path) -> PathBuf {
+pub(crate) fn security_dir(data: &Path) -> PathBuf {
     data.join("security")
 }
 
 /// Returns the path of a node's log file. It is outside the data directory, which belongs to the node alone.
-pub(crate) fn log(data: &Path, id: u64) -> PathBuf {
+pub(crate) fn log_path(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}.log"))
 }
 
 impl Plan {
     /// Loads the plan from `data`, or creates and saves a new one. Fails if any of its ports is in use.
-    pub(crate) fn load_or_make(
+    pub(crate) fn load_or_create(
         data: &Path,
         nodes: Option<u16>,
         ports: Ports,
     ) -> Result<Self, Failure> {
         let path = data.join("demo.json");
         let plan = match fs::read(&path) {
-            Ok(bytes) => Self::read(&path, &bytes, nodes)?,
+            Ok(bytes) => Self::parse(&path, &bytes, nodes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let plan = Self::make(nodes.unwrap_or(NODES_DEFAULT), ports)?;
-                plan.check_free()?;
+                let plan = Self::allocate(nodes.unwrap_or(NODES_DEFAULT), ports)?;
+                plan.check_ports_free()?;
                 fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
                 let json = serde_json::to_vec_pretty(&plan).expect("a plan always serializes");
                 fs::write(&path, json).map_err(|error| Failure::file(&path, &error))?;
@@ -87,28 +87,28 @@ impl Plan {
             }
             Err(error) => return Err(Failure::file(&path, &error)),
         };
-        plan.check_free()?;
+        plan.check_ports_free()?;
         Ok(plan)
     }
 
     /// Returns whether all ports that a demo in `data` would use are free.
-    pub(crate) fn is_free(data: &Path) -> bool {
+    pub(crate) fn are_ports_free(data: &Path) -> bool {
         let path = data.join("demo.json");
         let plan = match fs::read(&path) {
-            Ok(bytes) => Self::read(&path, &bytes, None),
-            Err(_) => Self::make(NODES_DEFAULT, Ports::Usual),
+            Ok(bytes) => Self::parse(&path, &bytes, None),
+            Err(_) => Self::allocate(NODES_DEFAULT, Ports::Default),
         };
-        plan.is_ok_and(|plan| plan.check_free().is_ok())
+        plan.is_ok_and(|plan| plan.check_ports_free().is_ok())
     }
 
-    fn read(path: &Path, bytes: &[u8], nodes: Option<u16>) -> Result<Self, Failure> {
+    fn parse(path: &Path, bytes: &[u8], nodes: Option<u16>) -> Result<Self, Failure> {
         let plan: Self = serde_json::from_slice(bytes)
             .map_err(|error| Failure::new(Exit::Failed, format!("{}: {error}", path.display())))?;
-        let has = plan.nodes.len();
+        let actual = plan.nodes.len();
         match nodes {
-            Some(wanted) if usize::from(wanted) != has => {
+            Some(requested) if usize::from(requested) != actual => {
                 let message =
-                    format!("{}: the cluster has {has} nodes, not {wanted}", path.display());
+                    format!("{}: the cluster has {actual} nodes, not {requested}", path.display());
                 Err(Failure::new(Exit::Conflict, message)
                     .hint("omit -n, or start a new cluster with --data DIR"))
             }
@@ -116,38 +116,38 @@ impl Plan {
         }
     }
 
-    fn make(nodes: u16, ports: Ports) -> Result<Self, Failure> {
+    fn allocate(nodes: u16, ports: Ports) -> Result<Self, Failure> {
         // All listeners are held until every port is chosen, so that no port is chosen twice.
-        let mut held = Vec::new();
+        let mut listeners = Vec::new();
         let mut address = |port: u16, ports: Ports| -> io::Result<String> {
-            if ports == Ports::Usual {
+            if ports == Ports::Default {
                 return Ok(format!("127.0.0.1:{port}"));
             }
             let listener = free_port()?;
             let address = listener.local_addr()?.to_string();
-            held.push(listener);
+            listeners.push(listener);
             Ok(address)
         };
         let nodes = (0..nodes).map(|n| {
-            let (id, step) = (u64::from(n) + 1, n * NODE_STEP);
+            let (id, step) = (u64::from(n) + 1, n * PORT_STEP);
             let (http, peer) =
                 (address(HTTP_PORT + step, ports)?, address(PEER_PORT + step, ports)?);
             // If the Kafka port is in use, for example by a local Kafka broker, use a free one. The demo prints its
             // ports.
-            let is_taken = ports == Ports::Usual
+            let is_in_use = ports == Ports::Default
                 && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
-            let kafka = address(KAFKA_PORT + step, if is_taken { Ports::Any } else { ports })?;
+            let kafka = address(KAFKA_PORT + step, if is_in_use { Ports::Any } else { ports })?;
             Ok(NodePlan { id, http, peer, kafka })
         });
         let nodes: io::Result<Vec<NodePlan>> = nodes.collect();
-        let failed = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
-        nodes.map(|nodes| Self { nodes }).map_err(failed)
+        let to_failure = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
+        nodes.map(|nodes| Self { nodes }).map_err(to_failure)
     }
 
-    fn check_free(&self) -> Result<(), Failure> {
+    fn check_ports_free(&self) -> Result<(), Failure> {
         for node in &self.nodes {
-            let all = [&node.http, &node.peer, &node.kafka];
-            for address in all.into_iter().filter(|address| **address != no_listener()) {
+            let addresses = [&node.http, &node.peer, &node.kafka];
+            for address in addresses.into_iter().filter(|address| **address != no_listener()) {
                 if let Err(error) = TcpListener::bind(address) {
                     let message = format!("node {} cannot listen on {address}: {error}", node.id);
                     return Err(Failure::new(Exit::Conflict, message).hint(
@@ -161,7 +161,7 @@ impl Plan {
     }
 
     /// Formats the nodes as the value of `--initial`.
-    pub(crate) fn initial(&self) -> String {
+    pub(crate) fn initial_members(&self) -> String {
         let nodes: Vec<String> =
             self.nodes.iter().map(|node| format!("{}={}", node.id, node.peer)).collect();
         nodes.join(",")
@@ -176,46 +176,46 @@ mod tests {
     #[test]
     fn a_kafka_port_that_is_in_use_is_replaced() {
         // The port of the ninth node, which no other test needs.
-        let usual = "127.0.0.1:17092";
-        if let Ok(_held) = TcpListener::bind(usual) {
-            let last = Plan::make(9, Ports::Usual).unwrap().nodes.pop().unwrap();
-            assert_ne!(last.kafka, usual);
+        let default_address = "127.0.0.1:17092";
+        if let Ok(_listener) = TcpListener::bind(default_address) {
+            let last = Plan::allocate(9, Ports::Default).unwrap().nodes.pop().unwrap();
+            assert_ne!(last.kafka, default_address);
             assert_eq!(last.http, "127.0.0.1:16080");
         }
     }
 
     #[test]
     fn default_ports_of_nodes_are_1000_apart() {
-        let plan = Plan::make(3, Ports::Usual).unwrap();
+        let plan = Plan::allocate(3, Ports::Default).unwrap();
         let http: Vec<&str> = plan.nodes.iter().map(|node| node.http.as_str()).collect();
         assert_eq!(http, ["127.0.0.1:8080", "127.0.0.1:9080", "127.0.0.1:10080"]);
-        assert_eq!(plan.initial(), "1=127.0.0.1:7001,2=127.0.0.1:8001,3=127.0.0.1:9001");
-        let all: BTreeSet<String> = Plan::make(9, Ports::Usual)
+        assert_eq!(plan.initial_members(), "1=127.0.0.1:7001,2=127.0.0.1:8001,3=127.0.0.1:9001");
+        let addresses: BTreeSet<String> = Plan::allocate(9, Ports::Default)
             .unwrap()
             .nodes
             .into_iter()
             .flat_map(|node| [node.http, node.peer, node.kafka])
             .collect();
-        assert_eq!(all.len(), 27, "all ports are distinct");
+        assert_eq!(addresses.len(), 27, "all ports are distinct");
     }
 
     #[test]
     fn a_restart_reuses_the_previous_ports() {
         let data = tempfile::tempdir().unwrap();
-        let plan = Plan::load_or_make(data.path(), Some(3), Ports::Any).unwrap();
-        assert_eq!(Plan::load_or_make(data.path(), None, Ports::Usual).unwrap(), plan);
-        let failure = Plan::load_or_make(data.path(), Some(5), Ports::Any).unwrap_err();
+        let plan = Plan::load_or_create(data.path(), Some(3), Ports::Any).unwrap();
+        assert_eq!(Plan::load_or_create(data.path(), None, Ports::Default).unwrap(), plan);
+        let failure = Plan::load_or_create(data.path(), Some(5), Ports::Any).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
     }
 
     #[test]
     fn the_error_for_a_port_in_use_names_the_port() {
         let data = tempfile::tempdir().unwrap();
-        let plan = Plan::load_or_make(data.path(), Some(1), Ports::Any).unwrap();
+        let plan = Plan::load_or_create(data.path(), Some(1), Ports::Any).unwrap();
         let http = &plan.nodes.first().unwrap().http;
-        let _taken = TcpListener::bind(http).unwrap();
-        assert!(!Plan::is_free(data.path()));
-        let failure = Plan::load_or_make(data.path(), None, Ports::Any).unwrap_err();
+        let _listener = TcpListener::bind(http).unwrap();
+        assert!(!Plan::are_ports_free(data.path()));
+        let failure = Plan::load_or_create(data.path(), None, Ports::Any).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
         assert!(failure.message.contains(http), "{}", failure.message);
         assert!(failure.hint.unwrap().contains("--any-port"));

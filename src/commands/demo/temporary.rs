@@ -3,7 +3,7 @@
 
 use super::child::Child;
 use super::plan::{NodePlan, Plan, Ports};
-use super::{client_of, close, ready};
+use super::{admin_client, init_security, wait_until_ready};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::Client;
@@ -13,35 +13,35 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if a node exits.
-const READY_WITHIN: Duration = Duration::from_mins(10);
+const READY_TIMEOUT: Duration = Duration::from_mins(10);
 /// The default storage engine. It is passed explicitly, so that the environment cannot override the engine that results
 /// report.
-const ENGINE: &str = "segment";
+const DEFAULT_ENGINE: &str = "segment";
 
 /// Whether the cluster requires authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClusterAuthMode {
     /// An unsecured cluster, which any local process can use.
-    Open,
+    Unsecured,
     /// A secured cluster, with TLS and authentication.
-    Closed,
+    Secured,
 }
 
 /// The options for starting a temporary cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct TemporaryClusterOptions {
     /// The number of nodes to start.
-    pub(crate) count: u16,
+    pub(crate) node_count: u16,
     /// The storage engine, or `None` for the default.
     pub(crate) engine: Option<String>,
     /// Whether the cluster is secured.
-    pub(crate) access: ClusterAuthMode,
+    pub(crate) auth_mode: ClusterAuthMode,
 }
 
 impl TemporaryClusterOptions {
     /// Returns the options for an unsecured cluster of three nodes.
-    pub(crate) fn open(engine: Option<String>) -> Self {
-        Self { count: 3, engine, access: ClusterAuthMode::Open }
+    pub(crate) fn unsecured(engine: Option<String>) -> Self {
+        Self { node_count: 3, engine, auth_mode: ClusterAuthMode::Unsecured }
     }
 }
 
@@ -59,23 +59,26 @@ pub(crate) struct TemporaryCluster {
 impl TemporaryCluster {
     /// Starts the nodes, waits until the cluster is healthy, and returns them with a client.
     pub(crate) async fn start(
-        wanted: TemporaryClusterOptions,
+        options: TemporaryClusterOptions,
         timeout: Duration,
     ) -> Result<(Self, Client), Failure> {
-        let failed = |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
-        let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(failed)?;
-        let TemporaryClusterOptions { count, engine, access } = wanted;
-        let plan = Plan::load_or_make(data.path(), Some(count), Ports::Any)?;
-        if access == ClusterAuthMode::Closed {
-            close(&plan, data.path())?;
+        let to_failure =
+            |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
+        let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(to_failure)?;
+        let TemporaryClusterOptions { node_count, engine, auth_mode } = options;
+        let plan = Plan::load_or_create(data.path(), Some(node_count), Ports::Any)?;
+        if auth_mode == ClusterAuthMode::Secured {
+            init_security(&plan, data.path())?;
         }
-        let client = client_of(&plan, data.path(), timeout)?;
-        let engine = engine.unwrap_or_else(|| ENGINE.to_owned());
+        let client = admin_client(&plan, data.path(), timeout)?;
+        let engine = engine.unwrap_or_else(|| DEFAULT_ENGINE.to_owned());
         let start = |node| Child::start(node, &plan, data.path(), Some(&engine));
         let children: Result<Vec<Child>, Failure> = plan.nodes.iter().map(start).collect();
         let mut nodes = Self { children: children?, plan, engine, data };
         let Self { plan, children, data, .. } = &mut nodes;
-        if let Err(failure) = ready(plan, children, data.path(), READY_WITHIN, &client).await {
+        if let Err(failure) =
+            wait_until_ready(plan, children, data.path(), READY_TIMEOUT, &client).await
+        {
             nodes.stop().await;
             return Err(failure);
         }
@@ -83,8 +86,8 @@ impl TemporaryCluster {
     }
 
     /// Waits until all nodes have joined and each reports that the cluster is healthy.
-    pub(crate) async fn healthy(&self, client: &Client) -> Result<(), Failure> {
-        super::healthy(&self.plan, READY_WITHIN, client).await
+    pub(crate) async fn wait_until_healthy(&self, client: &Client) -> Result<(), Failure> {
+        super::wait_until_healthy(&self.plan, READY_TIMEOUT, client).await
     }
 
     /// Returns the HTTP address of every node.
@@ -98,7 +101,7 @@ impl TemporaryCluster {
     }
 
     /// Returns the HTTP address of every node except `id`.
-    pub(crate) fn addresses_but(&self, id: u64) -> Vec<String> {
+    pub(crate) fn addresses_except(&self, id: u64) -> Vec<String> {
         self.plan.nodes.iter().filter(|node| node.id != id).map(|node| node.http.clone()).collect()
     }
 
@@ -137,7 +140,7 @@ impl TemporaryCluster {
         let (plan, engine, data) = (&self.plan, Some(self.engine.as_str()), self.data.path());
         let pairs = self.children.iter_mut().zip(&plan.nodes);
         for (child, node) in pairs.filter(|(_, node)| node.id == id) {
-            drop(child.death().await);
+            drop(child.wait().await);
             *child = Child::start(node, plan, data, engine)?;
         }
         Ok(())
@@ -151,7 +154,7 @@ impl TemporaryCluster {
     }
 
     fn child(&self, id: u64) -> Option<&Child> {
-        let is_it = |(_, node): &(&Child, &NodePlan)| node.id == id;
-        self.children.iter().zip(&self.plan.nodes).find(is_it).map(|(child, _)| child)
+        let has_id = |(_, node): &(&Child, &NodePlan)| node.id == id;
+        self.children.iter().zip(&self.plan.nodes).find(has_id).map(|(child, _)| child)
     }
 }

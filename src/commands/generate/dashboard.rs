@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 type Panel = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
 
 /// The Grafana unit for plain counts.
-const COUNT: &str = "short";
+const COUNT_UNIT: &str = "short";
 
 /// The rows of the dashboard, each with its title and panels.
 const ROWS: &[(&str, &[Panel])] = &[
@@ -15,7 +15,7 @@ const ROWS: &[(&str, &[Panel])] = &[
         &[
             (
                 "Unavailable partitions",
-                COUNT,
+                COUNT_UNIT,
                 &[
                     ("max(ottla_partitions_leaderless)", "without a leader"),
                     ("max(ottla_partitions_without_quorum)", "without a quorum"),
@@ -23,7 +23,7 @@ const ROWS: &[(&str, &[Panel])] = &[
             ),
             (
                 "Partitions at risk",
-                COUNT,
+                COUNT_UNIT,
                 &[
                     ("max(ottla_partitions_under_replicated)", "under-replicated"),
                     ("max(ottla_moves)", "being moved"),
@@ -31,7 +31,7 @@ const ROWS: &[(&str, &[Panel])] = &[
             ),
             (
                 "Brokers",
-                COUNT,
+                COUNT_UNIT,
                 &[("max(ottla_brokers)", "all"), ("max(ottla_brokers_down)", "unreachable")],
             ),
         ],
@@ -41,7 +41,7 @@ const ROWS: &[(&str, &[Panel])] = &[
         &[
             (
                 "Records produced per second",
-                COUNT,
+                COUNT_UNIT,
                 &[(
                     "topk(20, sum by (topic) (rate(ottla_topic_produced_records_total[1m])))",
                     "{{topic}}",
@@ -78,7 +78,7 @@ const ROWS: &[(&str, &[Panel])] = &[
             ),
             (
                 "Consumer group lag, in records",
-                COUNT,
+                COUNT_UNIT,
                 &[(
                     "topk(20, max by (group, topic) (ottla_group_lag_records))",
                     "{{group}} in {{topic}}",
@@ -114,7 +114,7 @@ const ROWS: &[(&str, &[Panel])] = &[
         &[
             (
                 "Slow requests per minute, by stage",
-                COUNT,
+                COUNT_UNIT,
                 &[
                     ("sum(increase(ottla_slow_requests_total[1m]))", "all"),
                     ("sum by (stage) (increase(ottla_slow_requests_total[1m])) > 0", "{{stage}}"),
@@ -141,10 +141,10 @@ const ROWS: &[(&str, &[Panel])] = &[
     (
         "Leadership",
         &[
-            ("Partitions led", COUNT, &[("ottla_raft_groups_leading", "{{instance}}")]),
+            ("Partitions led", COUNT_UNIT, &[("ottla_raft_groups_leading", "{{instance}}")]),
             (
                 "Elections per minute after a leader stopped responding",
-                COUNT,
+                COUNT_UNIT,
                 &[("increase(ottla_raft_elections_total[1m])", "{{instance}}")],
             ),
             (
@@ -166,7 +166,7 @@ const ROWS: &[(&str, &[Panel])] = &[
             ("Free disk", "bytes", &[("ottla_storage_disk_free_bytes", "{{instance}}")]),
             (
                 "Traces dropped per minute",
-                COUNT,
+                COUNT_UNIT,
                 &[("increase(ottla_traces_dropped_total[1m])", "{{instance}}")],
             ),
         ],
@@ -176,20 +176,20 @@ const ROWS: &[(&str, &[Panel])] = &[
 /// The number of columns in Grafana's layout grid.
 const COLUMNS: usize = 24;
 /// The height of a panel, in grid units.
-const HEIGHT: usize = 8;
+const PANEL_HEIGHT: usize = 8;
 
 /// Returns the dashboard as JSON that Grafana can import.
 pub(super) fn dashboard() -> Value {
     let source = json!({ "type": "prometheus", "uid": "${source}" });
     let (mut panels, mut top) = (Vec::new(), 0);
-    for (title, pictures) in ROWS {
+    for (title, row_panels) in ROWS {
         let id = panels.len() + 1;
-        let place = json!({ "x": 0, "y": top, "w": COLUMNS, "h": 1 });
-        panels.push(json!({ "id": id, "type": "row", "title": title, "gridPos": place }));
+        let position = json!({ "x": 0, "y": top, "w": COLUMNS, "h": 1 });
+        panels.push(json!({ "id": id, "type": "row", "title": title, "gridPos": position }));
         top += 1;
-        let width = COLUMNS / pictures.len();
-        for (at, (title, unit, lines)) in pictures.iter().enumerate() {
-            let targets = lines.iter().zip(["A", "B", "C"]).map(|((expression, legend), name)| {
+        let width = COLUMNS / row_panels.len();
+        for (index, (title, unit, series)) in row_panels.iter().enumerate() {
+            let targets = series.iter().zip(["A", "B", "C"]).map(|((expression, legend), name)| {
                 json!({ "refId": name, "expr": expression, "legendFormat": legend, "datasource": source })
             });
             panels.push(json!({
@@ -197,7 +197,7 @@ pub(super) fn dashboard() -> Value {
                 "type": "timeseries",
                 "title": title,
                 "datasource": source,
-                "gridPos": { "x": at * width, "y": top, "w": width, "h": HEIGHT },
+                "gridPos": { "x": index * width, "y": top, "w": width, "h": PANEL_HEIGHT },
                 "fieldConfig": { "defaults": defaults(unit), "overrides": [] },
                 "options": {
                     "legend": { "showLegend": true, "displayMode": "list", "placement": "bottom", "calcs": [] },
@@ -206,7 +206,7 @@ pub(super) fn dashboard() -> Value {
                 "targets": targets.collect::<Vec<Value>>(),
             }));
         }
-        top += HEIGHT;
+        top += PANEL_HEIGHT;
     }
     json!({
         "title": "Ottla",
@@ -224,12 +224,12 @@ pub(super) fn dashboard() -> Value {
 
 /// Returns the default field configuration of a panel with the given unit.
 fn defaults(unit: &str) -> Value {
-    let mut lines = json!({ "lineWidth": 2, "showPoints": "never" });
-    if unit == COUNT
-        && let Some(lines) = lines.as_object_mut()
+    let mut custom = json!({ "lineWidth": 2, "showPoints": "never" });
+    if unit == COUNT_UNIT
+        && let Some(custom) = custom.as_object_mut()
     {
         // Without a soft maximum, Grafana scales the axis of an all-zero series to 100.
-        lines.insert("axisSoftMax".to_owned(), 5.into());
+        custom.insert("axisSoftMax".to_owned(), 5.into());
     }
-    json!({ "unit": unit, "min": 0, "custom": lines })
+    json!({ "unit": unit, "min": 0, "custom": custom })
 }

@@ -10,7 +10,7 @@ use server::coordinator::GroupName;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DeleteArgs {
     /// The groups to delete
-    #[arg(required = true, value_parser = super::name)]
+    #[arg(required = true, value_parser = super::parse_name)]
     names: Vec<GroupName>,
     /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
@@ -32,7 +32,7 @@ pub(super) async fn run(
             Ok(()) => deleted.push(name.as_str()),
             Err(error) => {
                 output.deleted(&deleted)?;
-                return Err(super::unless_unknown(client, name, error).await);
+                return Err(super::group_failure(client, name, error).await);
             }
         }
     }

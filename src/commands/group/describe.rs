@@ -1,6 +1,6 @@
 //! `ottla group describe`.
 
-use super::or_none;
+use super::or_dash;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DescribeArgs {
     /// The group to describe
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: GroupName,
 }
 
@@ -27,14 +27,14 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let group = match client.describe_group(args.name.as_str()).await {
         Ok(group) => group,
-        Err(error) => return Err(super::unless_unknown(client, &args.name, error).await),
+        Err(error) => return Err(super::group_failure(client, &args.name, error).await),
     };
-    output.result(&group, told)?;
+    output.result(&group, format_group)?;
     Ok(Exit::Done)
 }
 
-fn told(group: &GroupView) -> String {
-    let mut told = format!(
+fn format_group(group: &GroupView) -> String {
+    let mut text = format!(
         "group        {}\nstate        {}\ngeneration   {}\nassignor     {}\ncoordinator  {}\n\
          lag          {}",
         group.group,
@@ -44,54 +44,54 @@ fn told(group: &GroupView) -> String {
         group.coordinator,
         Count(group.lag),
     );
-    for table in [members(group), offsets(group)].into_iter().flatten() {
-        told += "\n\n";
-        told += &table;
+    for table in [members_table(group), offsets_table(group)].into_iter().flatten() {
+        text += "\n\n";
+        text += &table;
     }
-    told
+    text
 }
 
-fn members(group: &GroupView) -> Option<String> {
-    let titles = ["MEMBER", "CLIENT", "INSTANCE", "GENERATION", "ASSIGNMENT"];
-    let mut table = Table::new(titles).numbers([3]);
+fn members_table(group: &GroupView) -> Option<String> {
+    let headers = ["MEMBER", "CLIENT", "INSTANCE", "GENERATION", "ASSIGNMENT"];
+    let mut table = Table::new(headers).right_align([3]);
     for member in &group.members {
         table.row([
             member.member_id.clone(),
-            or_none(Some(&member.client_id).filter(|client| !client.is_empty())),
-            or_none(member.instance_id.as_ref()),
+            or_dash(Some(&member.client_id).filter(|client| !client.is_empty())),
+            or_dash(member.instance_id.as_ref()),
             member.generation.to_string(),
-            places(&member.assigned),
+            format_assignment(&member.assigned),
         ]);
     }
-    (!group.members.is_empty()).then(|| table.lines())
+    (!group.members.is_empty()).then(|| table.render())
 }
 
 /// Formats partitions as `orders:0,2,4 users:1`.
-fn places(places: &[PlaceView]) -> String {
+fn format_assignment(places: &[PlaceView]) -> String {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for PlaceView { topic, partition } in places {
         topics.entry(topic).or_default().push(partition.to_string());
     }
     let topics = topics.iter().map(|(topic, numbers)| format!("{topic}:{}", numbers.join(",")));
-    let told = topics.collect::<Vec<_>>().join(" ");
-    if told.is_empty() { "-".to_owned() } else { told }
+    let text = topics.collect::<Vec<_>>().join(" ");
+    if text.is_empty() { "-".to_owned() } else { text }
 }
 
-fn offsets(group: &GroupView) -> Option<String> {
-    let titles = ["TOPIC", "PARTITION", "COMMITTED", "START", "END", "LAG", "MEMBER"];
-    let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5]);
+fn offsets_table(group: &GroupView) -> Option<String> {
+    let headers = ["TOPIC", "PARTITION", "COMMITTED", "START", "END", "LAG", "MEMBER"];
+    let mut table = Table::new(headers).right_align([1, 2, 3, 4, 5]);
     for row in &group.offsets {
         table.row([
             row.topic.clone(),
             row.partition.to_string(),
-            or_none(row.committed),
-            or_none(row.log_start),
-            or_none(row.log_end),
-            or_none(row.lag),
-            or_none(row.member_id.as_ref()),
+            or_dash(row.committed),
+            or_dash(row.log_start),
+            or_dash(row.log_end),
+            or_dash(row.lag),
+            or_dash(row.member_id.as_ref()),
         ]);
     }
-    (!group.offsets.is_empty()).then(|| table.lines())
+    (!group.offsets.is_empty()).then(|| table.render())
 }
 
 #[cfg(test)]
@@ -100,8 +100,11 @@ mod tests {
 
     #[test]
     fn a_members_assignment_is_listed_by_topic() {
-        let place = |topic: &str, partition| PlaceView { topic: topic.to_owned(), partition };
-        assert_eq!(places(&[]), "-");
-        assert_eq!(places(&[place("b", 1), place("a", 0), place("b", 3)]), "a:0 b:1,3");
+        let assigned = |topic: &str, partition| PlaceView { topic: topic.to_owned(), partition };
+        assert_eq!(format_assignment(&[]), "-");
+        assert_eq!(
+            format_assignment(&[assigned("b", 1), assigned("a", 0), assigned("b", 3)]),
+            "a:0 b:1,3"
+        );
     }
 }

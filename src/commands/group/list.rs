@@ -14,8 +14,8 @@ pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Fa
         return Ok(Exit::Done);
     }
     output.result(&groups, |groups| {
-        let titles = ["GROUP", "STATE", "MEMBERS", "GENERATION", "ASSIGNOR", "COORDINATOR"];
-        let mut table = Table::new(titles).numbers([2, 3, 5]);
+        let headers = ["GROUP", "STATE", "MEMBERS", "GENERATION", "ASSIGNOR", "COORDINATOR"];
+        let mut table = Table::new(headers).right_align([2, 3, 5]);
         for group in groups {
             table.row([
                 group.group.clone(),
@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Fa
                 group.coordinator.to_string(),
             ]);
         }
-        table.lines()
+        table.render()
     })?;
     Ok(Exit::Done)
 }

@@ -43,24 +43,24 @@ pub(crate) async fn run(
 }
 
 /// Parses a group name argument.
-pub(crate) fn name(text: &str) -> Result<GroupName, String> {
+pub(crate) fn parse_name(text: &str) -> Result<GroupName, String> {
     GroupName::new(text).map_err(|error| error.message)
 }
 
 /// Converts the error of a group request into a failure. If the group does not exist, the hint suggests a similar name.
-async fn unless_unknown(client: &Client, name: &GroupName, error: Error) -> Failure {
+async fn group_failure(client: &Client, name: &GroupName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
         return failure;
     }
     let groups = client.groups().await.unwrap_or_default();
     match nearest(name.as_str(), groups.iter().map(|group| group.group.as_str())) {
-        Some(near) => failure.hint(format!("did you mean {near}?")),
+        Some(suggestion) => failure.hint(format!("did you mean {suggestion}?")),
         None => failure.hint("`ottla group list` shows the existing groups"),
     }
 }
 
 /// Formats an optional value as a table cell, with `-` for `None`.
-fn or_none(value: Option<impl ToString>) -> String {
+fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

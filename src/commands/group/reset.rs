@@ -1,6 +1,6 @@
 //! `ottla group reset`: previews an offset reset, and applies it only with `--execute`.
 
-use super::or_none;
+use super::or_dash;
 use crate::cli::clock;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -24,7 +24,7 @@ Examples:
   ottla group reset billing --by -100                100 records back from the committed offsets")]
 pub(crate) struct ResetArgs {
     /// The group to reset; it must have no members
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: GroupName,
     /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
     /// RFC 3339, ms since 1970, or -1h)
@@ -35,7 +35,7 @@ pub(crate) struct ResetArgs {
     #[arg(long, value_name = "COUNT", allow_hyphen_values = true)]
     by: Option<i64>,
     /// Reset only this topic; repeatable. By default, all partitions with a committed offset are reset
-    #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::name)]
+    #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::parse_name)]
     topics: Vec<TopicName>,
     /// Apply the reset instead of previewing it
     #[arg(long)]
@@ -47,8 +47,8 @@ impl From<Position> for ResetTo {
         match position {
             Position::Earliest => Self::Earliest,
             Position::Latest => Self::Latest,
-            Position::At(offset) => Self::Offset(offset),
-            Position::Last(records) => Self::Last(records),
+            Position::Offset(offset) => Self::Offset(offset),
+            Position::BeforeEnd(records) => Self::Last(records),
             Position::Since(ms) => Self::Timestamp(ms),
             Position::Ago(ms) => Self::Timestamp(clock::now_ms().saturating_sub(ms)),
         }
@@ -70,7 +70,7 @@ pub(super) async fn run(
     let topics = topics.iter().map(ToString::to_string).collect();
     let reset = Reset { to, topics, dry_run: !execute };
     let reset = client.reset_group(name.as_str(), &reset);
-    let offsets = output.waiting("querying the partitions", reset).await?;
+    let offsets = output.with_spinner("querying the partitions", reset).await?;
     if offsets.is_empty() {
         let message =
             format!("group {name} has no committed offsets, so there is nothing to reset");
@@ -82,15 +82,15 @@ pub(super) async fn run(
         Format::Json => {
             output.json(&serde_json::json!({ "dry_run": !execute, "offsets": offsets }))?;
         }
-        Format::Text if execute => output.done(&offsets, |offsets| told(offsets))?,
-        Format::Text => output.line(told(&offsets))?,
+        Format::Text if execute => output.done(&offsets, |offsets| format_rows(offsets))?,
+        Format::Text => output.line(format_rows(&offsets))?,
     }
     output.flush()?;
     for row in &offsets {
-        if let Some(asked) = cut(to, row) {
+        if let Some(requested) = out_of_range_offset(to, row) {
             let ResetRow { topic, partition, to, .. } = row;
             output.note(format!(
-                "{topic} partition {partition} has no offset {asked}: the nearest valid offset is {to}"
+                "{topic} partition {partition} has no offset {requested}: the nearest valid offset is {to}"
             ));
         }
     }
@@ -100,29 +100,29 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-fn told(rows: &[ResetRow]) -> String {
-    let mut table = Table::new(["TOPIC", "PARTITION", "FROM", "TO"]).numbers([1, 2, 3]);
+fn format_rows(rows: &[ResetRow]) -> String {
+    let mut table = Table::new(["TOPIC", "PARTITION", "FROM", "TO"]).right_align([1, 2, 3]);
     for row in rows {
         table.row([
             row.topic.clone(),
             row.partition.to_string(),
-            or_none(row.from),
+            or_dash(row.from),
             row.to.to_string(),
         ]);
     }
-    table.lines()
+    table.render()
 }
 
 /// Returns the requested offset if it was out of range and had to be clamped.
-fn cut(to: ResetTo, row: &ResetRow) -> Option<i128> {
-    let asked = match to {
+fn out_of_range_offset(to: ResetTo, row: &ResetRow) -> Option<i128> {
+    let requested = match to {
         ResetTo::Offset(offset) => i128::from(offset),
         ResetTo::Shift(by) => i128::from(row.from?) + i128::from(by),
         ResetTo::Earliest | ResetTo::Latest | ResetTo::Timestamp(_) | ResetTo::Last(_) => {
             return None;
         }
     };
-    (asked != i128::from(row.to)).then_some(asked)
+    (requested != i128::from(row.to)).then_some(requested)
 }
 
 #[cfg(test)]
@@ -132,14 +132,14 @@ mod tests {
     #[test]
     fn an_out_of_range_reset_offset_is_reported() {
         let row = |from, to| ResetRow { topic: "t".to_owned(), partition: 0, from, to };
-        for (to, row, asked) in [
+        for (to, row, expected) in [
             (ResetTo::Offset(4), row(Some(2), 4), None),
             (ResetTo::Offset(99), row(Some(2), 4), Some(99)),
             (ResetTo::Shift(-2), row(Some(2), 0), None),
             (ResetTo::Shift(-3), row(Some(2), 0), Some(-1)),
             (ResetTo::Latest, row(None, 4), None),
         ] {
-            assert_eq!(cut(to, &row), asked, "{row:?}");
+            assert_eq!(out_of_range_offset(to, &row), expected, "{row:?}");
         }
     }
 }

@@ -4,13 +4,13 @@ use super::progress::Progress;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::counted;
-use crate::commands::connection::named;
+use crate::cli::size::pluralize;
+use crate::commands::connection::client_for;
 use crate::commands::copy::cluster_state::ClusterStateKind;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::partition::{CopyStepOutcome, PartitionCopy};
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster};
+use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::Session;
 use crate::commands::copy::source::SourceTopic;
 use client::TopicName;
@@ -22,16 +22,16 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 /// The maximum number of partitions that are copied concurrently. Each holds one page in memory.
-const PARTITIONS_AT_ONCE: usize = 16;
+const CONCURRENT_PARTITIONS_MAX: usize = 16;
 /// The maximum number of partitions that are retried concurrently. Retries have their own permits, so that failing
 /// partitions cannot starve healthy ones.
-const RETRIES_AT_ONCE: usize = 4;
+const CONCURRENT_RETRIES_MAX: usize = 4;
 
 /// The command-line options of a mirror.
 #[derive(Clone, Copy)]
 pub(super) struct Options<'a> {
     /// Returns whether the topic with the given name is mirrored.
-    pub(super) selects: &'a (dyn Fn(&str) -> bool + Sync),
+    pub(super) is_selected: &'a (dyn Fn(&str) -> bool + Sync),
     /// The value of `--topics`, for messages.
     pub(super) pattern: Option<&'a str>,
     pub(super) adopt: &'a [TopicName],
@@ -45,7 +45,7 @@ pub(super) struct Options<'a> {
 #[derive(Debug)]
 pub(super) struct TargetView {
     /// When the poll started.
-    pub(super) at: Instant,
+    pub(super) polled_at: Instant,
     /// The inventory without its topics.
     pub(super) cluster: Inventory,
     pub(super) topics: BTreeMap<String, InventoryTopic>,
@@ -60,10 +60,10 @@ pub(super) struct Mirror<'a> {
     pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
     output: Mutex<&'a mut Output>,
     progress: Mutex<Progress>,
-    looking: Semaphore,
-    planning: Semaphore,
-    copying: Semaphore,
-    retrying: Semaphore,
+    poll_permits: Semaphore,
+    plan_permits: Semaphore,
+    copy_permits: Semaphore,
+    retry_permits: Semaphore,
 }
 
 /// Connects to the source cluster given by `--from`.
@@ -71,11 +71,11 @@ pub(super) async fn connect_source(
     from: &str,
     target: &RemoteCluster,
 ) -> Result<RemoteCluster, Failure> {
-    let connected = RemoteCluster::connect(&named(from, target.client().timeout())?).await;
+    let connected = RemoteCluster::connect(&client_for(from, target.client().timeout())?).await;
     let source = connected.map_err(|failure| {
-        let is_absent = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
+        let is_unreachable = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
         let failure = Failure { message: format!("the source: {}", failure.message), ..failure };
-        if is_absent {
+        if is_unreachable {
             failure.hint("--from accepts a comma-separated list of brokers")
         } else {
             failure
@@ -104,10 +104,10 @@ impl<'a> Mirror<'a> {
             target: watch::Sender::new(None),
             output: Mutex::new(output),
             progress: Mutex::new(Progress::new(Instant::now())),
-            looking: Semaphore::new(1),
-            planning: Semaphore::new(REQUESTS_AT_ONCE),
-            copying: Semaphore::new(PARTITIONS_AT_ONCE),
-            retrying: Semaphore::new(RETRIES_AT_ONCE),
+            poll_permits: Semaphore::new(1),
+            plan_permits: Semaphore::new(CONCURRENT_REQUESTS_MAX),
+            copy_permits: Semaphore::new(CONCURRENT_PARTITIONS_MAX),
+            retry_permits: Semaphore::new(CONCURRENT_RETRIES_MAX),
         }
     }
 
@@ -127,13 +127,13 @@ impl<'a> Mirror<'a> {
     }
 
     /// Polls the source, records the offsets of the selected topics for lag tracking, and returns those topics.
-    pub(super) async fn look_at_source(&self) -> Result<Inventory, Failure> {
-        let at = Instant::now();
+    pub(super) async fn poll_source(&self) -> Result<Inventory, Failure> {
+        let polled_at = Instant::now();
         let mut inventory = self.source.inventory().await?;
-        inventory.topics.retain(|topic| (self.options.selects)(&topic.name));
+        inventory.topics.retain(|topic| (self.options.is_selected)(&topic.name));
         let mut progress = self.progress();
         for topic in &inventory.topics {
-            progress.observe(&topic.name, &topic.partitions, at);
+            progress.observe(&topic.name, &topic.partitions, polled_at);
         }
         drop(progress);
         Ok(inventory)
@@ -141,8 +141,8 @@ impl<'a> Mirror<'a> {
 
     /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics and a
     /// target that does not support claims.
-    pub(super) async fn first_look(&self) -> Result<Inventory, Failure> {
-        let inventory = self.look_at_source().await?;
+    pub(super) async fn initial_poll(&self) -> Result<Inventory, Failure> {
+        let inventory = self.poll_source().await?;
         let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
         match (self.options.pattern, inventory.hidden_topics.unwrap_or(0)) {
             (Some(pattern), _) if inventory.topics.is_empty() => {
@@ -152,7 +152,7 @@ impl<'a> Mirror<'a> {
             (Some(_), _) | (None, 0) => {}
             (None, hidden) => warnings.push(format!(
                 "! skipped {} of the source: this user lacks the describe permission",
-                counted(hidden, "topic")
+                pluralize(hidden, "topic")
             )),
         }
         self.print(&warnings)?;
@@ -160,15 +160,15 @@ impl<'a> Mirror<'a> {
     }
 
     /// Returns a view of the target from a poll that started at or after `since`. Concurrent callers share one request.
-    pub(super) async fn look_at_target(&self, since: Instant) -> Result<Arc<TargetView>, Failure> {
-        let _turn = self.looking.acquire().await;
-        if let Some(view) = self.target.borrow().clone().filter(|view| view.at >= since) {
+    pub(super) async fn poll_target(&self, since: Instant) -> Result<Arc<TargetView>, Failure> {
+        let _permit = self.poll_permits.acquire().await;
+        if let Some(view) = self.target.borrow().clone().filter(|view| view.polled_at >= since) {
             return Ok(view);
         }
-        let at = Instant::now();
+        let polled_at = Instant::now();
         let mut cluster = self.session.target().inventory().await?;
         let topics = cluster.topics.drain(..).map(|topic| (topic.name.clone(), topic)).collect();
-        let view = Arc::new(TargetView { at, cluster, topics });
+        let view = Arc::new(TargetView { polled_at, cluster, topics });
         self.target.send_replace(Some(Arc::clone(&view)));
         Ok(view)
     }
@@ -181,7 +181,7 @@ impl<'a> Mirror<'a> {
         target: &TargetView,
         adopt: &[TopicName],
     ) -> Result<TopicPlan, Failure> {
-        let _turn = self.planning.acquire().await;
+        let _permit = self.plan_permits.acquire().await;
         let planner = Planner {
             target: self.session.target(),
             brokers: target.cluster.brokers,
@@ -194,15 +194,15 @@ impl<'a> Mirror<'a> {
     }
 
     /// Applies a plan and returns the copies of the topic's partitions.
-    pub(super) async fn begin<'l>(
+    pub(super) async fn start_copies<'l>(
         &'l self,
         plan: &TopicPlan,
         logs: &'l [RemoteLog<'l>],
     ) -> Result<Vec<PartitionCopy<'l, RemoteLog<'l>>>, Failure> {
-        let _turn = self.planning.acquire().await;
+        let _permit = self.plan_permits.acquire().await;
         let id = self.session.apply(plan).await?;
         let ends = plan.partitions.iter().map(|partition| partition.end).collect();
-        self.progress().topic(plan.source.name.as_str()).begin((plan.source.id, id), ends);
+        self.progress().topic(plan.source.name.as_str()).start((plan.source.id, id), ends);
         Ok(PartitionCopy::all(self.session, plan, id, logs))
     }
 
@@ -212,16 +212,17 @@ impl<'a> Mirror<'a> {
         copy: &mut PartitionCopy<'_, RemoteLog<'_>>,
         is_retry: bool,
     ) -> Result<CopyStepOutcome, Failure> {
-        let turn = if is_retry { &self.retrying } else { &self.copying }.acquire().await;
-        let step = Box::pin(copy.step()).await?;
-        drop(turn);
-        let (topic, partition) = copy.source().place();
+        let permit =
+            if is_retry { &self.retry_permits } else { &self.copy_permits }.acquire().await;
+        let outcome = Box::pin(copy.step()).await?;
+        drop(permit);
+        let (topic, partition) = copy.source().topic_partition();
         let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
-        self.progress().advance(topic.as_str(), number, copy.end(), &step);
-        if let Some(missed) = &step.missed {
-            self.output().warn(plan::gap(&copy.source().name(), missed.start, missed.end));
+        self.progress().advance(topic.as_str(), number, copy.end(), &outcome);
+        if let Some(missed) = &outcome.missed {
+            self.output().warn(plan::describe_gap(&copy.source().name(), missed.start, missed.end));
         }
-        step.pause().await;
-        Ok(step)
+        outcome.pause().await;
+        Ok(outcome)
     }
 }

@@ -5,10 +5,10 @@
 //! cluster-wide state have their own tasks. Each task retries indefinitely, and its failures do not stop the others.
 
 use super::engine::{Mirror, TargetView};
-use super::sync::{plan_access, sync_offsets};
+use super::sync::{plan_cluster_state, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use crate::commands::copy::cluster_state::ClusterWideState;
 use crate::commands::copy::log::RemoteLog;
 use crate::commands::copy::offsets::{self, Offsets};
@@ -27,17 +27,17 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The minimum delay between polls of the source. It accounts for most of the lag of a mirror that keeps up.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum delay between syncs of group offsets.
-const OFFSETS_PAUSE: Duration = Duration::from_millis(500);
+const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum delay between polls of the target, each of which also syncs the cluster-wide state.
-const UPKEEP_PAUSE: Duration = Duration::from_secs(2);
+const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the target's group offsets are read again, in case some have expired or were deleted.
-const TARGET_OFFSETS_EVERY: Duration = Duration::from_mins(1);
+const TARGET_OFFSETS_TTL: Duration = Duration::from_mins(1);
 /// The interval at which the brokers of both clusters are rediscovered and a progress line is printed.
-const REPORT_EVERY: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The initial and maximum backoff before a failed topic is planned again.
-const REPLAN_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const REPLAN_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 
 /// The newest state of a source topic; `None` once it is deleted.
 type SourceTopicWatch = watch::Receiver<Option<InventoryTopic>>;
@@ -48,27 +48,27 @@ type SourceTopicSenders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>
 /// Mirrors until all topics are promoted.
 pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     // Errors at startup are fatal, because they usually mean wrong arguments. Later errors are reported and retried.
-    let topics = mirror.first_look().await?.topics;
-    plan_access(
+    let topics = mirror.initial_poll().await?.topics;
+    plan_cluster_state(
         mirror,
-        &*mirror.look_at_target(Instant::now()).await?,
+        &*mirror.poll_target(Instant::now()).await?,
         &ClusterWideState::default(),
     )
     .await?;
     tokio::select! {
         () = follow_topics(mirror, topics) => {}
         never = follow_offsets(mirror) => match never {},
-        never = upkeep(mirror) => match never {},
+        never = follow_target(mirror) => match never {},
         never = show_progress(mirror) => match never {},
     }
     mirror.output().note("all topics are promoted; stopping the mirror");
     Ok(())
 }
 
-/// Sleeps for twice the time since `began`, but at least for `least`, so that polling leaves most of a slow link's
+/// Sleeps for twice the time since `start`, but at least for `min_delay`, so that polling leaves most of a slow link's
 /// bandwidth for records.
-async fn rest(began: Instant, least: Duration) {
-    sleep(least.max(2 * began.elapsed())).await;
+async fn pace(start: Instant, min_delay: Duration) {
+    sleep(min_delay.max(2 * start.elapsed())).await;
 }
 
 /// Records the result of one iteration of a task. Prints a new error, or a note when the task recovers.
@@ -92,8 +92,8 @@ fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Failure>
 
 /// Records the error of a topic or partition, and prints it unless it repeats the previous one.
 fn report_topic(mirror: &Mirror<'_>, name: &str, partition: Option<usize>, failure: &Failure) {
-    let before = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
-    if before.as_ref() != Some(&failure.message) {
+    let previous = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
+    if previous.as_ref() != Some(&failure.message) {
         let hint = failure.hint.as_ref().filter(|_| failure.exit == Exit::Conflict);
         let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
         mirror
@@ -105,11 +105,11 @@ fn report_topic(mirror: &Mirror<'_>, name: &str, partition: Option<usize>, failu
 /// Polls the source and runs the task of each topic. Returns when all topics are promoted.
 async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
     let (mut senders, mut tasks) = (SourceTopicSenders::new(), FuturesUnordered::new());
-    let later = stream::unfold(Instant::now(), async |began| {
-        rest(began, POLL_PAUSE).await;
-        let began = Instant::now();
-        let found = report(mirror, "the source", mirror.look_at_source().await);
-        Some((found.map(|inventory| inventory.topics), began))
+    let later = stream::unfold(Instant::now(), async |start| {
+        pace(start, SOURCE_POLL_INTERVAL).await;
+        let start = Instant::now();
+        let polled = report(mirror, "the source", mirror.poll_source().await);
+        Some((polled.map(|inventory| inventory.topics), start))
     });
     let mut polls = Box::pin(stream::iter([Some(first)]).chain(later));
     loop {
@@ -136,17 +136,17 @@ fn publish(
     senders: &mut SourceTopicSenders,
     topics: Vec<InventoryTopic>,
 ) -> Vec<(String, SourceTopicWatch)> {
-    let mut found: BTreeMap<_, _> = topics.into_iter().map(|it| (it.name.clone(), it)).collect();
+    let mut polled: BTreeMap<_, _> = topics.into_iter().map(|it| (it.name.clone(), it)).collect();
     for (name, sender) in senders.iter() {
-        let topic = found.remove(name);
-        sender.send_if_modified(|known| std::mem::replace(known, topic) != *known);
+        let topic = polled.remove(name);
+        sender.send_if_modified(|current| std::mem::replace(current, topic) != *current);
     }
-    let new = found.into_iter().map(|(name, topic)| {
+    let new_topics = polled.into_iter().map(|(name, topic)| {
         let (sender, observed) = watch::channel(Some(topic));
         senders.insert(name.clone(), sender);
         (name, observed)
     });
-    new.collect()
+    new_topics.collect()
 }
 
 /// Copies one topic. Returns its name once the source has deleted it and no copy is left to report on.
@@ -154,11 +154,11 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
     // `--adopt` applies only to the first claim, so that it cannot undo a later promotion.
     let mut adopt: Vec<_> =
         mirror.options.adopt.iter().filter(|it| it.as_str() == name).cloned().collect();
-    let (mut pause, mut printed, mut has_copied) = (REPLAN_PAUSE.0, Vec::new(), false);
+    let (mut backoff, mut printed, mut has_copied) = (REPLAN_BACKOFF.0, Vec::new(), false);
     loop {
-        let began = Instant::now();
+        let start = Instant::now();
         let result = async {
-            let target = mirror.look_at_target(began).await?;
+            let target = mirror.poll_target(start).await?;
             let existing = target.topics.get(&name);
             mirror.progress().topic(&name).is_promoted =
                 existing.is_some_and(is_promoted) && adopt.is_empty();
@@ -168,10 +168,10 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
                     Failure::new(Exit::Conflict, "it was deleted in the source; the copy is kept");
                 return if is_kept { Err(deleted) } else { Ok(false) };
             };
-            let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
+            let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic)?;
             let logs = RemoteLog::all(mirror.source, &topic);
             let plan = mirror.plan(topic, &logs, &target, &adopt).await?;
-            let copies = mirror.begin(&plan, &logs).await?;
+            let copies = mirror.start_copies(&plan, &logs).await?;
             (adopt, has_copied) = (Vec::new(), true);
             // Do not repeat the warnings of the previous plan.
             let is_new = |line: &&String| !line.starts_with('!') || !printed.contains(*line);
@@ -185,30 +185,33 @@ async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTop
             Err(failure) => failure,
         };
         let was_copying = mirror.progress().topic(&name).ids.take().is_some();
-        pause = if was_copying && began.elapsed() > pause {
-            REPLAN_PAUSE.0
+        backoff = if was_copying && start.elapsed() > backoff {
+            REPLAN_BACKOFF.0
         } else {
-            REPLAN_PAUSE.1.min(2 * pause)
+            REPLAN_BACKOFF.1.min(2 * backoff)
         };
         // A deletion or promotion first surfaces as a less specific copy error. The next plan reports the real cause,
         // so report this error only if it persists.
         let is_explained_later =
             is_deleted(&failure) || (was_copying && failure.exit == Exit::Conflict);
-        if !is_explained_later || pause > UPKEEP_PAUSE {
+        if !is_explained_later || backoff > TARGET_POLL_INTERVAL {
             report_topic(mirror, &name, None, &failure);
         }
-        let before = observed.borrow().clone();
+        let previous = observed.borrow().clone();
         drop(
-            timeout(pause, observed.wait_for(|now| !has_same_shape(before.as_ref(), now.as_ref())))
-                .await,
+            timeout(
+                backoff,
+                observed.wait_for(|current| !has_same_shape(previous.as_ref(), current.as_ref())),
+            )
+            .await,
         );
     }
 }
 
-fn has_same_shape(one: Option<&InventoryTopic>, other: Option<&InventoryTopic>) -> bool {
-    let [one, other] =
-        [one, other].map(|topic| topic.map(|it| (it.id, it.partitions.len(), &it.config)));
-    one == other
+fn has_same_shape(left: Option<&InventoryTopic>, right: Option<&InventoryTopic>) -> bool {
+    let [left, right] =
+        [left, right].map(|topic| topic.map(|it| (it.id, it.partitions.len(), &it.config)));
+    left == right
 }
 
 /// Copies all partitions until one fails with a non-transient error, or the topic changes in either cluster.
@@ -218,7 +221,7 @@ async fn copy_until_changed(
     copies: Vec<PartitionCopy<'_, RemoteLog<'_>>>,
     observed: &SourceTopicWatch,
 ) -> Result<(), Failure> {
-    let (source, applied) = (&plan.source, Instant::now());
+    let (source, applied_at) = (&plan.source, Instant::now());
     let partitions = copies.into_iter().enumerate();
     let mut partitions: FuturesUnordered<_> = partitions
         .map(|(number, copy)| follow_partition(mirror, number, copy, observed.clone()))
@@ -237,14 +240,14 @@ async fn copy_until_changed(
                 || topic
                     .config
                     .iter()
-                    .any(|found| !setting_changes(found, &plan.shape.config).is_empty())
+                    .any(|config| !setting_changes(config, &plan.shape.config).is_empty())
         })
     };
     let (mut observed, mut target) = (observed.clone(), mirror.target.subscribe());
     tokio::select! {
         Some(failure) = partitions.next() => Err(failure),
         _ = observed.wait_for(is_reshaped) => Ok(()),
-        _ = target.wait_for(|view| view.as_ref().is_some_and(|it| it.at > applied && has_drifted(it))) => Ok(()),
+        _ = target.wait_for(|view| view.as_ref().is_some_and(|it| it.polled_at > applied_at && has_drifted(it))) => Ok(()),
     }
 }
 
@@ -257,26 +260,31 @@ async fn follow_partition(
 ) -> Failure {
     let mut backoff: Option<Backoff> = None;
     loop {
-        let is_due = |topic: &Option<InventoryTopic>| {
+        let needs_step = |topic: &Option<InventoryTopic>| {
             let ends = topic.as_ref().and_then(|topic| *topic.partitions.get(number)?);
             ends.is_some_and(|ends| {
                 copy.is_behind(ends.log_start_offset..ends.high_watermark)
-                    || !copy.is_checked_in(ends.leader_epoch)
+                    || !copy.is_checked_in_epoch(ends.leader_epoch)
             })
         };
-        if observed.wait_for(is_due).await.is_err() {
+        if observed.wait_for(needs_step).await.is_err() {
             return Failure::interrupted();
         }
-        let before = copy.end();
+        let previous_end = copy.end();
         match mirror.step(&mut copy, backoff.is_some()).await {
-            Ok(_) if copy.end() > before => backoff = None,
+            Ok(_) if copy.end() > previous_end => backoff = None,
             // No records were copied, so the last poll of the source may be stale. Avoid a busy loop.
-            Ok(_) => sleep(POLL_PAUSE).await,
+            Ok(_) => sleep(SOURCE_POLL_INTERVAL).await,
             Err(failure) if failure.exit == Exit::Unavailable => {
                 // Report only repeated failures, because a leader election normally completes before the second
                 // attempt.
                 if backoff.is_some() {
-                    report_topic(mirror, copy.source().place().0.as_str(), Some(number), &failure);
+                    report_topic(
+                        mirror,
+                        copy.source().topic_partition().0.as_str(),
+                        Some(number),
+                        &failure,
+                    );
                 }
                 sleep(backoff.get_or_insert_default().next(None)).await;
             }
@@ -288,70 +296,70 @@ async fn follow_partition(
 async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
     let (mut target, mut hidden): (Option<(Instant, Offsets)>, u64) = (None, 0);
     loop {
-        let began = Instant::now();
+        let start = Instant::now();
         let round = async {
             let source = offsets::read(mirror.source).await?;
             if std::mem::replace(&mut hidden, source.hidden_groups) == 0 && hidden > 0 {
-                let groups = counted(hidden, "consumer group");
+                let groups = pluralize(hidden, "consumer group");
                 mirror
                     .output()
                     .warn(format!("skipped {groups}: this user lacks the describe permission"));
             }
-            let (_, found) =
-                match target.take().filter(|(read, _)| read.elapsed() < TARGET_OFFSETS_EVERY) {
-                    Some(known) => target.insert(known),
-                    None => target.insert((began, offsets::read(mirror.session.target()).await?)),
+            let (_, committed) =
+                match target.take().filter(|(read_at, _)| read_at.elapsed() < TARGET_OFFSETS_TTL) {
+                    Some(cached) => target.insert(cached),
+                    None => target.insert((start, offsets::read(mirror.session.target()).await?)),
                 };
-            sync_offsets(mirror, source, found).await
+            sync_offsets(mirror, source, committed).await
         };
         if report(mirror, "group offsets", round.await).is_some() {
-            mirror.progress().offsets_synced = began;
+            mirror.progress().offsets_synced = start;
         }
-        rest(began, OFFSETS_PAUSE).await;
+        pace(start, OFFSET_SYNC_INTERVAL).await;
     }
 }
 
 /// Polls the target for external changes, and syncs the cluster-wide state selected by `--include`.
-async fn upkeep(mirror: &Mirror<'_>) -> Infallible {
-    let (mut before, mut printed) = (ClusterWideState::default(), Vec::new());
+async fn follow_target(mirror: &Mirror<'_>) -> Infallible {
+    let (mut previous, mut printed) = (ClusterWideState::default(), Vec::new());
     loop {
-        let began = Instant::now();
+        let start = Instant::now();
         let round = async {
-            let target = mirror.look_at_target(began).await?;
+            let target = mirror.poll_target(start).await?;
             // After a failover, the target's users and ACLs no longer follow the source.
             let mut selected =
-                target.topics.values().filter(|it| (mirror.options.selects)(&it.name));
+                target.topics.values().filter(|it| (mirror.options.is_selected)(&it.name));
             if mirror.options.include.is_empty() || selected.any(is_promoted) {
                 return Ok(());
             }
-            let (plan, source) = plan_access(mirror, &target, &before).await?;
+            let (plan, source) = plan_cluster_state(mirror, &target, &previous).await?;
             plan.apply(mirror.session.target()).await?;
             if plan.lines.iter().any(|line| !line.starts_with('!') || !printed.contains(line)) {
                 drop(mirror.print(&plan.lines));
             }
-            (before, printed) = (source, plan.lines);
+            (previous, printed) = (source, plan.lines);
             Ok(())
         };
         report(mirror, "the target", round.await);
-        rest(began, UPKEEP_PAUSE).await;
+        pace(start, TARGET_POLL_INTERVAL).await;
     }
 }
 
 /// Shows the progress, and discovers brokers that have joined either cluster.
 async fn show_progress(mirror: &Mirror<'_>) -> Infallible {
     let bar = mirror.output().spinner("mirroring");
-    let mut reported = Instant::now();
+    let mut reported_at = Instant::now();
     loop {
-        sleep(OFFSETS_PAUSE).await;
-        let text = mirror.progress().totals().text();
+        sleep(OFFSET_SYNC_INTERVAL).await;
+        let text = mirror.progress().totals().summary();
         bar.set_message(text.clone());
-        if reported.elapsed() >= REPORT_EVERY {
+        if reported_at.elapsed() >= REPORT_INTERVAL {
             if bar.is_hidden() {
                 mirror.output().note(text);
             }
             let clients = [mirror.source.client(), mirror.session.target().client()];
             drop(futures::future::join_all(clients.map(client::Client::discover)).await);
-            reported = Instant::now();
+            reported_at = Instant::now();
         }
     }
 }

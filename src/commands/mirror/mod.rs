@@ -79,7 +79,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let has_flags = args.once || args.dry_run || args.follow_trims || !args.include.is_empty();
     match (&args.command, &args.from) {
-        (None, Some(from)) => mirror(&args, from, client, output).await,
+        (None, Some(from)) => run_mirror(&args, from, client, output).await,
         (Some(MirrorCommand::Status(status)), None) if !has_flags && args.topics.is_none() => {
             or_interrupt(status::run(status, client, output)).await
         }
@@ -90,7 +90,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn mirror(
+async fn run_mirror(
     args: &MirrorArgs,
     from: &str,
     client: &Client,
@@ -98,13 +98,13 @@ async fn mirror(
 ) -> Result<Exit, Failure> {
     let mut target = RemoteCluster::connect(client).await?;
     let mut source = connect_source(from, &target).await?;
-    let keeps_running = !args.once && !args.dry_run;
-    if keeps_running {
+    let is_continuous = !args.once && !args.dry_run;
+    if is_continuous {
         (source, target) = (source.without_retries(), target.without_retries());
     }
     let session = Session::new(&target, CopyKind::Mirror, &args.session);
     let options = Options {
-        selects: &|name| args.topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
+        is_selected: &|name| args.topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
         pattern: args.topics.as_ref().map(TopicPattern::as_str),
         adopt: &args.session.adopt,
         include: &args.include,
@@ -122,7 +122,7 @@ async fn mirror(
     match session.run(work, || (!args.dry_run).then(|| mirror.progress().report())).await? {
         Ok(()) => Ok(Exit::Done),
         // SIGTERM is the normal way for a service manager to stop a mirror.
-        Err(Signal::Terminate) if keeps_running => Ok(Exit::Done),
+        Err(Signal::Terminate) if is_continuous => Ok(Exit::Done),
         Err(Signal::Terminate | Signal::Interrupt) => Err(Failure::interrupted()),
     }
 }

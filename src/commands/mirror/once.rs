@@ -3,17 +3,17 @@
 
 use super::engine::Mirror;
 use super::progress::Totals;
-use super::sync::{due_commits, plan_access, sync_offsets};
+use super::sync::{pending_commits, plan_cluster_state, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use crate::commands::copy::cluster_state::ClusterWideState;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets;
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::TopicPlan;
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, is_deleted};
-use crate::commands::copy::source::{SourceTopic, naming};
+use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, is_deleted};
+use crate::commands::copy::source::{SourceTopic, with_topic_name};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use protocol::api::{ImportMode, InventoryTopic, PartitionEnds};
@@ -23,11 +23,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The maximum number of topics that are copied concurrently.
-const TOPICS_AT_ONCE: usize = 64;
+const CONCURRENT_TOPICS_MAX: usize = 64;
 /// The maximum number of failures that the final error lists.
 const FAILURES_MAX: usize = 20;
 /// The refresh interval of the progress display.
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of a dry run.
 #[derive(Debug, Serialize)]
@@ -39,78 +39,80 @@ struct MirrorDryRun {
 /// Copies the source up to its current high watermarks. A topic that fails does not stop the others.
 pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
     // Read the committed offsets before the high watermarks, so that no group's offset is past the end of a copy.
-    let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
-    let topics = mirror.first_look().await?.topics;
-    let target = mirror.look_at_target(began).await?;
-    let (access, _) = plan_access(mirror, &target, &ClusterWideState::default()).await?;
-    mirror.print(&access.lines)?;
-    access.apply(mirror.session.target()).await?;
+    let (start, committed) = (Instant::now(), offsets::read(mirror.source).await?);
+    let topics = mirror.initial_poll().await?.topics;
+    let target = mirror.poll_target(start).await?;
+    let (state_plan, _) = plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?;
+    mirror.print(&state_plan.lines)?;
+    state_plan.apply(mirror.session.target()).await?;
     if committed.hidden_groups > 0 {
-        let groups = counted(committed.hidden_groups, "consumer group");
+        let groups = pluralize(committed.hidden_groups, "consumer group");
         mirror.output().warn(format!("skipped {groups}: this user lacks the describe permission"));
     }
 
-    let copying = stream::iter(&topics).map(|topic| copy_topic(mirror, topic, began));
-    let failures = copying.buffer_unordered(TOPICS_AT_ONCE).filter_map(async |result| result.err());
+    let copies = stream::iter(&topics).map(|topic| copy_topic(mirror, topic, start));
+    let failures =
+        copies.buffer_unordered(CONCURRENT_TOPICS_MAX).filter_map(async |result| result.err());
     let bar = mirror.output().spinner("copying");
-    let showing = async {
+    let show_progress = async {
         loop {
-            sleep(PROGRESS_EVERY).await;
-            bar.set_message(mirror.progress().totals().text());
+            sleep(PROGRESS_INTERVAL).await;
+            bar.set_message(mirror.progress().totals().summary());
         }
     };
     let mut failures: Vec<Failure> = tokio::select! {
         failures = failures.collect() => failures,
-        never = showing => never,
+        never = show_progress => never,
     };
     bar.finish_and_clear();
 
     if !committed.rows.is_empty() {
-        let mut found = offsets::read(mirror.session.target()).await?;
-        failures.extend(sync_offsets(mirror, committed, &mut found).await.err());
+        let mut target_offsets = offsets::read(mirror.session.target()).await?;
+        failures.extend(sync_offsets(mirror, committed, &mut target_offsets).await.err());
     }
-    mirror.progress().offsets_synced = began;
-    combine(failures)?;
+    mirror.progress().offsets_synced = start;
+    combine_failures(failures)?;
     let totals = mirror.progress().totals();
-    Ok(mirror.output().done(&totals, Totals::text)?)
+    Ok(mirror.output().done(&totals, Totals::summary)?)
 }
 
-fn combine(failures: Vec<Failure>) -> Result<(), Failure> {
+fn combine_failures(failures: Vec<Failure>) -> Result<(), Failure> {
     let unlisted = failures.len().saturating_sub(FAILURES_MAX);
-    let Some(mut all) = failures.into_iter().take(FAILURES_MAX).reduce(Failure::and) else {
+    let Some(mut combined) = failures.into_iter().take(FAILURES_MAX).reduce(Failure::and) else {
         return Ok(());
     };
     if unlisted > 0 {
-        all.message = format!("{}\nand {}", all.message, counted(unlisted, "more failure"));
+        combined.message =
+            format!("{}\nand {}", combined.message, pluralize(unlisted, "more failure"));
     }
-    Err(all)
+    Err(combined)
 }
 
 async fn copy_topic(
     mirror: &Mirror<'_>,
     topic: &InventoryTopic,
-    began: Instant,
+    start: Instant,
 ) -> Result<(), Failure> {
-    let mut result = attempt(mirror, topic, began).await;
+    let mut result = try_copy_topic(mirror, topic, start).await;
     if result.as_ref().is_err_and(|failure| failure.exit == Exit::Conflict) {
         // The view of the target may be stale, so retry once with a fresh one. A real conflict fails again.
-        result = attempt(mirror, topic, Instant::now()).await;
+        result = try_copy_topic(mirror, topic, Instant::now()).await;
     }
     let Err(failure) = result else { return Ok(()) };
-    if is_deleted(&failure) && is_gone(mirror, topic).await {
+    if is_deleted(&failure) && is_deleted_in_source(mirror, topic).await {
         mirror.progress().topics.remove(&topic.name);
         mirror.output().note(format!("topic {} was deleted in the source", topic.name));
         return Ok(());
     }
     let mut progress = mirror.progress();
-    let failed = progress.topic(&topic.name);
-    failed.ids = None;
-    failed.errors.insert(None, failure.message.clone());
-    Err(naming(&topic.name, failure))
+    let topic_progress = progress.topic(&topic.name);
+    topic_progress.ids = None;
+    topic_progress.errors.insert(None, failure.message.clone());
+    Err(with_topic_name(&topic.name, failure))
 }
 
 /// Returns whether the source no longer has a topic.
-async fn is_gone(mirror: &Mirror<'_>, topic: &InventoryTopic) -> bool {
+async fn is_deleted_in_source(mirror: &Mirror<'_>, topic: &InventoryTopic) -> bool {
     let Ok(name) = client::TopicName::new(&topic.name) else { return false };
     match mirror.source.client().describe(&name).await {
         Ok(view) => view.id != topic.id,
@@ -118,16 +120,15 @@ async fn is_gone(mirror: &Mirror<'_>, topic: &InventoryTopic) -> bool {
     }
 }
 
-async fn attempt(
+async fn try_copy_topic(
     mirror: &Mirror<'_>,
     topic: &InventoryTopic,
     since: Instant,
 ) -> Result<(), Failure> {
-    let topic = SourceTopic::of(mirror.source.cluster_id(), topic.clone())?;
-    let (logs, target) =
-        (RemoteLog::all(mirror.source, &topic), mirror.look_at_target(since).await?);
+    let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic.clone())?;
+    let (logs, target) = (RemoteLog::all(mirror.source, &topic), mirror.poll_target(since).await?);
     let plan = mirror.plan(topic, &logs, &target, mirror.options.adopt).await?;
-    let copies = mirror.begin(&plan, &logs).await?;
+    let copies = mirror.start_copies(&plan, &logs).await?;
     mirror.print(&plan.lines)?;
     let partitions = copies.into_iter().zip(&plan.source.partitions);
     let results =
@@ -144,28 +145,34 @@ async fn copy_partition(
         Some(ends) => ends,
         None => copy.source().history().await?.ends,
     };
-    let mut goal = ends.high_watermark;
-    while copy.is_behind(ends.log_start_offset..goal) {
-        let step = mirror.step(&mut copy, false).await?;
-        goal = goal.max(step.compacted_below).min(step.source_end);
+    let mut target_end = ends.high_watermark;
+    while copy.is_behind(ends.log_start_offset..target_end) {
+        let outcome = mirror.step(&mut copy, false).await?;
+        target_end = target_end.max(outcome.compacted_below).min(outcome.source_end);
     }
     Ok(())
 }
 
 /// Runs the same checks as a real mirror, and prints the changes that it would make.
 pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
-    let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
-    let topics = mirror.first_look().await?.topics;
-    let target = mirror.look_at_target(began).await?;
-    mirror.print(&plan_access(mirror, &target, &ClusterWideState::default()).await?.0.lines)?;
+    let (start, committed) = (Instant::now(), offsets::read(mirror.source).await?);
+    let topics = mirror.initial_poll().await?.topics;
+    let target = mirror.poll_target(start).await?;
+    mirror
+        .print(&plan_cluster_state(mirror, &target, &ClusterWideState::default()).await?.0.lines)?;
     let plans = stream::iter(topics).map(|topic| async {
-        let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
+        let topic = SourceTopic::from_inventory(mirror.source.cluster_id(), topic)?;
         let logs = RemoteLog::all(mirror.source, &topic);
         let plan = mirror.plan(topic, &logs, &target, mirror.options.adopt).await?;
-        mirror.session.validate(&plan).await.map_err(|it| naming(plan.source.name.as_str(), it))?;
+        mirror
+            .session
+            .validate(&plan)
+            .await
+            .map_err(|it| with_topic_name(plan.source.name.as_str(), it))?;
         Ok(plan)
     });
-    let plans: Vec<Result<TopicPlan, Failure>> = plans.buffered(REQUESTS_AT_ONCE).collect().await;
+    let plans: Vec<Result<TopicPlan, Failure>> =
+        plans.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
     let (mut copies, mut failures) = (BTreeMap::new(), Vec::new());
     for plan in plans {
         let plan = match plan {
@@ -185,16 +192,17 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
             (plan.existing.map_or(plan.source.id, |(id, _)| id), ends.collect()),
         );
     }
-    let due = due_commits(committed, &offsets::read(mirror.session.target()).await?, &copies);
-    let refused = offsets::commit(mirror.session.target(), &due, ImportMode::Validate).await?;
-    failures.extend(offsets::check(&refused).err());
-    let groups: BTreeSet<&String> = due.keys().map(|(group, ..)| group).collect();
+    let commits =
+        pending_commits(committed, &offsets::read(mirror.session.target()).await?, &copies);
+    let rejected = offsets::commit(mirror.session.target(), &commits, ImportMode::Validate).await?;
+    failures.extend(offsets::check_rejected(&rejected).err());
+    let groups: BTreeSet<&String> = commits.keys().map(|(group, ..)| group).collect();
     if !groups.is_empty() {
-        mirror.print(&[format!("~ the offsets of {}", counted(groups.len(), "group"))])?;
+        mirror.print(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
     }
-    combine(failures)?;
+    combine_failures(failures)?;
     let text = |planned: &MirrorDryRun| {
-        format!("{} can be mirrored; nothing was changed", counted(planned.topics, "topic"))
+        format!("{} can be mirrored; nothing was changed", pluralize(planned.topics, "topic"))
     };
     Ok(mirror.output().result(&MirrorDryRun { dry_run: true, topics: copies.len() }, text)?)
 }

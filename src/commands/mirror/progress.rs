@@ -3,7 +3,7 @@
 //! The time lag is the age of the latest source poll whose records have all been copied. It therefore keeps growing
 //! while the source is unreachable, and it depends only on the mirror's clock.
 
-use crate::cli::size::{Count, Size, counted};
+use crate::cli::size::{Count, Size, pluralize};
 use crate::commands::copy::partition::CopyStepOutcome;
 use jiff::Timestamp;
 use protocol::api::{MirrorReport, PartitionEnds, REPORT_TOPICS_MAX, TopicReport};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The maximum number of pending polls per topic. At the limit, every second one is dropped.
-const LOOKS_MAX: usize = 32;
+const PENDING_POLLS_MAX: usize = 32;
 /// The maximum number of offset gaps that the result lists.
 const GAPS_MAX: usize = 100;
 
@@ -24,7 +24,7 @@ const GAPS_MAX: usize = 100;
 pub(super) struct Progress {
     started: Instant,
     /// The start time of the last successful poll of the source.
-    looked: Instant,
+    last_poll: Instant,
     /// The start time of the last successful sync of group offsets.
     pub(super) offsets_synced: Instant,
     pub(super) topics: BTreeMap<String, TopicProgress>,
@@ -48,8 +48,8 @@ pub(super) struct TopicProgress {
     /// The start time and high watermarks of each poll whose records have not all been copied, oldest first.
     pending: VecDeque<(Instant, Vec<u64>)>,
     /// The start time of the latest poll whose records have all been copied.
-    complete: Option<Instant>,
-    /// The timestamp of the last copied record. It is used to estimate the lag while `complete` is `None`.
+    caught_up_at: Option<Instant>,
+    /// The timestamp of the last copied record. It is used to estimate the lag while `caught_up_at` is `None`.
     timestamp: Option<i64>,
     missed: u64,
 }
@@ -79,7 +79,7 @@ impl Progress {
     /// Returns the progress of a mirror that starts now.
     pub(super) fn new(now: Instant) -> Self {
         let (topics, errors, totals) = Default::default();
-        Self { started: now, looked: now, offsets_synced: now, topics, errors, totals }
+        Self { started: now, last_poll: now, offsets_synced: now, topics, errors, totals }
     }
 
     /// Returns the progress of a topic, and creates the entry if necessary.
@@ -87,27 +87,27 @@ impl Progress {
         self.topics.entry(name.to_owned()).or_default()
     }
 
-    /// Records a topic's offsets from a poll of the source that started at `at`.
+    /// Records a topic's offsets from a poll of the source that started at `polled_at`.
     pub(super) fn observe(
         &mut self,
         name: &str,
         partitions: &[Option<PartitionEnds>],
-        at: Instant,
+        polled_at: Instant,
     ) {
-        self.looked = at;
+        self.last_poll = polled_at;
         let topic = self.topic(name);
         topic.source.resize(partitions.len(), PartitionEnds::default());
-        for (known, found) in topic.source.iter_mut().zip(partitions) {
-            *known = found.unwrap_or(*known);
+        for (stored, polled) in topic.source.iter_mut().zip(partitions) {
+            *stored = polled.unwrap_or(*stored);
         }
         // A leaderless partition has an unknown high watermark, so such a poll cannot show that the copy has caught up.
         let ends = partitions.iter().map(|ends| ends.map(|ends| ends.high_watermark));
         if let Some(ends) = ends.collect() {
-            if topic.pending.len() == LOOKS_MAX {
+            if topic.pending.len() == PENDING_POLLS_MAX {
                 topic.pending = topic.pending.drain(..).step_by(2).collect();
             }
-            topic.pending.push_back((at, ends));
-            topic.settle();
+            topic.pending.push_back((polled_at, ends));
+            topic.drain_copied_polls();
         }
     }
 
@@ -117,21 +117,22 @@ impl Progress {
         name: &str,
         partition: usize,
         end: u64,
-        step: &CopyStepOutcome,
+        outcome: &CopyStepOutcome,
     ) {
-        self.totals.records += step.records;
-        self.totals.bytes += step.bytes;
-        if let Some(missed) = step.missed.as_ref().filter(|_| self.totals.gaps.len() < GAPS_MAX) {
+        self.totals.records += outcome.records;
+        self.totals.bytes += outcome.bytes;
+        if let Some(missed) = outcome.missed.as_ref().filter(|_| self.totals.gaps.len() < GAPS_MAX)
+        {
             let (topic, first_offset, last_offset) =
                 (name.to_owned(), missed.start, missed.end - 1);
             self.totals.gaps.push(OffsetGap { topic, partition, first_offset, last_offset });
         }
         let topic = self.topic(name);
-        topic.missed += step.missed.as_ref().map_or(0, |missed| missed.end - missed.start);
-        topic.timestamp = step.timestamp.filter(|time| *time > 0).or(topic.timestamp);
-        topic.ends.get_mut(partition).into_iter().for_each(|known| *known = end);
+        topic.missed += outcome.missed.as_ref().map_or(0, |missed| missed.end - missed.start);
+        topic.timestamp = outcome.timestamp.filter(|time| *time > 0).or(topic.timestamp);
+        topic.ends.get_mut(partition).into_iter().for_each(|stored| *stored = end);
         topic.errors.remove(&Some(partition));
-        topic.settle();
+        topic.drain_copied_polls();
     }
 
     /// Returns what was copied so far.
@@ -151,7 +152,9 @@ impl Progress {
         let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let followed = self.topics.iter().filter(|(_, topic)| !topic.is_promoted);
         let notable = followed.filter(|(_, topic)| {
-            topic.complete != Some(self.looked) || topic.missed > 0 || !topic.errors.is_empty()
+            topic.caught_up_at != Some(self.last_poll)
+                || topic.missed > 0
+                || !topic.errors.is_empty()
         });
         let reports = notable.map(|(name, topic)| TopicReport {
             topic: name.clone(),
@@ -165,7 +168,7 @@ impl Progress {
         let unlisted =
             topics.drain(REPORT_TOPICS_MAX.min(topics.len())..).map(|topic| topic.lag_ms);
         MirrorReport {
-            lag_ms: unlisted.fold(ms(now - self.looked), u64::max),
+            lag_ms: unlisted.fold(ms(now - self.last_poll), u64::max),
             offsets_lag_ms: ms(now - self.offsets_synced),
             error: self.errors.values().next().cloned(),
             topics,
@@ -175,20 +178,21 @@ impl Progress {
 
 impl TopicProgress {
     /// Records that copying starts or resumes from these end offsets.
-    pub(super) fn begin(&mut self, ids: (Uuid, Uuid), ends: Vec<u64>) {
+    pub(super) fn start(&mut self, ids: (Uuid, Uuid), ends: Vec<u64>) {
         (self.ids, self.ends, self.is_promoted) = (Some(ids), ends, false);
         self.errors.clear();
-        self.settle();
+        self.drain_copied_polls();
     }
 
-    fn settle(&mut self) {
+    fn drain_copied_polls(&mut self) {
         let is_copied = |ends: &[u64]| {
             self.ids.is_some()
                 && ends.len() <= self.ends.len()
                 && ends.iter().zip(&self.ends).all(|(source, copy)| source <= copy)
         };
         if let Some(newest) = self.pending.iter().rposition(|(_, ends)| is_copied(ends)) {
-            self.complete = self.pending.drain(..=newest).next_back().map(|(at, _)| at);
+            self.caught_up_at =
+                self.pending.drain(..=newest).next_back().map(|(polled_at, _)| polled_at);
         }
     }
 
@@ -201,8 +205,8 @@ impl TopicProgress {
     }
 
     fn lag(&self, started: Instant, now: Instant) -> Duration {
-        if let Some(complete) = self.complete {
-            return now - complete;
+        if let Some(caught_up_at) = self.caught_up_at {
+            return now - caught_up_at;
         }
         let age = self.timestamp.map_or(0, |time| Timestamp::now().as_millisecond() - time);
         Duration::from_millis(age.try_into().unwrap_or(0)).max(now - started)
@@ -211,10 +215,10 @@ impl TopicProgress {
 
 impl Totals {
     /// Formats the totals as one line of text.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let (topics, partitions) =
-            (counted(self.topics, "topic"), counted(self.partitions, "partition"));
-        let (records, size) = (counted(self.records, "record"), Size(self.bytes));
+            (pluralize(self.topics, "topic"), pluralize(self.partitions, "partition"));
+        let (records, size) = (pluralize(self.records, "record"), Size(self.bytes));
         format!("{topics}, {partitions}: {records} copied ({size}), {} behind", Count(self.behind))
     }
 }
@@ -233,7 +237,7 @@ mod tests {
             let topic = progress.topic("t");
             (topic.lag_records(), topic.lag(start, at(10)).as_secs())
         };
-        progress.topic("t").begin((Uuid::nil(), Uuid::nil()), vec![0, 0]);
+        progress.topic("t").start((Uuid::nil(), Uuid::nil()), vec![0, 0]);
         progress.observe("t", &[ends(0), ends(0)], at(1));
         progress.observe("t", &[ends(5), ends(0)], at(2));
         progress.observe("t", &[ends(9), ends(1)], at(3));

@@ -6,10 +6,10 @@ use super::{once, status};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use crate::commands::copy::remote::RemoteCluster;
 use crate::commands::copy::session::{Session, SessionArgs};
-use crate::commands::copy::source::{TopicPattern, topic_name};
+use crate::commands::copy::source::{TopicPattern, parse_topic_name};
 use clap::Args;
 use client::{Client, TopicName};
 use protocol::api::{CopyKind, MirrorView};
@@ -19,9 +19,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long the source must receive no new records before a promotion.
-const QUIET: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// The interval between two checks of a running mirror.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const FORCE_HINT: &str = "if the source is lost, pass --force to promote the copies as they are";
 
 /// Flags of `ottla mirror promote`.
@@ -72,20 +72,23 @@ pub(super) async fn run(
         _ if args.force || views.iter().all(has_failed_over) => views,
         Some(from) if is_stopped => catch_up(args, from, &target, &views, output).await?,
         Some(_) | None => {
-            output.waiting("waiting for the mirror", await_mirror(args, &target)).await?
+            output.with_spinner("waiting for the mirror", await_mirror(args, &target)).await?
         }
     };
     if args.force {
-        views.iter().filter(|view| !has_failed_over(view)).for_each(|view| output.warn(loss(view)));
+        views
+            .iter()
+            .filter(|view| !has_failed_over(view))
+            .for_each(|view| output.warn(describe_loss(view)));
     }
     views.retain(|view| view.source_cluster_id.is_some() && view.state != "promoted");
     if !args.dry_run {
         let names: Result<Vec<TopicName>, _> =
-            views.iter().map(|view| topic_name(&view.topic)).collect();
+            views.iter().map(|view| parse_topic_name(&view.topic)).collect();
         client.promote(&names?).await?;
     }
     output.done(&PromotionSummary { dry_run: args.dry_run, topics: views }, |promoted| {
-        let topics = counted(promoted.topics.len(), "topic");
+        let topics = pluralize(promoted.topics.len(), "topic");
         if promoted.dry_run {
             return format!("{topics} can be promoted; nothing was changed");
         }
@@ -99,30 +102,31 @@ fn has_failed_over(view: &MirrorView) -> bool {
 }
 
 /// Describes the records that a topic may lose if it is promoted now.
-fn loss(view: &MirrorView) -> String {
+fn describe_loss(view: &MirrorView) -> String {
     let topic = &view.topic;
     match (view.source_cluster_id, view.lag_records.zip(view.lag_seconds)) {
         (None, _) => format!("{topic} is not a copy, so it is not promoted"),
         (Some(_), None) => format!("{topic} may be missing records: its lag is unknown"),
         (Some(_), Some((records, seconds))) => format!(
             "{topic} may be missing records that the source accepted in the last {seconds:.1} s; {} known to be missing",
-            counted(records, "record")
+            pluralize(records, "record")
         ),
     }
 }
 
-/// Waits until the running mirror has caught up and the source has received no records for [`QUIET`].
+/// Waits until the running mirror has caught up and the source has received no records for [`QUIET_PERIOD`].
 async fn await_mirror(
     args: &PromoteArgs,
     target: &RemoteCluster,
 ) -> Result<Vec<MirrorView>, Failure> {
-    let deadline = Instant::now() + QUIET + target.client().timeout();
-    let (mut known, mut since, mut changes) = (HighWatermarks::new(), Instant::now(), 0);
+    let deadline = Instant::now() + QUIET_PERIOD + target.client().timeout();
+    let (mut previous, mut changed_at, mut changes) = (HighWatermarks::new(), Instant::now(), 0);
     loop {
-        let asked = Instant::now();
+        let polled_at = Instant::now();
         let views = status::read(target.client(), args.topics.as_ref()).await?;
-        let open: Vec<&MirrorView> = views.iter().filter(|view| !has_failed_over(view)).collect();
-        if let Some(stopped) = open.iter().find(|view| view.state == "stopped") {
+        let pending: Vec<&MirrorView> =
+            views.iter().filter(|view| !has_failed_over(view)).collect();
+        if let Some(stopped) = pending.iter().find(|view| view.state == "stopped") {
             let message = format!(
                 "no mirror is running for topic {}, so it cannot be checked",
                 stopped.topic
@@ -130,20 +134,22 @@ async fn await_mirror(
             return Err(Failure::new(Exit::Conflict, message)
                 .hint(format!("specify the source with --from; {FORCE_HINT}")));
         }
-        let now = ends(target, &open.iter().map(|view| view.topic.as_str()).collect()).await?;
-        if now != known {
-            (known, since, changes) = (now, Instant::now(), changes + 1);
+        let current =
+            high_watermarks(target, &pending.iter().map(|view| view.topic.as_str()).collect())
+                .await?;
+        if current != previous {
+            (previous, changed_at, changes) = (current, Instant::now(), changes + 1);
         }
-        // The mirror must have caught up with a poll of the source that started at least `QUIET` after the copies last
+        // The mirror must have caught up with a poll of the source that started at least `QUIET_PERIOD` after the copies last
         // grew.
-        let allowed = asked.saturating_duration_since(since + QUIET).as_secs_f64();
-        let is_current = |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds < allowed);
-        let is_complete = |view: &MirrorView| {
+        let lag_max = polled_at.saturating_duration_since(changed_at + QUIET_PERIOD).as_secs_f64();
+        let is_current = |seconds: Option<f64>| seconds.is_some_and(|seconds| seconds < lag_max);
+        let is_caught_up = |view: &MirrorView| {
             view.state == "mirroring"
                 && is_current(view.lag_seconds)
                 && is_current(view.offsets_lag_seconds)
         };
-        let Some(behind) = open.into_iter().find(|view| !is_complete(view)) else {
+        let Some(behind) = pending.into_iter().find(|view| !is_caught_up(view)) else {
             return Ok(views);
         };
         if Instant::now() >= deadline {
@@ -152,11 +158,13 @@ async fn await_mirror(
                     Failure::new(Exit::Conflict, format!("topic {}: {error}", behind.topic))
                         .hint(FORCE_HINT)
                 }
-                None if changes > 1 && since.elapsed() < 2 * QUIET => still_written(),
-                None => Failure::new(Exit::Conflict, loss(behind)).hint(FORCE_HINT),
+                None if changes > 1 && changed_at.elapsed() < 2 * QUIET_PERIOD => {
+                    source_active_failure()
+                }
+                None => Failure::new(Exit::Conflict, describe_loss(behind)).hint(FORCE_HINT),
             });
         }
-        sleep(CHECK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -169,19 +177,19 @@ async fn catch_up(
     output: &mut Output,
 ) -> Result<Vec<MirrorView>, Failure> {
     let source = connect_source(from, target).await.map_err(|failure| failure.hint(FORCE_HINT))?;
-    let open = views.iter().filter(|view| !has_failed_over(view));
-    let names: BTreeSet<&str> = open.map(|view| view.topic.as_str()).collect();
-    let before = ends(&source, &names).await?;
+    let pending = views.iter().filter(|view| !has_failed_over(view));
+    let names: BTreeSet<&str> = pending.map(|view| view.topic.as_str()).collect();
+    let before = high_watermarks(&source, &names).await?;
     if let Some(missing) = names.iter().find(|name| !before.contains_key(**name)) {
         return Err(Failure::new(Exit::Conflict, format!("the source has no topic {missing}"))
             .hint("exclude it with --topics, or pass --force to promote it as it is"));
     }
-    sleep(QUIET).await;
+    sleep(QUIET_PERIOD).await;
     let session_args = SessionArgs::default();
     let session = Session::new(target, CopyKind::Mirror, &session_args);
-    let selects = &|name: &str| names.contains(name);
+    let is_selected = &|name: &str| names.contains(name);
     let options = Options {
-        selects,
+        is_selected,
         pattern: None,
         adopt: &[],
         include: &[],
@@ -198,22 +206,25 @@ async fn catch_up(
     };
     let report = || (!args.dry_run).then(|| mirror.progress().report());
     session.run(work, report).await?.map_err(|_signal| Failure::interrupted())?;
-    if ends(&source, &names).await? != before {
-        return Err(still_written());
+    if high_watermarks(&source, &names).await? != before {
+        return Err(source_active_failure());
     }
     status::read(target.client(), args.topics.as_ref()).await
 }
 
-async fn ends(cluster: &RemoteCluster, names: &BTreeSet<&str>) -> Result<HighWatermarks, Failure> {
+async fn high_watermarks(
+    cluster: &RemoteCluster,
+    names: &BTreeSet<&str>,
+) -> Result<HighWatermarks, Failure> {
     let topics = cluster.inventory().await?.topics.into_iter();
-    let wanted = topics.filter(|topic| names.contains(topic.name.as_str()));
-    let ends = wanted.map(|it| {
+    let selected = topics.filter(|topic| names.contains(topic.name.as_str()));
+    let ends = selected.map(|it| {
         (it.name, it.partitions.iter().map(|ends| ends.map(|it| it.high_watermark)).collect())
     });
     Ok(ends.collect())
 }
 
-fn still_written() -> Failure {
+fn source_active_failure() -> Failure {
     Failure::new(
         Exit::Conflict,
         "the source is still receiving records, which would be missing from the copies",

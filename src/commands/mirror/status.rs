@@ -25,7 +25,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    output.result(&read(client, args.topics.as_ref()).await?, |views| table(views))?;
+    output.result(&read(client, args.topics.as_ref()).await?, |views| format_table(views))?;
     Ok(Exit::Done)
 }
 
@@ -40,12 +40,12 @@ pub(super) async fn read(
 }
 
 /// Formats the status as a table, followed by any errors.
-pub(super) fn table(views: &[MirrorView]) -> String {
+pub(super) fn format_table(views: &[MirrorView]) -> String {
     if views.is_empty() {
         return "no topic is mirrored into this cluster".to_owned();
     }
-    let titles = ["TOPIC", "STATE", "LAG", "LAG TIME", "OFFSETS LAG", "MISSED"];
-    let mut table = Table::new(titles).numbers([2, 3, 4, 5]);
+    let headers = ["TOPIC", "STATE", "LAG", "LAG TIME", "OFFSETS LAG", "MISSED"];
+    let mut table = Table::new(headers).right_align([2, 3, 4, 5]);
     let seconds = |seconds: Option<f64>| seconds.map_or("-".to_owned(), |it| format!("{it:.1} s"));
     for view in views {
         table.row([
@@ -60,5 +60,5 @@ pub(super) fn table(views: &[MirrorView]) -> String {
     let errors = views
         .iter()
         .filter_map(|it| Some(format!("{}: {}", it.topic, escape_line(it.error.as_ref()?))));
-    [table.lines()].into_iter().chain(errors).collect::<Vec<_>>().join("\n")
+    [table.render()].into_iter().chain(errors).collect::<Vec<_>>().join("\n")
 }

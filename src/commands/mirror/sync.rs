@@ -11,20 +11,20 @@ use uuid::Uuid;
 ///
 /// `copies` maps the id of each source topic to the id and end offsets of its copy. Offsets are clamped to those end
 /// offsets.
-pub(super) fn due_commits(
+pub(super) fn pending_commits(
     source: Offsets,
     target: &Offsets,
     copies: &BTreeMap<Uuid, (Uuid, Vec<u64>)>,
 ) -> BTreeMap<GroupPartitionKey, CommittedPosition> {
-    let due =
+    let commits =
         source.rows.into_iter().filter_map(|((group, topic, partition), (offset, metadata))| {
             let (id, ends) = copies.get(&topic)?;
             let end = *ends.get(usize::try_from(partition).ok()?)?;
-            let (key, wanted) = ((group, *id, partition), (offset.min(end), metadata));
-            offsets::changes(target.rows.get(&key), &wanted, offsets::mode(false))
-                .then_some((key, wanted))
+            let (key, desired) = ((group, *id, partition), (offset.min(end), metadata));
+            offsets::would_change(target.rows.get(&key), &desired, offsets::import_mode(false))
+                .then_some((key, desired))
         });
-    due.collect()
+    commits.collect()
 }
 
 /// Commits the source's group offsets for the topics being copied, and updates the cached offsets in `target`.
@@ -38,26 +38,27 @@ pub(super) async fn sync_offsets(
         let copied = progress.topics.values().filter_map(|it| Some((it.ids?, it.ends.clone())));
         copied.map(|((source, target), ends)| (source, (target, ends))).collect()
     };
-    let mut due = due_commits(source, target, &copies);
-    let refused = offsets::commit(mirror.session.target(), &due, offsets::mode(false)).await?;
-    let groups: BTreeSet<&str> = refused.iter().map(|refused| refused.group.as_str()).collect();
-    due.retain(|(group, ..), _| !groups.contains(group.as_str()));
-    target.rows.extend(due);
-    offsets::check(&refused)
+    let mut commits = pending_commits(source, target, &copies);
+    let rejected =
+        offsets::commit(mirror.session.target(), &commits, offsets::import_mode(false)).await?;
+    let groups: BTreeSet<&str> = rejected.iter().map(|rejected| rejected.group.as_str()).collect();
+    commits.retain(|(group, ..), _| !groups.contains(group.as_str()));
+    target.rows.extend(commits);
+    offsets::check_rejected(&rejected)
 }
 
 /// Plans the cluster-wide state selected by `--include`. Returns the plan and the source's current state.
 ///
-/// Without `--prune`, an entry is removed from the target only if it is in `before`, the source's state at the previous
+/// Without `--prune`, an entry is removed from the target only if it is in `previous`, the source's state at the previous
 /// sync.
-pub(super) async fn plan_access(
+pub(super) async fn plan_cluster_state(
     mirror: &Mirror<'_>,
     target: &TargetView,
-    before: &ClusterWideState,
+    previous: &ClusterWideState,
 ) -> Result<(ClusterWideStatePlan, ClusterWideState), Failure> {
-    let parts = mirror.options.include;
-    let wanted = ClusterWideState::read(mirror.source, parts).await?;
-    let found = ClusterWideState::read(mirror.session.target(), parts).await?;
-    let removable = if mirror.options.prune { &found } else { before };
-    Ok((ClusterWideStatePlan::new(&target.cluster, &found, removable, &wanted)?, wanted))
+    let kinds = mirror.options.include;
+    let desired = ClusterWideState::read(mirror.source, kinds).await?;
+    let current = ClusterWideState::read(mirror.session.target(), kinds).await?;
+    let removable = if mirror.options.prune { &current } else { previous };
+    Ok((ClusterWideStatePlan::new(&target.cluster, &current, removable, &desired)?, desired))
 }

@@ -17,13 +17,13 @@ pub(super) struct Lines {
     /// The name of the source, for error messages.
     name: String,
     /// The size of the source in bytes, if it is a regular file.
-    bytes: Option<u64>,
+    size: Option<u64>,
     /// The start of a line that continues in the next read.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     /// The number of bytes at the front of the buffer that have already been returned.
-    given: usize,
-    /// Whether `begun` has already been returned.
-    begun_given: bool,
+    returned_bytes: usize,
+    /// Whether `partial` has already been returned.
+    partial_returned: bool,
     number: u64,
     position: u64,
 }
@@ -41,26 +41,26 @@ impl Lines {
             return Err(Failure::new(Exit::Failed, format!("{}: is a directory", path.display())));
         }
         // A pipe or a device has no length.
-        let bytes = metadata.is_file().then_some(metadata.len());
-        Ok(Self::new(Box::new(file), path.display().to_string(), bytes))
+        let size = metadata.is_file().then_some(metadata.len());
+        Ok(Self::new(Box::new(file), path.display().to_string(), size))
     }
 
-    fn new(source: Box<dyn AsyncRead + Send + Unpin>, name: String, bytes: Option<u64>) -> Self {
+    fn new(source: Box<dyn AsyncRead + Send + Unpin>, name: String, size: Option<u64>) -> Self {
         Self {
             reader: BufReader::with_capacity(BUFFER_BYTES, source),
             name,
-            bytes,
-            begun: Vec::new(),
-            given: 0,
-            begun_given: false,
+            size,
+            partial: Vec::new(),
+            returned_bytes: 0,
+            partial_returned: false,
             number: 0,
             position: 0,
         }
     }
 
     /// Returns the size of the source in bytes, if it is a regular file.
-    pub(super) fn bytes(&self) -> Option<u64> {
-        self.bytes
+    pub(super) fn size(&self) -> Option<u64> {
+        self.size
     }
 
     /// Returns the number of bytes consumed so far.
@@ -79,47 +79,47 @@ impl Lines {
     /// Returns the next complete line and its number, starting at 1. If the buffer has only a partial line, saves it
     /// and returns `None`.
     pub(super) fn next(&mut self) -> Option<(u64, &[u8])> {
-        self.forget_given();
+        self.discard_returned();
         let Some(end) = self.reader.buffer().iter().position(|&byte| byte == b'\n') else {
             let rest = self.reader.buffer().len();
-            self.begin(rest);
+            self.extend_partial(rest);
             self.consume(rest);
             return None;
         };
         self.number += 1;
-        self.given = end + 1;
-        if self.begun.is_empty() {
+        self.returned_bytes = end + 1;
+        if self.partial.is_empty() {
             return Some((self.number, self.reader.buffer().get(..end)?));
         }
-        self.begin(end);
-        self.begun_given = true;
-        Some((self.number, &self.begun))
+        self.extend_partial(end);
+        self.partial_returned = true;
+        Some((self.number, &self.partial))
     }
 
     /// Returns the final line if it has no line ending. Call this at the end of the input.
     pub(super) fn last(&mut self) -> Option<(u64, &[u8])> {
-        self.forget_given();
-        if self.begun.is_empty() {
+        self.discard_returned();
+        if self.partial.is_empty() {
             return None;
         }
         self.number += 1;
-        self.begun_given = true;
-        Some((self.number, &self.begun))
+        self.partial_returned = true;
+        Some((self.number, &self.partial))
     }
 
     /// Appends buffered bytes to the partial line. An overlong line is truncated to bound memory; the broker rejects it
     /// anyway.
-    fn begin(&mut self, bytes: usize) {
-        let room = LINE_BYTES_MAX.saturating_sub(self.begun.len());
-        let part = self.reader.buffer().get(..bytes.min(room)).unwrap_or_default();
-        self.begun.extend_from_slice(part);
+    fn extend_partial(&mut self, bytes: usize) {
+        let capacity = LINE_BYTES_MAX.saturating_sub(self.partial.len());
+        let part = self.reader.buffer().get(..bytes.min(capacity)).unwrap_or_default();
+        self.partial.extend_from_slice(part);
     }
 
-    fn forget_given(&mut self) {
-        self.consume(self.given);
-        self.given = 0;
-        if std::mem::take(&mut self.begun_given) {
-            self.begun.clear();
+    fn discard_returned(&mut self) {
+        self.consume(self.returned_bytes);
+        self.returned_bytes = 0;
+        if std::mem::take(&mut self.partial_returned) {
+            self.partial.clear();
         }
     }
 
@@ -130,7 +130,7 @@ impl Lines {
 }
 
 /// Strips the byte-order mark from the first line, and a trailing `\r` from every line. Rejects UTF-16 input.
-pub(super) fn text(number: u64, line: &[u8]) -> Result<&[u8], String> {
+pub(super) fn normalize(number: u64, line: &[u8]) -> Result<&[u8], String> {
     let mut line = line;
     if number == 1 {
         if is_utf16(line) {
@@ -146,17 +146,17 @@ pub(super) fn text(number: u64, line: &[u8]) -> Result<&[u8], String> {
 /// Returns whether a file's first line looks like UTF-16: it has a byte-order mark, or every other byte is zero.
 fn is_utf16(line: &[u8]) -> bool {
     let has_mark = line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]);
-    let zeros = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte == 0);
-    let letters = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte != 0);
-    has_mark || line.len() >= 4 && (zeros(0) && letters(1) || zeros(1) && letters(0))
+    let zeros = |start: usize| line.iter().skip(start).step_by(2).all(|byte| *byte == 0);
+    let non_zeros = |start: usize| line.iter().skip(start).step_by(2).all(|byte| *byte != 0);
+    has_mark || line.len() >= 4 && (zeros(0) && non_zeros(1) || zeros(1) && non_zeros(0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    async fn all(parts: &[&'static str]) -> Vec<(u64, String)> {
-        let mut source = tokio_test_reader(parts);
+    async fn read_all(parts: &[&'static str]) -> Vec<(u64, String)> {
+        let mut source = chunked_lines(parts);
         let mut lines = Vec::new();
         loop {
             let more = source.fill().await.unwrap();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     /// Returns a source that yields each part in a separate read.
-    fn tokio_test_reader(parts: &[&'static str]) -> Lines {
+    fn chunked_lines(parts: &[&'static str]) -> Lines {
         let parts: Vec<_> =
             parts.iter().map(|&part| std::io::Result::Ok(part.as_bytes())).collect();
         let reader = tokio_util::io::StreamReader::new(futures::stream::iter(parts));
@@ -183,12 +183,16 @@ mod tests {
 
     #[test]
     fn bom_and_trailing_cr_are_stripped_and_utf16_is_rejected() {
-        assert_eq!(text(1, b"\xef\xbb\xbfa\r"), Ok(&b"a"[..]));
-        assert_eq!(text(2, b"\xef\xbb\xbfa\rb"), Ok(&b"\xef\xbb\xbfa\rb"[..]));
-        assert_eq!(text(1, b"\0a\0"), Ok(&b"\0a\0"[..]), "binary data is not mistaken for UTF-16");
+        assert_eq!(normalize(1, b"\xef\xbb\xbfa\r"), Ok(&b"a"[..]));
+        assert_eq!(normalize(2, b"\xef\xbb\xbfa\rb"), Ok(&b"\xef\xbb\xbfa\rb"[..]));
+        assert_eq!(
+            normalize(1, b"\0a\0"),
+            Ok(&b"\0a\0"[..]),
+            "binary data is not mistaken for UTF-16"
+        );
         for line in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"a\0b\0\r\0", b"\0a\0b\0"] {
-            assert!(text(1, line).unwrap_err().contains("UTF-16"), "{line:?}");
-            assert_eq!(text(2, line), Ok(line));
+            assert!(normalize(1, line).unwrap_err().contains("UTF-16"), "{line:?}");
+            assert_eq!(normalize(2, line), Ok(line));
         }
     }
 
@@ -202,8 +206,8 @@ mod tests {
             &["o", "ne", "\n", "\ntw", "o\nx"],
             &["one\n", "\n", "two\n", "x", "\n"],
         ] {
-            assert_eq!(all(parts).await, expected, "{parts:?}");
+            assert_eq!(read_all(parts).await, expected, "{parts:?}");
         }
-        assert_eq!(all(&[]).await, []);
+        assert_eq!(read_all(&[]).await, []);
     }
 }

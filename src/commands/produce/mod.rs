@@ -25,7 +25,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice};
 use crate::cli::record::{self, ParsedRecord};
-use crate::cli::stop::interrupt;
+use crate::cli::stop::ctrl_c;
 use crate::cli::{clock, escapes};
 use clap::{Args, ValueEnum};
 use client::Client;
@@ -68,7 +68,7 @@ Examples:
   ottla consume users --no-follow --format json | ottla produce copy --input json")]
 pub(crate) struct ProduceArgs {
     /// The topic to write to
-    #[arg(value_parser = topic::name)]
+    #[arg(value_parser = topic::parse_name)]
     topic: TopicName,
     /// The input file; omit it or pass - for standard input
     file: Option<PathBuf>,
@@ -84,7 +84,7 @@ pub(crate) struct ProduceArgs {
     headers: Vec<Header>,
     /// Send all records to this partition; -1 is the same as omitting the flag
     #[arg(long, short, value_name = "P")]
-    #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
+    #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]
     partition: Option<PartitionChoice>,
     /// Compress batches: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
@@ -107,7 +107,7 @@ struct KeyingArgs {
     #[arg(long, short)]
     key: Option<String>,
     /// Split each line at the first SEPARATOR into key and value; \t is a tab
-    #[arg(long, value_name = "SEPARATOR", value_parser = separator)]
+    #[arg(long, value_name = "SEPARATOR", value_parser = parse_separator)]
     key_separator: Option<String>,
     /// Parse each line as a JSON object and use this field as the key; the value is the whole line. a.b selects the
     /// field b of the object a
@@ -135,8 +135,8 @@ enum InputArg {
     Json,
 }
 
-fn separator(text: &str) -> Result<String, String> {
-    match escapes::unescaped(text)? {
+fn parse_separator(text: &str) -> Result<String, String> {
+    match escapes::unescape(text)? {
         empty if empty.is_empty() => Err("the separator must not be empty".to_owned()),
         separator => Ok(separator),
     }
@@ -164,14 +164,16 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let input = input(args.input, args.keying, args.nulls)?;
+    let input = input_format(args.input, args.keying, args.nulls)?;
     let lines = Lines::open(args.file.as_deref()).await?;
     client.discover().await?;
-    let topic = topic::found(client, &args.topic).await?;
-    let count = u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
-    let fixed = args.partition.and_then(PartitionChoice::one);
-    if let Some(partition) = fixed.filter(|&partition| partition >= count) {
-        let message = format!("topic {} has no partition {partition}: it has {count}", topic.name);
+    let topic = topic::describe_existing(client, &args.topic).await?;
+    let partition_count =
+        u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
+    let fixed = args.partition.and_then(PartitionChoice::number);
+    if let Some(partition) = fixed.filter(|&partition| partition >= partition_count) {
+        let message =
+            format!("topic {} has no partition {partition}: it has {partition_count}", topic.name);
         return Err(Failure::new(Exit::NotFound, message));
     }
     let is_idempotent = args.acks == AcksArg::Quorum;
@@ -191,36 +193,36 @@ pub(crate) async fn run(
         .retry_timeout(client.timeout())
         .build()?;
     let writer = producer.writer(args.topic.as_str()).await?;
-    let producing = ProduceRunState {
-        tally: Tally::new(lines.bytes(), output),
+    let state = ProduceRunState {
+        tally: Tally::new(lines.size(), output),
         lines,
         input,
         destination: Destination {
             topic: args.topic,
             partitions: writer.partitions(),
-            fixed,
+            fixed_partition: fixed,
             headers: args.headers,
         },
         writer,
         pending: PendingBatches::new(is_idempotent),
     };
-    let (tally, result) = producing.run().await;
-    tally.tell(output)?;
+    let (tally, result) = state.run().await;
+    tally.print_summary(output)?;
     result
 }
 
 /// Combines `--input` with the key and null flags, which apply only to text input.
-fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, Failure> {
+fn input_format(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, Failure> {
     let keying = match (keying.key, keying.key_separator, keying.key_field) {
         (Some(key), ..) => KeySource::Fixed(key.into_bytes()),
-        (_, Some(separator), _) => KeySource::Before(separator.into_bytes()),
+        (_, Some(separator), _) => KeySource::Separator(separator.into_bytes()),
         (.., Some(field)) => KeySource::Field(field),
-        (None, None, None) => KeySource::Without,
+        (None, None, None) => KeySource::None,
     };
     let nulls = NullRules { empty_value: nulls.tombstone, marker: nulls.null_marker };
     match input {
         InputArg::Text => Ok(Input::Text(keying, nulls)),
-        InputArg::Json if keying == KeySource::Without && nulls == NullRules::default() => {
+        InputArg::Json if keying == KeySource::None && nulls == NullRules::default() => {
             Ok(Input::Json)
         }
         InputArg::Json => {
@@ -246,7 +248,7 @@ struct Destination {
     topic: TopicName,
     partitions: u32,
     /// The partition for all records, if `--partition` was given.
-    fixed: Option<u32>,
+    fixed_partition: Option<u32>,
     headers: Vec<Header>,
 }
 
@@ -255,7 +257,8 @@ impl Destination {
     fn record<'a>(&'a self, line: &'a ParsedRecord<'_>, now: i64) -> NewRecord<'a> {
         // Records without a key that came from the same partition stay together, so that they keep their order.
         let source = line.partition.filter(|_| line.key.is_none());
-        let partition = self.fixed.or(source.map(|partition| partition % self.partitions));
+        let partition =
+            self.fixed_partition.or(source.map(|partition| partition % self.partitions));
         let mut headers = Vec::new();
         for (name, value) in &line.headers {
             headers.push((name.as_ref(), value.as_deref()));
@@ -294,13 +297,13 @@ impl ProduceRunState {
             // Send the lines that were read before Ctrl-C too, because they have been consumed from their source.
             self.writer.send_open_batches();
         }
-        let interrupted = interrupt();
+        let interrupted = ctrl_c();
         tokio::pin!(interrupted);
         loop {
             tokio::select! {
-                report = self.pending.next() => match report {
-                    Some(report) => {
-                        if let Err(failure) = self.tally.take(report) {
+                outcome = self.pending.next() => match outcome {
+                    Some(outcome) => {
+                        if let Err(failure) = self.tally.record_outcome(outcome) {
                             stop = stop.and_failed(failure);
                         }
                     }
@@ -322,20 +325,20 @@ impl ProduceRunState {
     }
 
     async fn read(&mut self) -> InputStopReason {
-        let interrupted = interrupt();
+        let interrupted = ctrl_c();
         tokio::pin!(interrupted);
         loop {
             tokio::select! {
                 biased;
                 () = &mut interrupted => return InputStopReason::Interrupted,
-                Some(report) = self.pending.next() => {
-                    if let Err(failure) = self.tally.take(report) {
+                Some(outcome) = self.pending.next() => {
+                    if let Err(failure) = self.tally.record_outcome(outcome) {
                         return InputStopReason::Failed(failure);
                     }
                 }
-                more = self.lines.fill() => match more {
-                    Ok(more) => match self.take(more).await {
-                        Ok(()) if more => {}
+                has_more = self.lines.fill() => match has_more {
+                    Ok(has_more) => match self.process_lines(has_more).await {
+                        Ok(()) if has_more => {}
                         Ok(()) => return InputStopReason::End,
                         Err(failure) => return InputStopReason::Unreadable(failure),
                     },
@@ -346,37 +349,38 @@ impl ProduceRunState {
     }
 
     /// Processes all buffered lines. At the end of the input, this includes a final line without a line ending.
-    async fn take(&mut self, more: bool) -> Result<(), Failure> {
-        let now = clock::now_ms();
+    async fn process_lines(&mut self, has_more: bool) -> Result<(), Failure> {
+        let now_ms = clock::now_ms();
         // Lines that were read together share batches, however short the linger period is.
         self.writer.cork();
         loop {
             let (number, line) = match self.lines.next() {
                 Some(line) => line,
-                None if more => break,
+                None if has_more => break,
                 None => match self.lines.last() {
                     Some(line) => line,
                     None => break,
                 },
             };
-            if number == 1 && self.input.is_plain() && record::is_printed(line) {
-                self.tally.lines_are_records();
+            if number == 1 && self.input.is_plain() && record::is_json_record(line) {
+                self.tally.flag_json_input();
             }
-            let record = lines::text(number, line).and_then(|line| self.input.record(line));
-            let Some(record) = record.map_err(|why| {
-                Failure::new(Exit::Failed, format!("line {number} {why}"))
+            let record =
+                lines::normalize(number, line).and_then(|line| self.input.parse_line(line));
+            let Some(record) = record.map_err(|reason| {
+                Failure::new(Exit::Failed, format!("line {number} {reason}"))
                     .hint("all earlier lines were sent, and no later ones")
             })?
             else {
                 continue;
             };
-            let record = self.destination.record(&record, now);
+            let record = self.destination.record(&record, now_ms);
             let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             let delivery = self.writer.send(&record).await?;
             self.pending.add(delivery, number, bytes.try_into().expect("a usize fits in a u64"));
         }
         self.writer.uncork();
-        self.tally.read(self.lines.position());
+        self.tally.set_position(self.lines.position());
         Ok(())
     }
 }
@@ -407,7 +411,8 @@ mod tests {
             (Some(0), Some(b"key"), Some(5), Some(0)),
         ] {
             let topic = TopicName::new("t").unwrap();
-            let destination = Destination { topic, partitions: 3, fixed, headers: Vec::new() };
+            let destination =
+                Destination { topic, partitions: 3, fixed_partition: fixed, headers: Vec::new() };
             let line = ParsedRecord {
                 key: key.map(Into::into),
                 partition: source,

@@ -16,8 +16,8 @@ pub(super) struct Tally {
     batches: u64,
     unsent: u64,
     /// Whether the input looks like JSON records but is being sent as plain values.
-    are_records: bool,
-    begun: Instant,
+    looks_like_json: bool,
+    started: Instant,
     bar: ProgressBar,
 }
 
@@ -44,26 +44,26 @@ impl Tally {
             None if !io::stdin().is_terminal() => output.spinner("reading"),
             Some(_) | None => ProgressBar::hidden(),
         };
-        let (records, bytes, batches, unsent, are_records) = (0, 0, 0, 0, false);
-        Self { records, bytes, batches, unsent, are_records, begun: Instant::now(), bar }
+        let (records, bytes, batches, unsent, looks_like_json) = (0, 0, 0, 0, false);
+        Self { records, bytes, batches, unsent, looks_like_json, started: Instant::now(), bar }
     }
 
     /// Advances the progress bar to `position` bytes of the input.
-    pub(super) fn read(&self, position: u64) {
+    pub(super) fn set_position(&self, position: u64) {
         self.bar.set_position(position);
     }
 
     /// Counts the outcome of a batch, or returns its failure.
-    pub(super) fn take(&mut self, report: BatchSendOutcome) -> Result<(), Failure> {
-        match report {
-            BatchSendOutcome::Appended { records, bytes } => self.appended(records, bytes),
-            BatchSendOutcome::Unsent { records } => self.unsent(records),
+    pub(super) fn record_outcome(&mut self, outcome: BatchSendOutcome) -> Result<(), Failure> {
+        match outcome {
+            BatchSendOutcome::Appended { records, bytes } => self.add_appended(records, bytes),
+            BatchSendOutcome::Unsent { records } => self.add_unsent(records),
             BatchSendOutcome::Failed(failure) => return Err(failure),
         }
         Ok(())
     }
 
-    fn appended(&mut self, records: u64, bytes: u64) {
+    fn add_appended(&mut self, records: u64, bytes: u64) {
         self.records += records;
         self.bytes += bytes;
         self.batches += 1;
@@ -71,25 +71,25 @@ impl Tally {
     }
 
     /// Counts records that were read but not sent because of an earlier failure.
-    fn unsent(&mut self, records: u64) {
+    fn add_unsent(&mut self, records: u64) {
         self.unsent += records;
     }
 
     /// Records that the input looks like JSON records but is being sent as plain values.
-    pub(super) fn lines_are_records(&mut self) {
-        self.are_records = true;
+    pub(super) fn flag_json_input(&mut self) {
+        self.looks_like_json = true;
     }
 
     /// Prints the final summary.
-    pub(super) fn tell(&self, output: &mut Output) -> io::Result<()> {
+    pub(super) fn print_summary(&self, output: &mut Output) -> io::Result<()> {
         self.bar.finish_and_clear();
-        if self.are_records {
+        if self.looks_like_json {
             output.note(
                 "note: the input looks like the output of `ottla consume --format json`, but was sent as plain \
                  values; pass --input json to send it as records",
             );
         }
-        let elapsed = self.begun.elapsed();
+        let elapsed = self.started.elapsed();
         let summary = Summary {
             records: self.records,
             bytes: self.bytes,

@@ -10,7 +10,7 @@ use protocol::TopicName;
 #[derive(Debug, clap::Args)]
 pub(crate) struct AddPartitionsArgs {
     /// The topic to add partitions to
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// The new total number of partitions; this changes which partition a key maps to
     #[arg(long, short, alias = "count", value_name = "N")]
@@ -23,10 +23,11 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let grown = output.waiting("adding partitions", client.grow(&args.name, args.partitions)).await;
+    let grown =
+        output.with_spinner("adding partitions", client.grow(&args.name, args.partitions)).await;
     let topic = match grown {
         Ok(topic) => topic,
-        Err(error) => return Err(super::unless_unknown(client, &args.name, error).await),
+        Err(error) => return Err(super::topic_failure(client, &args.name, error).await),
     };
     output
         .done(&topic, |topic| format!("topic {}: partitions {}", topic.name, topic.partitions))?;

@@ -4,9 +4,9 @@ use super::setting::Setting;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::counted;
+use crate::cli::size::pluralize;
 use crate::cli::table::Table;
-use crate::commands::moves::{DryRun, YesFlag, await_moves, confirm_fewer, show_plan};
+use crate::commands::moves::{DryRun, YesFlag, await_moves, confirm_replica_reduction, show_plan};
 use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::TopicView;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
 pub(crate) struct AlterArgs {
     /// The topic to change
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// Set a topic setting; repeatable
     #[arg(
@@ -64,22 +64,22 @@ pub(super) async fn run(
     }
     if let Some(factor) = replication_factor {
         let topic = Some(name.to_string());
-        let moves = MovePlan { topic, replication_factor, ..MovePlan::default() };
+        let move_plan = MovePlan { topic, replication_factor, ..MovePlan::default() };
         if plan.dry_run {
-            show_plan(moves, client, output).await?;
+            show_plan(move_plan, client, output).await?;
             return Ok(Exit::Done);
         }
-        confirm_fewer(&moves, sure.yes, client, output).await?;
-        let topic = replicate(&name, factor, wait, client, output).await?;
+        confirm_replica_reduction(&move_plan, sure.yes, client, output).await?;
+        let topic = change_replication_factor(&name, factor, wait, client, output).await?;
         if changes.is_empty() {
-            output.done(&topic, |topic| replicas(topic, factor))?;
+            output.done(&topic, |topic| format_replication(topic, factor))?;
             return Ok(Exit::Done);
         }
-        output.note(replicas(&topic, factor));
+        output.note(format_replication(&topic, factor));
     }
     let mut settings = match client.alter(&name, &changes).await {
         Ok(settings) => settings,
-        Err(error) => return Err(super::unless_unknown(client, &name, error).await),
+        Err(error) => return Err(super::topic_failure(client, &name, error).await),
     };
     settings.retain(|setting| changes.contains_key(&setting.name));
     output.done(&settings, |settings| {
@@ -87,13 +87,13 @@ pub(super) async fn run(
         for setting in settings {
             table.row([setting.name.clone(), setting.value.clone(), setting.default.clone()]);
         }
-        table.lines()
+        table.render()
     })?;
     Ok(Exit::Done)
 }
 
 /// Changes the replication factor, optionally waits for the moves, and returns the topic's current description.
-async fn replicate(
+async fn change_replication_factor(
     name: &TopicName,
     factor: u32,
     wait: bool,
@@ -101,7 +101,7 @@ async fn replicate(
     output: &Output,
 ) -> Result<TopicView, Failure> {
     if let Err(error) = client.set_replication_factor(name, factor).await {
-        return Err(super::unless_unknown(client, name, error).await);
+        return Err(super::topic_failure(client, name, error).await);
     }
     if wait {
         await_moves(client, output, |moving| moving.topic.as_deref() == Some(name.as_str()))
@@ -112,14 +112,14 @@ async fn replicate(
 
 /// Describes the requested and the current replication factor. They can differ, because replicas are added and removed
 /// asynchronously.
-fn replicas(topic: &TopicView, wanted: u32) -> String {
-    let (name, wanted_of_each) = (&topic.name, counted(wanted, "replica"));
-    if topic.replication_factor == wanted {
-        return format!("{name} has {wanted_of_each} of each partition");
+fn format_replication(topic: &TopicView, desired: u32) -> String {
+    let (name, replicas) = (&topic.name, pluralize(desired, "replica"));
+    if topic.replication_factor == desired {
+        return format!("{name} has {replicas} of each partition");
     }
-    let now = topic.replication_factor;
+    let current = topic.replication_factor;
     format!(
-        "{name} will have {wanted_of_each} of each partition, and has {now} now; `ottla partition moves` shows the progress"
+        "{name} will have {replicas} of each partition, and has {current} now; `ottla partition moves` shows the progress"
     )
 }
 
@@ -136,11 +136,11 @@ mod tests {
             partitions: Vec::new(),
             config: Vec::new(),
         };
-        assert_eq!(replicas(&topic(1), 1), "t has 1 replica of each partition");
-        let told = replicas(&topic(3), 1);
+        assert_eq!(format_replication(&topic(1), 1), "t has 1 replica of each partition");
+        let message = format_replication(&topic(3), 1);
         assert!(
-            told.starts_with("t will have 1 replica of each partition, and has 3 now"),
-            "{told}"
+            message.starts_with("t will have 1 replica of each partition, and has 3 now"),
+            "{message}"
         );
     }
 }

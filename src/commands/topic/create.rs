@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, clap::Args)]
 pub(crate) struct CreateArgs {
     /// The topic's name: a-z, A-Z, 0-9, '.', '_' and '-'
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// Number of partitions, 1 to 1000; defaults to the new-topic-partitions setting, which is 1 unless changed
     #[arg(long, short, value_name = "N")]
@@ -50,21 +50,21 @@ pub(super) async fn run(
     let config: BTreeMap<String, String> =
         set.into_iter().map(|setting| (setting.name, setting.value)).collect();
     // Options that were omitted do not count as differences from an existing topic.
-    let new = NewTopic { partitions, replication_factor, config };
+    let request = NewTopic { partitions, replication_factor, config };
     let created = match output
-        .waiting("creating the topic", client.create(&name, &new))
+        .with_spinner("creating the topic", client.create(&name, &request))
         .await
         .map_err(Failure::from)
     {
         Ok((true, topic)) => CreateTopicOutcome { created: true, topic, differences: Vec::new() },
         Ok((false, _)) if !if_not_exists => {
-            return Err(exists(format!("topic {name} already exists")));
+            return Err(exists_failure(format!("topic {name} already exists")));
         }
         Err(failure) if failure.exit == Exit::Conflict && !if_not_exists => {
-            return Err(exists(failure.message));
+            return Err(exists_failure(failure.message));
         }
         Err(failure) if failure.exit != Exit::Conflict => return Err(failure),
-        Ok(_) | Err(_) => there(&client.describe(&name).await?, &new),
+        Ok(_) | Err(_) => compare_existing(&client.describe(&name).await?, &request),
     };
     if !created.differences.is_empty() {
         let differences = created.differences.join(", ");
@@ -73,9 +73,9 @@ pub(super) async fn run(
         ));
     }
     output.done(&created, |CreateTopicOutcome { created, topic, .. }| {
-        let done = if *created { "created" } else { "already exists:" };
+        let prefix = if *created { "created" } else { "already exists:" };
         let TopicSummary { name, partitions, replication_factor, .. } = topic;
-        format!("{done} topic {name}: partitions {partitions}, replicas {replication_factor}")
+        format!("{prefix} topic {name}: partitions {partitions}, replicas {replication_factor}")
     })?;
     if created.created {
         super::leaders::await_leaders(client, &name).await
@@ -84,26 +84,31 @@ pub(super) async fn run(
     }
 }
 
-fn exists(message: String) -> Failure {
+fn exists_failure(message: String) -> Failure {
     Failure::new(Exit::Conflict, message).hint("pass --if-not-exists to accept the existing topic")
 }
 
 /// Compares an existing topic with the requested one.
-fn there(topic: &TopicView, said: &NewTopic) -> CreateTopicOutcome {
+fn compare_existing(topic: &TopicView, request: &NewTopic) -> CreateTopicOutcome {
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let numbers = [
-        ("partitions", partitions, said.partitions),
-        ("replicas", topic.replication_factor, said.replication_factor),
+        ("partitions", partitions, request.partitions),
+        ("replicas", topic.replication_factor, request.replication_factor),
     ];
     let mut differences = Vec::new();
-    for (what, has, wanted) in numbers {
-        let other = wanted.filter(|wanted| *wanted != has);
-        differences.extend(other.map(|wanted| format!("{what} {has} instead of {wanted}")));
+    for (field, actual, requested) in numbers {
+        let differing = requested.filter(|requested| *requested != actual);
+        differences
+            .extend(differing.map(|requested| format!("{field} {actual} instead of {requested}")));
     }
     for setting in &topic.config {
-        let (name, has) = (&setting.name, &setting.value);
-        let other = said.config.get(name).filter(|wanted| !is_satisfied(name, Some(has), wanted));
-        differences.extend(other.map(|wanted| format!("{name} {has} instead of {wanted}")));
+        let (name, actual) = (&setting.name, &setting.value);
+        let differing = request
+            .config
+            .get(name)
+            .filter(|requested| !is_satisfied(name, Some(actual), requested));
+        differences
+            .extend(differing.map(|requested| format!("{name} {actual} instead of {requested}")));
     }
     let topic = TopicSummary {
         name: topic.name.clone(),
@@ -145,11 +150,11 @@ mod tests {
             partitions: (0..3).map(partition).collect(),
             config: vec![setting],
         };
-        assert!(there(&topic, &NewTopic::default()).differences.is_empty());
+        assert!(compare_existing(&topic, &NewTopic::default()).differences.is_empty());
         let config = BTreeMap::from([("segment.ms".to_owned(), "6".to_owned())]);
-        let said = NewTopic { partitions: Some(6), replication_factor: Some(1), config };
+        let request = NewTopic { partitions: Some(6), replication_factor: Some(1), config };
         assert_eq!(
-            there(&topic, &said).differences,
+            compare_existing(&topic, &request).differences,
             ["partitions 3 instead of 6", "segment.ms 5 instead of 6"]
         );
     }

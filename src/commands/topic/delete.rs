@@ -10,7 +10,7 @@ use protocol::TopicName;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DeleteArgs {
     /// The topics to delete
-    #[arg(required = true, value_parser = super::name)]
+    #[arg(required = true, value_parser = super::parse_name)]
     names: Vec<TopicName>,
     /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
@@ -28,11 +28,11 @@ pub(super) async fn run(
     output.confirm(args.yes, &question).await?;
     let mut deleted = Vec::new();
     for name in &args.names {
-        match output.waiting("deleting", client.delete(name)).await {
+        match output.with_spinner("deleting", client.delete(name)).await {
             Ok(()) => deleted.push(name.as_str()),
             Err(error) => {
                 output.deleted(&deleted)?;
-                return Err(super::unless_unknown(client, name, error).await);
+                return Err(super::topic_failure(client, name, error).await);
             }
         }
     }

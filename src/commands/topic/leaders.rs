@@ -8,23 +8,25 @@ use std::time::Duration;
 use tokio::time::{Instant, interval};
 
 /// The polling interval while waiting for leaders.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until every partition of the topic has a leader. On timeout, the error reports how many have one.
 pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<Exit, Failure> {
     let deadline = Instant::now() + client.timeout();
-    let mut looks = interval(LOOK_EVERY);
+    let mut ticker = interval(POLL_INTERVAL);
     loop {
-        looks.tick().await;
+        ticker.tick().await;
         let topic = client.describe(name).await?;
-        let all = topic.partitions.len();
-        let led = topic.partitions.iter().filter(|partition| partition.leader.is_some()).count();
-        if led == all {
+        let total = topic.partitions.len();
+        let with_leader =
+            topic.partitions.iter().filter(|partition| partition.leader.is_some()).count();
+        if with_leader == total {
             return Ok(Exit::Done);
         }
         if Instant::now() >= deadline {
-            let message =
-                format!("topic {name} exists, but only {led} of {all} partitions have a leader");
+            let message = format!(
+                "topic {name} exists, but only {with_leader} of {total} partitions have a leader"
+            );
             let failure = Failure::new(Exit::Unavailable, message);
             return Err(failure.hint("run `ottla cluster health` for details"));
         }

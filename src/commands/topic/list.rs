@@ -15,7 +15,7 @@ pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Fa
         return Ok(Exit::Done);
     }
     output.result(&topics, |topics| {
-        let mut table = Table::new(["TOPIC", "PARTITIONS", "REPLICAS"]).numbers([1, 2]);
+        let mut table = Table::new(["TOPIC", "PARTITIONS", "REPLICAS"]).right_align([1, 2]);
         for topic in topics {
             table.row([
                 topic.name.clone(),
@@ -23,7 +23,7 @@ pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Fa
                 topic.replication_factor.to_string(),
             ]);
         }
-        table.lines()
+        table.render()
     })?;
     Ok(Exit::Done)
 }

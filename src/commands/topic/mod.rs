@@ -59,21 +59,24 @@ pub(crate) async fn run(
 }
 
 /// Parses a topic name argument.
-pub(crate) fn name(text: &str) -> Result<TopicName, String> {
+pub(crate) fn parse_name(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.message)
 }
 
 /// Describes a topic. If it does not exist, the hint suggests a similar name and the command that creates it.
-pub(crate) async fn found(client: &Client, name: &TopicName) -> Result<TopicView, Failure> {
+pub(crate) async fn describe_existing(
+    client: &Client,
+    name: &TopicName,
+) -> Result<TopicView, Failure> {
     match client.describe(name).await {
         Ok(topic) => Ok(topic),
-        Err(error) => Err(unless_unknown(client, name, error).await),
+        Err(error) => Err(topic_failure(client, name, error).await),
     }
 }
 
 /// Converts the error of a topic request into a failure. If the topic does not exist, the hint suggests a similar name
 /// and the command that creates it.
-async fn unless_unknown(client: &Client, name: &TopicName, error: Error) -> Failure {
+async fn topic_failure(client: &Client, name: &TopicName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
         return failure;
@@ -83,7 +86,7 @@ async fn unless_unknown(client: &Client, name: &TopicName, error: Error) -> Fail
     let names = topics.iter().map(|topic| topic.name.as_str());
     let create = format!("create it with `ottla topic create {name}`");
     failure.hint(match nearest(name.as_str(), names) {
-        Some(near) => format!("did you mean {near}? If not, {create}"),
+        Some(suggestion) => format!("did you mean {suggestion}? If not, {create}"),
         None => create,
     })
 }

@@ -16,11 +16,11 @@ Examples:
   ottla topic trim orders -p 0 --before @-7d     keep the records of the last 7 days")]
 pub(crate) struct TrimArgs {
     /// The topic to trim
-    #[arg(value_parser = super::name)]
+    #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// The partition to trim
     #[arg(long, short, value_name = "P")]
-    #[arg(value_parser = position::partition, allow_negative_numbers = true)]
+    #[arg(value_parser = position::parse_partition, allow_negative_numbers = true)]
     partition: u32,
     /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or @TIME (a date, RFC
     /// 3339, ms since 1970, or -1h)
@@ -38,18 +38,18 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let TrimArgs { name, partition, before, yes } = args;
-    let count = super::found(client, &name).await?.partitions.len();
+    let count = super::describe_existing(client, &name).await?.partitions.len();
     if usize::try_from(partition).map_or(true, |partition| partition >= count) {
         let message = format!("topic {name} has no partition {partition}: it has {count}");
         return Err(Failure::new(Exit::NotFound, message));
     }
     let partition = PartitionId(partition);
-    let ends = client.ends(&name, partition).await?;
-    let before = before.offset(client, &name, partition, ends).await?;
+    let ends = client.offset_range(&name, partition).await?;
+    let before = before.resolve(client, &name, partition, ends).await?;
     let question =
         format!("Remove the records of {name} partition {partition} before offset {before}?");
     output.confirm(yes, &question).await?;
-    let ends = output.waiting("trimming", client.trim(&name, partition, before)).await?;
+    let ends = output.with_spinner("trimming", client.trim(&name, partition, before)).await?;
     output.done(&ends, |ends| {
         format!("{name} partition {partition}: offsets {}..{}", ends.log_start, ends.high_watermark)
     })?;

@@ -20,15 +20,16 @@ pub(super) struct Word {
 /// Returns all words with the chapters interleaved, as if each chapter had its own concurrent writer: the first word of
 /// every chapter, then the second, and so on.
 pub(super) fn words() -> Vec<Word> {
-    let mut chapters: Vec<_> = chapters().map(|(chapter, text)| (chapter, split(text))).collect();
-    let mut all = Vec::new();
+    let mut chapters: Vec<_> =
+        chapters().map(|(chapter, text)| (chapter, split_words(text))).collect();
+    let mut interleaved = Vec::new();
     loop {
-        let before = all.len();
+        let previous_len = interleaved.len();
         for (chapter, words) in &mut chapters {
-            all.extend(words.next().map(|text| Word { chapter, text }));
+            interleaved.extend(words.next().map(|text| Word { chapter, text }));
         }
-        if all.len() == before {
-            return all;
+        if interleaved.len() == previous_len {
+            return interleaved;
         }
     }
 }
@@ -40,7 +41,7 @@ pub(super) fn chapter_count() -> usize {
 
 /// Returns the number and the text of each chapter.
 fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let starts = TEXT.match_indices(CHAPTER).map(|(at, _)| at);
+    let starts = TEXT.match_indices(CHAPTER).map(|(start, _)| start);
     let ends = starts.clone().skip(1).chain([TEXT.len()]);
     starts.zip(ends).filter_map(|(start, end)| {
         let text = TEXT.get(start..end)?;
@@ -49,12 +50,13 @@ fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// Splits a text into words that keep their trailing whitespace, so that concatenating them restores the text.
-fn split(mut text: &'static str) -> impl Iterator<Item = &'static str> {
+fn split_words(mut text: &'static str) -> impl Iterator<Item = &'static str> {
     std::iter::from_fn(move || {
         let word = text.find(char::is_whitespace).unwrap_or(text.len());
         let (_, rest) = text.split_at(word);
-        let blanks = rest.find(|letter: char| !letter.is_whitespace()).unwrap_or(rest.len());
-        let (word, rest) = text.split_at(word + blanks);
+        let whitespace =
+            rest.find(|character: char| !character.is_whitespace()).unwrap_or(rest.len());
+        let (word, rest) = text.split_at(word + whitespace);
         text = rest;
         (!word.is_empty()).then_some(word)
     })
@@ -72,22 +74,22 @@ pub(super) fn compare(written: &[Word], read: &[Record]) -> Result<(), String> {
         *end += 1;
     }
     let expected = by_chapter(written.iter().map(|word| (word.chapter.into(), word.text.into())));
-    let found = by_chapter(read.iter().map(|record| (record.key_text(), record.text())));
+    let actual = by_chapter(read.iter().map(|record| (record.key_text(), record.text())));
     for (chapter, words) in &expected {
-        let came = found.get(chapter).map_or(&[][..], Vec::as_slice);
-        let same = words.iter().zip(came).take_while(|(a, b)| a == b).count();
-        if same < words.len() || same < came.len() {
+        let received = actual.get(chapter).map_or(&[][..], Vec::as_slice);
+        let matching = words.iter().zip(received).take_while(|(a, b)| a == b).count();
+        if matching < words.len() || matching < received.len() {
             return Err(format!(
                 "chapter {chapter}: {} words were written, {} were read; word {} is {:?}, not {:?}",
                 words.len(),
-                came.len(),
-                same + 1,
-                came.get(same),
-                words.get(same),
+                received.len(),
+                matching + 1,
+                received.get(matching),
+                words.get(matching),
             ));
         }
     }
-    match found.keys().find(|chapter| !expected.contains_key(*chapter)) {
+    match actual.keys().find(|chapter| !expected.contains_key(*chapter)) {
         Some(chapter) => Err(format!("chapter {chapter:?} was never written")),
         None => Ok(()),
     }
@@ -130,9 +132,9 @@ mod tests {
     fn the_word_list_reconstructs_every_chapter() {
         let words = words();
         let chapters: BTreeMap<&str, String> =
-            words.iter().fold(BTreeMap::new(), |mut all, word| {
-                all.entry(word.chapter).or_insert_with(String::new).push_str(word.text);
-                all
+            words.iter().fold(BTreeMap::new(), |mut texts, word| {
+                texts.entry(word.chapter).or_insert_with(String::new).push_str(word.text);
+                texts
             });
         assert_eq!((chapters.len(), chapter_count()), (12, 12));
         for (chapter, text) in super::chapters() {
@@ -145,18 +147,18 @@ mod tests {
     fn lost_duplicated_changed_or_reordered_records_are_detected() {
         let words = words();
         assert_eq!(compare(&words, &read_back(&words)), Ok(()));
-        let wrong = |change: fn(&mut Vec<Word>)| {
+        let error_after = |change: fn(&mut Vec<Word>)| {
             let mut changed = words.clone();
             change(&mut changed);
             compare(&words, &read_back(&changed)).unwrap_err()
         };
-        assert!(wrong(|words| words.truncate(100)).starts_with("chapter "));
-        assert!(wrong(|words| words.insert(100, words[100])).starts_with("chapter "));
-        assert!(wrong(|words| words.swap(100, 112)).starts_with("chapter "));
-        assert!(wrong(|words| words[100].text = "Bob ").contains("\"Bob \""));
-        assert!(wrong(|words| words[100].chapter = "XIII").starts_with("chapter "));
+        assert!(error_after(|words| words.truncate(100)).starts_with("chapter "));
+        assert!(error_after(|words| words.insert(100, words[100])).starts_with("chapter "));
+        assert!(error_after(|words| words.swap(100, 112)).starts_with("chapter "));
+        assert!(error_after(|words| words[100].text = "Bob ").contains("\"Bob \""));
+        assert!(error_after(|words| words[100].chapter = "XIII").starts_with("chapter "));
         let extra = |words: &mut Vec<Word>| words.push(Word { chapter: "XIII", text: "" });
-        assert_eq!(wrong(extra), "chapter \"XIII\" was never written");
+        assert_eq!(error_after(extra), "chapter \"XIII\" was never written");
         let mut gap = read_back(&words);
         gap[7].offset = 8;
         assert_eq!(compare(&words, &gap).unwrap_err(), "partition 0: got offset 8, expected 7");

@@ -6,7 +6,7 @@
 //! 4. reads everything back from the surviving nodes, and compares it with the book.
 //!
 //! A slow machine does not fail the tour: each step waits for a condition, reports what it is waiting for, and times
-//! out only after [`STEP_PATIENCE`]. The processes and their data are removed whether the tour succeeds or fails.
+//! out only after [`STEP_TIMEOUT`]. The processes and their data are removed whether the tour succeeds or fails.
 
 mod book;
 
@@ -18,7 +18,7 @@ use crate::cli::program;
 use crate::cli::size::Count;
 use crate::cli::stop::ShutdownSignals;
 use book::Word;
-use client::consumer::{Place, Record};
+use client::consumer::{Record, StartPosition};
 use client::producer::{Delivery, NewRecord};
 use client::{Client, Consumer, NewTopic, Producer};
 use protocol::{PartitionId, TopicName};
@@ -30,9 +30,9 @@ use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
 /// The timeout of each step, long enough for a very slow machine.
-const STEP_PATIENCE: Duration = Duration::from_mins(15);
+const STEP_TIMEOUT: Duration = Duration::from_mins(15);
 /// The interval between progress messages of a slow step.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const TOPIC: &str = "wonderland";
 const PARTITIONS: u32 = 6;
 
@@ -59,25 +59,26 @@ struct KilledNode {
 
 /// Runs the tour and cleans up afterwards.
 pub(crate) async fn run(output: &mut Output) -> Result<Exit, Failure> {
-    let mut stop = ShutdownSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     output.note(
         "This tour starts three local nodes, writes a book to them, and kills one node half-way.\n\
          It leaves no processes or data behind.\n",
     );
     output.note("1. Start three nodes as separate processes");
-    let starting = TemporaryCluster::start(TemporaryClusterOptions::open(None), STEP_PATIENCE);
-    let started = step("the nodes form a cluster", output, starting);
-    let (nodes, client) = stop.unless(started).await?;
-    let shown = stop.unless(Box::pin(show(&nodes, &client, output))).await;
+    let start_cluster =
+        TemporaryCluster::start(TemporaryClusterOptions::unsecured(None), STEP_TIMEOUT);
+    let start_step = run_step("the nodes form a cluster", output, start_cluster);
+    let (nodes, client) = signals.run_cancellable(start_step).await?;
+    let result = signals.run_cancellable(Box::pin(run_steps(&nodes, &client, output))).await;
     nodes.stop().await;
-    let held = shown?;
-    output.result(&held, TourReport::shown)?;
+    let report = result?;
+    output.result(&report, TourReport::summary)?;
     output.flush()?;
-    output.note(what_next());
+    output.note(next_steps());
     Ok(Exit::Done)
 }
 
-async fn show(
+async fn run_steps(
     nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
@@ -89,25 +90,27 @@ async fn show(
 
     output
         .note(format!("2. Create a topic with {PARTITIONS} partitions, replicated to every node"));
-    step("the topic is created", output, create(client, &topic)).await?;
+    run_step("the topic is created", output, create_topic(client, &topic)).await?;
 
     let words = book::words();
     output.note(format!(
         "3. Write \"Alice's Adventures in Wonderland\": {} words, one record each, keyed by chapter, with \
          the {} chapters interleaved",
-        Count(count(words.len())),
+        Count(to_u64(words.len())),
         book::chapter_count(),
     ));
-    let (killed, seconds_from_kill_to_end) = write(&words, nodes, client, &topic, output).await?;
+    let (killed, seconds_from_kill_to_end) =
+        write_book(&words, nodes, client, &topic, output).await?;
 
     output.note("4. Read everything back from the two surviving nodes, and compare");
-    let left: Vec<String> = nodes.addresses_but(killed.node);
-    let read = step("everything is read", output, read(left, client, &topic)).await?;
-    book::compare(&words, &read)
-        .map_err(|why| Failure::new(Exit::Failed, format!("verification failed: {why}")))?;
+    let survivors: Vec<String> = nodes.addresses_except(killed.node);
+    let records =
+        run_step("everything is read", output, read_all(survivors, client, &topic)).await?;
+    book::compare(&words, &records)
+        .map_err(|reason| Failure::new(Exit::Failed, format!("verification failed: {reason}")))?;
     Ok(TourReport {
         holds: true,
-        records: read.len(),
+        records: records.len(),
         keys: book::chapter_count(),
         partitions: PARTITIONS,
         killed,
@@ -116,81 +119,82 @@ async fn show(
 }
 
 /// Runs a step with a timeout, and periodically reports what it is waiting for.
-async fn step<T>(
-    what: &str,
+async fn run_step<T>(
+    condition: &str,
     output: &Output,
-    doing: impl Future<Output = Result<T, Failure>>,
+    future: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let mut doing = std::pin::pin!(doing);
-    let begun = Instant::now();
-    let mut every = interval_at(begun + TELL_EVERY, TELL_EVERY);
+    let mut future = std::pin::pin!(future);
+    let start = Instant::now();
+    let mut ticker = interval_at(start + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     loop {
         tokio::select! {
-            done = &mut doing => return done,
-            _ = every.tick() => {}
+            result = &mut future => return result,
+            _ = ticker.tick() => {}
         }
-        let seconds = begun.elapsed().as_secs();
-        if begun.elapsed() >= STEP_PATIENCE {
-            let message = format!("timed out after {seconds} s waiting until {what}");
+        let seconds = start.elapsed().as_secs();
+        if start.elapsed() >= STEP_TIMEOUT {
+            let message = format!("timed out after {seconds} s waiting until {condition}");
             return Err(Failure::new(Exit::Unavailable, message));
         }
-        output.note(format!("     waiting until {what} ({seconds} s)"));
+        output.note(format!("     waiting until {condition} ({seconds} s)"));
     }
 }
 
 /// Creates the topic. Retries transient errors, which is safe because creation is idempotent.
-async fn create(client: &Client, topic: &TopicName) -> Result<(), Failure> {
-    let new = NewTopic {
+async fn create_topic(client: &Client, topic: &TopicName) -> Result<(), Failure> {
+    let new_topic = NewTopic {
         partitions: Some(PARTITIONS),
         replication_factor: Some(3),
         ..NewTopic::default()
     };
     loop {
-        match client.create(topic, &new).await {
+        match client.create(topic, &new_topic).await {
             Ok(_) => return Ok(()),
-            Err(error) if error.is_passing() => tokio::time::sleep(PAUSE).await,
+            Err(error) if error.is_transient() => tokio::time::sleep(RETRY_BACKOFF).await,
             Err(error) => return Err(error.into()),
         }
     }
 }
 
 /// The delay between retries.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Writes all words. After the first half, kills the node that leads the most partitions while records are in flight.
 /// Returns that node and the seconds from the kill until all records were acknowledged.
-async fn write(
+async fn write_book(
     words: &[Word],
     nodes: &TemporaryCluster,
     client: &Client,
     topic: &TopicName,
     output: &Output,
 ) -> Result<(KilledNode, f64), Failure> {
-    let producer = Producer::builder(nodes.addresses()).delivery_timeout(STEP_PATIENCE).build()?;
+    let producer = Producer::builder(nodes.addresses()).delivery_timeout(STEP_TIMEOUT).build()?;
     let (first, second) = words.split_at(words.len() / 2);
-    let (under_way, rest) = second.split_at(second.len() / 2);
-    let sent = async { acknowledged(send(&producer, first).await?).await };
-    step("the first half is acknowledged", output, sent).await?;
+    let (in_flight, rest) = second.split_at(second.len() / 2);
+    let sent = async { await_acks(send(&producer, first).await?).await };
+    run_step("the first half is acknowledged", output, sent).await?;
 
-    let killed = step("leaders are known", output, busiest(nodes, client, topic)).await?;
-    let deliveries = send(&producer, under_way).await?;
+    let killed =
+        run_step("leaders are known", output, busiest_leader(nodes, client, topic)).await?;
+    let deliveries = send(&producer, in_flight).await?;
     nodes.signal(killed.node, Signal::KILL);
-    let begun = Instant::now();
+    let killed_at = Instant::now();
     output.note(format!(
         "     {} records acknowledged; sent kill -9 to node {}, which leads partitions {}",
-        Count(count(first.len())),
+        Count(to_u64(first.len())),
         killed.node,
-        listed(&killed.led),
+        format_partitions(&killed.led),
     ));
     let sent = async {
-        acknowledged(deliveries).await?;
-        acknowledged(send(&producer, rest).await?).await
+        await_acks(deliveries).await?;
+        await_acks(send(&producer, rest).await?).await
     };
-    step("the second half is acknowledged", output, sent).await?;
-    let seconds = begun.elapsed().as_secs_f64();
+    run_step("the second half is acknowledged", output, sent).await?;
+    let seconds = killed_at.elapsed().as_secs_f64();
     output.note(format!(
         "     all {} records acknowledged, {seconds:.2} s after the kill",
-        Count(count(words.len()))
+        Count(to_u64(words.len()))
     ));
     producer.close().await.map_err(Failure::from)?;
     Ok((killed, seconds))
@@ -206,7 +210,7 @@ async fn send(producer: &Producer, words: &[Word]) -> Result<Vec<Delivery>, Fail
     Ok(deliveries)
 }
 
-async fn acknowledged(deliveries: Vec<Delivery>) -> Result<(), Failure> {
+async fn await_acks(deliveries: Vec<Delivery>) -> Result<(), Failure> {
     for delivery in deliveries {
         delivery.await?;
     }
@@ -214,7 +218,7 @@ async fn acknowledged(deliveries: Vec<Delivery>) -> Result<(), Failure> {
 }
 
 /// Returns the node that leads the most partitions.
-async fn busiest(
+async fn busiest_leader(
     nodes: &TemporaryCluster,
     client: &Client,
     topic: &TopicName,
@@ -230,47 +234,50 @@ async fn busiest(
             let pid = nodes.running().find(|(id, _, _)| *id == node).map(|(_, _, pid)| pid);
             return Ok(KilledNode { node, pid, led });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
 /// Reads all records of the topic, in offset order within each partition.
-async fn read(
+async fn read_all(
     servers: Vec<String>,
     client: &Client,
     topic: &TopicName,
 ) -> Result<Vec<Record>, Failure> {
     let mut expected = 0;
     for partition in (0..PARTITIONS).map(PartitionId) {
-        expected += client.ends(topic, partition).await?.high_watermark;
+        expected += client.offset_range(topic, partition).await?.high_watermark;
     }
-    let mut consumer = Consumer::builder(servers).request_timeout(STEP_PATIENCE).build()?;
-    consumer.assign_topic(TOPIC, Place::Earliest).await?;
+    let mut consumer = Consumer::builder(servers).request_timeout(STEP_TIMEOUT).build()?;
+    consumer.assign_topic(TOPIC, StartPosition::Earliest).await?;
     let mut records = Vec::new();
-    while count(records.len()) < expected {
-        records.extend(consumer.poll(TELL_EVERY).await?);
+    while to_u64(records.len()) < expected {
+        records.extend(consumer.poll(PROGRESS_INTERVAL).await?);
     }
     consumer.close().await?;
     Ok(records)
 }
 
 impl TourReport {
-    fn shown(&self) -> String {
+    fn summary(&self) -> String {
         format!(
             "Verified: {} records written, the same {} read back. No record was lost or duplicated, and \
              every chapter is in order.",
-            Count(count(self.records)),
-            Count(count(self.records)),
+            Count(to_u64(self.records)),
+            Count(to_u64(self.records)),
         )
     }
 }
 
 /// Returns the commands to suggest after the tour.
-fn what_next() -> String {
+fn next_steps() -> String {
     let ottla = program::name();
     // Another demo may already be using the default ports.
-    let demo =
-        if Plan::is_free(Path::new(demo::DATA)) { "demo" } else { "demo --any-port --data demo-2" };
+    let demo = if Plan::are_ports_free(Path::new(demo::DEFAULT_DATA_DIR)) {
+        "demo"
+    } else {
+        "demo --any-port --data demo-2"
+    };
     format!(
         "\n\
          What to try next:\n  \
@@ -279,10 +286,10 @@ fn what_next() -> String {
     )
 }
 
-fn listed(partitions: &[u32]) -> String {
+fn format_partitions(partitions: &[u32]) -> String {
     partitions.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn count(length: usize) -> u64 {
+fn to_u64(length: usize) -> u64 {
     u64::try_from(length).expect("a usize fits in a u64")
 }

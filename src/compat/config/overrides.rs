@@ -1,6 +1,6 @@
 //! Settings from flags, environment variables or a TOML file, each of which may be absent.
 
-use super::{Bootstrap, Config, ConfigError, Engine, Founder, LogFormat, SettingsFile};
+use super::{Bootstrap, Config, ConfigError, Engine, InitialMember, LogFormat, SettingsFile};
 use clap::{Args as _, Command, FromArgMatches as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,7 +38,7 @@ overrides! {
     advertise_peer: String = "OTTLA_ADVERTISE_PEER",
     rack: String = "OTTLA_RACK",
     #[arg(value_delimiter = ',')]
-    initial: Vec<Founder> = "OTTLA_INITIAL",
+    initial: Vec<InitialMember> = "OTTLA_INITIAL",
     #[arg(value_delimiter = ',')]
     join: Vec<String> = "OTTLA_JOIN",
     addresses_file: PathBuf = "OTTLA_ADDRESSES_FILE",
@@ -75,7 +75,7 @@ impl Overrides {
         if let Some(key) = table.keys().find(|key| !has_field(key)) {
             return Err(invalid(&format!("unknown key {key:?}")));
         }
-        let matches = file.below(flags).try_get_matches_from(["overrides"]);
+        let matches = file.apply_defaults(flags).try_get_matches_from(["overrides"]);
         matches
             .and_then(|matches| Self::from_arg_matches(&matches))
             .map_err(|error| invalid(&error))

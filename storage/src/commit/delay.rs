@@ -23,7 +23,7 @@ const STEP: Duration = Duration::from_millis(1);
 const IDLE_PERCENT_LOW: u64 = 10;
 const IDLE_PERCENT_HIGH: u64 = 20;
 /// The kernel counts idle time in hundredths of a second.
-const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum number of operations in a cycle that suggests that a delay would collect more of them.
 const OPS_MIN: usize = 3;
 /// The cycle size above which no delay is applied, because the barrier's cost is already amortized.
@@ -50,11 +50,11 @@ impl CommitDelay {
     }
 
     /// Returns the minimum time between the start of a cycle with `ops` and the start of the next cycle.
-    pub(super) fn after(&mut self, ops: &[Op], now: Instant) -> Duration {
+    pub(super) fn for_cycle(&mut self, ops: &[Op], now: Instant) -> Duration {
         if !is_worth_waiting(ops.iter().map(|op| op.bytes)) {
             return Duration::ZERO;
         }
-        if now >= self.sampled_at + SAMPLE_EVERY {
+        if now >= self.sampled_at + SAMPLE_INTERVAL {
             self.sampled_at = now;
             self.adapt(CpuTime::read());
         }
@@ -62,8 +62,9 @@ impl CommitDelay {
     }
 
     fn adapt(&mut self, sample: Option<CpuTime>) {
-        let before = std::mem::replace(&mut self.sample, sample);
-        let idle = sample.zip(before).and_then(|(now, before)| now.idle_percent_since(before));
+        let previous = std::mem::replace(&mut self.sample, sample);
+        let idle =
+            sample.zip(previous).and_then(|(now, previous)| now.idle_percent_since(previous));
         self.delay = match idle {
             Some(idle) if idle < IDLE_PERCENT_LOW => (self.delay + STEP).min(DELAY_MAX),
             Some(idle) if idle > IDLE_PERCENT_HIGH => self.delay / 2,
@@ -92,9 +93,9 @@ impl CpuTime {
         Some(Self { idle: ticks.get(3..5)?.iter().sum(), total: ticks.iter().sum() })
     }
 
-    fn idle_percent_since(self, before: Self) -> Option<u64> {
-        let idle = self.idle.saturating_sub(before.idle);
-        (idle * 100).checked_div(self.total.checked_sub(before.total)?)
+    fn idle_percent_since(self, previous: Self) -> Option<u64> {
+        let idle = self.idle.saturating_sub(previous.idle);
+        (idle * 100).checked_div(self.total.checked_sub(previous.total)?)
     }
 }
 
@@ -121,16 +122,16 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_cores_to_spare_has_no_delay() {
+    fn idle_machine_has_no_delay() {
         assert_eq!(delays([90, 50, 15].map(Some)), [0, 0, 0]);
     }
 
     #[test]
     fn there_is_no_delay_without_two_samples_in_a_row() {
         assert_eq!(delays([Some(0), None, Some(0), Some(0)]), [1000, 0, 0, 1000]);
-        let standing = CpuTime { idle: 0, total: 0 };
+        let frozen = CpuTime { idle: 0, total: 0 };
         assert_eq!(
-            standing.idle_percent_since(standing),
+            frozen.idle_percent_since(frozen),
             None,
             "the counters stand still in some sandboxes"
         );
@@ -147,8 +148,8 @@ mod tests {
     fn idle_time_is_parsed_from_proc_stat() {
         let line = "cpu  100 1 20 3000 400 0 5 7 90 1";
         assert_eq!(CpuTime::parse(line), Some(CpuTime { idle: 3400, total: 3533 }));
-        for wrong in ["", "cpu0 1 2 3 4 5", "cpu  1 2 3", "cpu  1 2 x 4 5"] {
-            assert_eq!(CpuTime::parse(wrong), None, "{wrong}");
+        for invalid in ["", "cpu0 1 2 3 4 5", "cpu  1 2 3", "cpu  1 2 x 4 5"] {
+            assert_eq!(CpuTime::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use crate::engine::{Frame, SegmentId};
 use crate::log::{LogCore, SealedSegmentMeta, TruncationEffect};
-use crate::{Done, FlushPolicy, Index, Marker, Offset};
+use crate::{CompletionCallback, FlushPolicy, Index, Marker, Offset};
 use std::io;
 use std::sync::Arc;
 
 /// One operation on one log.
 pub(crate) struct Op {
     pub(crate) log: Arc<LogCore>,
-    pub(crate) work: OpKind,
+    pub(crate) kind: OpKind,
     /// Payload bytes, reserved in the queue until the operation is done.
     pub(crate) bytes: usize,
-    pub(crate) done: Completion,
+    pub(crate) completion: Completion,
 }
 
 /// The kind of an operation, with its arguments.
@@ -31,11 +31,11 @@ pub(crate) enum OpKind {
     /// Persists the encoded vote once all earlier operations are durable.
     Vote(Vec<u8>),
     /// Truncates the end of the log.
-    Cut {
+    Truncate {
         /// The index after the last retained entry.
         next: Index,
         /// The resulting changes to the segments.
-        cut: TruncationEffect,
+        truncation: TruncationEffect,
     },
     /// Removes a prefix of the log.
     Purge {
@@ -73,15 +73,15 @@ pub(crate) enum AppendStep {
 }
 
 /// A callback that is called exactly once. If it is dropped without being called, it reports an error.
-pub(crate) struct Completion(Option<Done>);
+pub(crate) struct Completion(Option<CompletionCallback>);
 
 impl Completion {
-    pub(crate) fn new(done: Done) -> Self {
+    pub(crate) fn new(done: CompletionCallback) -> Self {
         Self(Some(done))
     }
 
     /// Returns a completion without a callback, for operations that no caller waits for.
-    pub(crate) fn nobody() -> Self {
+    pub(crate) fn noop() -> Self {
         Self(None)
     }
 

@@ -24,7 +24,7 @@ pub(super) enum SyncUrgency {
 pub(super) struct PendingWrites {
     pub(super) log: Arc<LogCore>,
     /// The frames of this cycle that are not written yet. They all belong to one segment.
-    gathered: Option<(SegmentId, Vec<Frame>)>,
+    buffered: Option<(SegmentId, Vec<Frame>)>,
     /// Segments with writes that no barrier covers.
     pub(super) dirty: BTreeSet<SegmentId>,
     /// The index after the last write.
@@ -32,9 +32,9 @@ pub(super) struct PendingWrites {
     /// The number of records written since the last barrier.
     records: u64,
     /// The deadline of the next barrier under an interval flush policy.
-    due: Option<Instant>,
+    sync_deadline: Option<Instant>,
     /// The most urgent durability requirement among this cycle's operations.
-    pub(super) need: SyncUrgency,
+    pub(super) urgency: SyncUrgency,
 }
 
 impl PendingWrites {
@@ -42,12 +42,12 @@ impl PendingWrites {
         let written = log.written();
         Self {
             log,
-            gathered: None,
+            buffered: None,
             dirty: BTreeSet::new(),
             written,
             records: 0,
-            due: None,
-            need: SyncUrgency::Never,
+            sync_deadline: None,
+            urgency: SyncUrgency::Never,
         }
     }
 
@@ -56,72 +56,72 @@ impl PendingWrites {
     }
 
     /// Buffers `frames`, so that consecutive frames of one segment are written in a single call.
-    pub(super) fn gather(
+    pub(super) fn buffer(
         &mut self,
         engine: &dyn Engine,
         segment: SegmentId,
         frames: Vec<Frame>,
     ) -> io::Result<()> {
-        match &mut self.gathered {
-            Some((same, gathered)) if *same == segment => gathered.extend(frames),
+        match &mut self.buffered {
+            Some((current, buffered)) if *current == segment => buffered.extend(frames),
             _ => {
-                self.settle(engine)?;
-                self.gathered = Some((segment, frames));
+                self.write_buffered(engine)?;
+                self.buffered = Some((segment, frames));
             }
         }
         Ok(())
     }
 
     /// Writes the buffered frames to the engine.
-    pub(super) fn settle(&mut self, engine: &dyn Engine) -> io::Result<()> {
-        let Some((segment, frames)) = self.gathered.take() else { return Ok(()) };
+    pub(super) fn write_buffered(&mut self, engine: &dyn Engine) -> io::Result<()> {
+        let Some((segment, frames)) = self.buffered.take() else { return Ok(()) };
         self.dirty.insert(segment);
         engine.write(segment, &frames)?;
         if let Some(last) = frames.last() {
             self.written = last.header.position.index.next();
         }
-        self.log.wrote(self.written);
+        self.log.mark_written(self.written);
         Ok(())
     }
 
     /// Records the durability requirement of an append of `records` records under `policy`.
-    pub(super) fn ask(&mut self, policy: FlushPolicy, records: u64, now: Instant) {
+    pub(super) fn request_sync(&mut self, policy: FlushPolicy, records: u64, now: Instant) {
         self.records += records;
-        let is_early = planted!(AckBeforeFsync) && records > 0;
-        let policy = if is_early { FlushPolicy::Os } else { policy };
-        let need = match policy {
+        let acks_early = planted!(AckBeforeFsync) && records > 0;
+        let policy = if acks_early { FlushPolicy::Os } else { policy };
+        let urgency = match policy {
             FlushPolicy::Always => SyncUrgency::Now,
             FlushPolicy::Os => SyncUrgency::Never,
             FlushPolicy::Interval { every, messages } => {
-                self.due.get_or_insert(now + every);
+                self.sync_deadline.get_or_insert(now + every);
                 if self.records >= messages { SyncUrgency::Now } else { SyncUrgency::Later }
             }
         };
-        self.need = self.need.max(need);
+        self.urgency = self.urgency.max(urgency);
     }
 
     /// Returns the deadline of the next barrier under an interval flush policy.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.due
+    pub(super) fn sync_deadline(&self) -> Option<Instant> {
+        self.sync_deadline
     }
 
     /// Records that all written entries are now durable.
-    pub(super) fn synced(&mut self) {
+    pub(super) fn mark_synced(&mut self) {
         self.dirty.clear();
         self.records = 0;
-        self.due = None;
-        self.log.synced(self.written);
+        self.sync_deadline = None;
+        self.log.mark_synced(self.written);
     }
 
     /// Records that the log was truncated on disk to end before `next`.
-    pub(super) fn cut(&mut self, next: Index) {
+    pub(super) fn mark_truncated(&mut self, next: Index) {
         self.written = self.written.min(next);
     }
 
     /// Discards the buffered frames and the pending barrier after a failure.
     pub(super) fn abandon(&mut self) {
-        self.gathered = None;
+        self.buffered = None;
         self.dirty.clear();
-        self.due = None;
+        self.sync_deadline = None;
     }
 }

@@ -11,7 +11,7 @@ use std::time::Instant;
 /// The maximum payload that may wait for the disk, about one second of writes on a fast disk. Beyond it, appends block.
 /// This is backpressure of last resort: higher layers should reject writes earlier, based on
 /// [`crate::Counters::queue_bytes`].
-const WAITING_BYTES_MAX: usize = 256 << 20;
+const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// The payload limit of one cycle, so that the first operation in a long queue does not wait for the last one to be
 /// written.
 const CYCLE_BYTES_MAX: usize = 16 << 20;
@@ -21,11 +21,11 @@ const CYCLE_OPS_MAX: usize = 8192;
 /// The commit queue. Closing it is permanent.
 #[derive(Default)]
 pub(crate) struct Queue {
-    waiting: Mutex<CommitQueueState>,
-    filled: Condvar,
-    drained: Condvar,
+    state: Mutex<CommitQueueState>,
+    not_empty: Condvar,
+    not_full: Condvar,
     /// The callback that announces new work when no commit thread waits on the queue.
-    on_work: OnceLock<WorkNotifier>,
+    notifier: OnceLock<WorkNotifier>,
 }
 
 /// A callback that notifies the driver of the commit cycles that there is work.
@@ -51,36 +51,36 @@ impl Queue {
     /// Waits until the queue has capacity for `bytes` more bytes, and reserves them. Call it before acquiring any lock
     /// that the commit thread acquires.
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
-        let mut waiting = self.lock();
-        while waiting.is_full_for(bytes) && !waiting.closed {
-            self.drained.wait(&mut waiting);
+        let mut state = self.lock();
+        while state.is_full_for(bytes) && !state.closed {
+            self.not_full.wait(&mut state);
         }
-        if waiting.closed {
-            return Err(closed());
+        if state.closed {
+            return Err(closed_error());
         }
-        waiting.bytes += bytes;
+        state.bytes += bytes;
         Ok(())
     }
 
     /// Adds an operation whose bytes were reserved. On a closed queue it completes with an error.
     pub(crate) fn push(&self, op: Op) {
-        let mut waiting = self.lock();
-        if waiting.closed {
-            drop(waiting);
-            op.done.complete(Err(closed()));
+        let mut state = self.lock();
+        if state.closed {
+            drop(state);
+            op.completion.complete(Err(closed_error()));
             return;
         }
-        waiting.ops.push_back(op);
-        drop(waiting);
-        self.filled.notify_one();
-        if let Some(tell) = self.on_work.get() {
-            tell();
+        state.ops.push_back(op);
+        drop(state);
+        self.not_empty.notify_one();
+        if let Some(notify) = self.notifier.get() {
+            notify();
         }
     }
 
-    /// Registers `tell` to be called for each operation that is pushed from now on.
-    pub(crate) fn on_work(&self, tell: WorkNotifier) {
-        assert!(self.on_work.set(tell).is_ok(), "only one caller runs the cycles");
+    /// Registers `notifier` to be called for each operation that is pushed from now on.
+    pub(crate) fn set_notifier(&self, notifier: WorkNotifier) {
+        assert!(self.notifier.set(notifier).is_ok(), "only one caller runs the cycles");
     }
 
     /// Returns whether reserving `bytes` would block.
@@ -90,91 +90,95 @@ impl Queue {
 
     /// Releases reserved bytes.
     pub(crate) fn release(&self, bytes: usize) {
-        let mut waiting = self.lock();
-        waiting.bytes -= bytes;
-        drop(waiting);
-        self.drained.notify_all();
+        let mut state = self.lock();
+        state.bytes -= bytes;
+        drop(state);
+        self.not_full.notify_all();
     }
 
     /// Dequeues the operations for one cycle. If the queue is empty, waits for an operation until `deadline`.
     pub(super) fn drain(&self, deadline: Option<Instant>) -> DrainResult {
-        let mut waiting = self.lock();
-        while waiting.ops.is_empty() && !waiting.closed {
+        let mut state = self.lock();
+        while state.ops.is_empty() && !state.closed {
             match deadline.map(|due| due.saturating_duration_since(Instant::now())) {
-                None => self.filled.wait(&mut waiting),
-                Some(left) if left.is_zero() => return DrainResult::Ops(Vec::new()),
-                Some(left) => {
-                    self.filled.wait_for(&mut waiting, left);
+                None => self.not_empty.wait(&mut state),
+                Some(remaining) if remaining.is_zero() => return DrainResult::Ops(Vec::new()),
+                Some(remaining) => {
+                    self.not_empty.wait_for(&mut state, remaining);
                 }
             }
         }
-        if waiting.ops.is_empty() { DrainResult::Closed } else { DrainResult::Ops(waiting.take()) }
+        if state.ops.is_empty() {
+            DrainResult::Closed
+        } else {
+            DrainResult::Ops(state.take_cycle())
+        }
     }
 
     /// Dequeues the operations for one cycle without waiting. The result may be empty.
-    pub(super) fn take(&self) -> Vec<Op> {
-        self.lock().take()
+    pub(super) fn try_drain(&self) -> Vec<Op> {
+        self.lock().take_cycle()
     }
 
     /// Returns whether the queue is closed and empty.
-    pub(super) fn is_over(&self) -> bool {
-        let waiting = self.lock();
-        waiting.closed && waiting.ops.is_empty()
+    pub(super) fn is_finished(&self) -> bool {
+        let state = self.lock();
+        state.closed && state.ops.is_empty()
     }
 
     /// Rejects further operations. Those already queued are still executed.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
-        self.filled.notify_all();
-        self.drained.notify_all();
+        self.not_empty.notify_all();
+        self.not_full.notify_all();
     }
 
     /// Rejects further operations and fails those already queued.
     pub(super) fn abandon(&self) {
-        let mut waiting = self.lock();
-        waiting.closed = true;
-        waiting.bytes = 0;
-        let abandoned = std::mem::take(&mut waiting.ops);
-        drop(waiting);
-        self.drained.notify_all();
+        let mut state = self.lock();
+        state.closed = true;
+        state.bytes = 0;
+        let abandoned = std::mem::take(&mut state.ops);
+        drop(state);
+        self.not_full.notify_all();
         drop(abandoned);
     }
 
     /// Returns the number of queued operations and the reserved payload bytes.
-    pub(crate) fn load(&self) -> (u64, u64) {
-        let waiting = self.lock();
-        let wide = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        (wide(waiting.ops.len()), wide(waiting.bytes))
+    pub(crate) fn depth_and_bytes(&self) -> (u64, u64) {
+        let state = self.lock();
+        let to_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        (to_u64(state.ops.len()), to_u64(state.bytes))
     }
 
     /// Returns the memory used by queued payloads.
     pub(crate) fn memory(&self) -> MemoryPart {
-        MemoryPart::new("write_queue", self.lock().bytes, WAITING_BYTES_MAX)
+        MemoryPart::new("write_queue", self.lock().bytes, QUEUED_BYTES_MAX)
     }
 
     fn lock(&self) -> MutexGuard<'_, CommitQueueState> {
-        self.waiting.lock()
+        self.state.lock()
     }
 }
 
 impl CommitQueueState {
     fn is_full_for(&self, bytes: usize) -> bool {
-        self.bytes > 0 && self.bytes + bytes > WAITING_BYTES_MAX
+        self.bytes > 0 && self.bytes + bytes > QUEUED_BYTES_MAX
     }
 
     /// Dequeues operations up to the limits of one cycle.
-    fn take(&mut self) -> Vec<Op> {
-        let mut taken = Vec::new();
+    fn take_cycle(&mut self) -> Vec<Op> {
+        let mut ops = Vec::new();
         let mut bytes = 0;
-        while taken.len() < CYCLE_OPS_MAX && bytes < CYCLE_BYTES_MAX {
+        while ops.len() < CYCLE_OPS_MAX && bytes < CYCLE_BYTES_MAX {
             let Some(op) = self.ops.pop_front() else { break };
             bytes += op.bytes;
-            taken.push(op);
+            ops.push(op);
         }
-        taken
+        ops
     }
 }
 
-fn closed() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other("the store is closed")
 }

@@ -8,29 +8,29 @@ use std::time::Instant;
 
 /// A replacement for the commit thread that runs cycles on demand.
 pub(crate) struct ManualCommitDriver {
-    backing: Weak<SharedLogResources>,
+    shared: Weak<SharedLogResources>,
     /// The committer, or `None` once the store has closed or failed.
     committer: Mutex<Option<Committer>>,
     clock: fn() -> Instant,
 }
 
 impl ManualCommitDriver {
-    pub(crate) fn new(backing: &Arc<SharedLogResources>, clock: fn() -> Instant) -> Self {
-        let committer = Mutex::new(Some(Committer::new(Arc::clone(backing))));
-        Self { backing: Arc::downgrade(backing), committer, clock }
+    pub(crate) fn new(shared: &Arc<SharedLogResources>, clock: fn() -> Instant) -> Self {
+        let committer = Mutex::new(Some(Committer::new(Arc::clone(shared))));
+        Self { shared: Arc::downgrade(shared), committer, clock }
     }
 
     /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
     pub(crate) fn run(&self) -> Option<Instant> {
         let mut committer = self.committer.lock();
-        let more = self.cycle(&mut committer);
+        let has_more = self.cycle(&mut committer);
         let running = committer.as_ref()?;
-        if more { Some((self.clock)()) } else { running.due() }
+        if has_more { Some((self.clock)()) } else { running.next_deadline() }
     }
 
     /// Runs cycles until the queue is empty. Does nothing if called from a callback, because a cycle is already
     /// running.
-    pub(crate) fn work_off(&self) {
+    pub(crate) fn run_pending(&self) {
         if let Some(mut committer) = self.committer.try_lock() {
             while self.cycle(&mut committer) {}
         }
@@ -38,22 +38,22 @@ impl ManualCommitDriver {
 
     /// Runs one cycle and returns whether operations remain in the queue.
     fn cycle(&self, committer: &mut Option<Committer>) -> bool {
-        let (Some(backing), Some(running)) = (self.backing.upgrade(), committer.as_mut()) else {
+        let (Some(shared), Some(running)) = (self.shared.upgrade(), committer.as_mut()) else {
             return false;
         };
         let now = (self.clock)();
-        let ops = backing.queue.take();
-        if !ops.is_empty() || running.due().is_some_and(|due| due <= now) {
+        let ops = shared.queue.try_drain();
+        if !ops.is_empty() || running.next_deadline().is_some_and(|due| due <= now) {
             running.run(ops, now);
         }
-        if backing.failure().is_some() {
+        if shared.failure().is_some() {
             *committer = None;
-            backing.queue.abandon();
+            shared.queue.abandon();
             return false;
         }
-        if backing.queue.is_over() {
+        if shared.queue.is_finished() {
             *committer = None;
         }
-        backing.queue.load().0 > 0
+        shared.queue.depth_and_bytes().0 > 0
     }
 }

@@ -18,8 +18,9 @@ pub(crate) struct CommitThread {
 }
 
 impl CommitThread {
-    pub(crate) fn start(backing: Arc<SharedLogResources>) -> io::Result<Self> {
-        let thread = Builder::new().name("commit".into()).spawn(move || guarded(&backing))?;
+    pub(crate) fn start(shared: Arc<SharedLogResources>) -> io::Result<Self> {
+        let thread =
+            Builder::new().name("commit".into()).spawn(move || run_catching_panics(&shared))?;
         Ok(Self { handle: Mutex::new(Some(thread)) })
     }
 
@@ -34,30 +35,30 @@ impl CommitThread {
     }
 }
 
-fn guarded(backing: &Arc<SharedLogResources>) {
-    let outcome = catch_unwind(AssertUnwindSafe(|| run(backing)));
+fn run_catching_panics(shared: &Arc<SharedLogResources>) {
+    let outcome = catch_unwind(AssertUnwindSafe(|| run(shared)));
     if outcome.is_err() {
-        backing.fail(Fault::Device, "the commit thread panicked".into());
+        shared.fail(Fault::Device, "the commit thread panicked".into());
     }
-    backing.queue.abandon();
+    shared.queue.abandon();
 }
 
 #[expect(
     clippy::disallowed_methods,
     reason = "operations must not wake the thread during the delay"
 )]
-fn run(backing: &Arc<SharedLogResources>) {
-    let mut committer = Committer::new(Arc::clone(backing));
+fn run(shared: &Arc<SharedLogResources>) {
+    let mut committer = Committer::new(Arc::clone(shared));
     let mut delay = CommitDelay::new(Instant::now());
-    while let DrainResult::Ops(ops) = backing.queue.drain(committer.due()) {
-        let began = Instant::now();
-        let delay = delay.after(&ops, began);
-        committer.run(ops, began);
-        if backing.failure().is_some() {
+    while let DrainResult::Ops(ops) = shared.queue.drain(committer.next_deadline()) {
+        let start = Instant::now();
+        let delay = delay.for_cycle(&ops, start);
+        committer.run(ops, start);
+        if shared.failure().is_some() {
             return;
         }
-        if let Some(left) = delay.checked_sub(began.elapsed()) {
-            sleep(left);
+        if let Some(remaining) = delay.checked_sub(start.elapsed()) {
+            sleep(remaining);
         }
     }
 }

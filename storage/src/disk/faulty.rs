@@ -57,7 +57,7 @@ pub struct FaultyDisk {
 impl FaultyDisk {
     /// Creates an empty disk whose random choices derive from `seed`.
     pub fn new(seed: u64) -> Self {
-        Self::of(SimulatedMachine::new(seed))
+        Self::from_machine(SimulatedMachine::new(seed))
     }
 
     /// Simulates a power loss, in which a random part of the unsynced data survives. Returns the disk after the reboot.
@@ -65,15 +65,15 @@ impl FaultyDisk {
     #[must_use]
     pub fn power_cut(&self) -> Self {
         let mut machine = self.lock();
-        let after = machine.after_power_cut();
+        let rebooted = machine.after_power_cut();
         machine.power = Power::Off;
-        Self::of(after)
+        Self::from_machine(rebooted)
     }
 
     /// Makes the disk fail every call after `count` more calls. [`FaultyDisk::power_cut`] and
     /// [`FaultyDisk::process_killed`] then expose the partially completed operation.
     pub fn stop_after(&self, count: u32) {
-        self.lock().calls_left = Some(count);
+        self.lock().calls_remaining = Some(count);
     }
 
     /// Returns whether the disk still serves calls.
@@ -88,12 +88,12 @@ impl FaultyDisk {
         let mut machine = self.lock();
         let next = machine.after_kill();
         machine.power = Power::Off;
-        Self::of(next)
+        Self::from_machine(next)
     }
 
     /// Sets the result of [`Disk::is_mount`], which is initially false.
     pub fn set_mount(&self, mount: bool) {
-        self.lock().mount = mount;
+        self.lock().is_mount = mount;
     }
 
     /// Makes the next `count` syncs of any kind fail with `EIO`.
@@ -126,17 +126,17 @@ impl FaultyDisk {
 
     /// Makes writes fail with `ENOSPC` after `bytes` more bytes. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
-        self.lock().space = bytes;
+        self.lock().free_bytes = bytes;
     }
 
     /// Makes opening a file fail with `EMFILE` while `count` files are open. `None` removes the limit.
     pub fn limit_open_files(&self, count: Option<u64>) {
-        self.lock().open_max = count;
+        self.lock().open_files_max = count;
     }
 
     /// Returns the number of open files.
     pub fn open_files(&self) -> u64 {
-        self.lock().open
+        self.lock().open_files
     }
 
     /// Makes the next `count` reads fail with `EIO`.
@@ -153,13 +153,13 @@ impl FaultyDisk {
     ///
     /// # Panics
     /// Panics if the file does not exist.
-    pub fn flip(&self, path: &Path, at: u64, mask: u8) {
+    pub fn flip(&self, path: &Path, offset: u64, mask: u8) {
         let mut machine = self.lock();
         let id = machine.file_at(path).expect("the test names a file that exists");
         let file = machine.files.get_mut(&id).expect("every directory entry has a file");
-        let at = usize::try_from(at).expect("a file in memory has 64-bit positions");
+        let offset = usize::try_from(offset).expect("a file in memory has 64-bit positions");
         for bytes in [&mut file.volatile, &mut file.durable] {
-            if let Some(byte) = bytes.get_mut(at) {
+            if let Some(byte) = bytes.get_mut(offset) {
                 *byte ^= mask;
             }
         }
@@ -170,7 +170,7 @@ impl FaultyDisk {
         self.lock().counts
     }
 
-    fn of(machine: SimulatedMachine) -> Self {
+    fn from_machine(machine: SimulatedMachine) -> Self {
         Self { machine: Arc::new(Mutex::new(machine)) }
     }
 
@@ -178,7 +178,7 @@ impl FaultyDisk {
         self.machine.lock()
     }
 
-    fn on(&self) -> io::Result<MutexGuard<'_, SimulatedMachine>> {
+    fn begin_call(&self) -> io::Result<MutexGuard<'_, SimulatedMachine>> {
         let mut machine = self.lock();
         machine.count_call()?;
         Ok(machine)
@@ -191,12 +191,12 @@ impl FaultyDisk {
 
 impl Disk for FaultyDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         machine.check_parent(path)?;
-        if machine.names.contains_key(path) {
-            return Err(missing(io::ErrorKind::AlreadyExists, path));
+        if machine.entries.contains_key(path) {
+            return Err(path_error(io::ErrorKind::AlreadyExists, path));
         }
-        machine.open_one()?;
+        machine.count_open_file()?;
         let id = machine.next_id;
         machine.next_id += 1;
         machine.files.insert(id, FileState::default());
@@ -205,38 +205,38 @@ impl Disk for FaultyDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         let id = machine.file_at(path)?;
-        machine.open_one()?;
+        machine.count_open_file()?;
         let errors = machine.files.get(&id).map_or(0, |file| file.writeback_errors);
         drop(machine);
         Ok(self.handle(id, errors))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         machine.check_parent(to)?;
-        if !machine.names.contains_key(from) {
-            return Err(missing(io::ErrorKind::NotFound, from));
+        if !machine.entries.contains_key(from) {
+            return Err(path_error(io::ErrorKind::NotFound, from));
         }
         machine.change(DirEntryChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         let id = machine.file_at(path)?;
         let reserved =
             machine.files.get_mut(&id).map_or(0, |file| std::mem::take(&mut file.reserved));
-        machine.space = machine.space.map(|space| space + reserved);
+        machine.free_bytes = machine.free_bytes.map(|space| space + reserved);
         machine.change(DirEntryChange::Remove(path.to_owned()));
         Ok(())
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         let mut missing: Vec<&Path> =
-            path.ancestors().take_while(|dir| !machine.names.contains_key(*dir)).collect();
+            path.ancestors().take_while(|dir| !machine.entries.contains_key(*dir)).collect();
         missing.reverse();
         for dir in missing.into_iter().filter(|dir| dir.parent().is_some()) {
             machine.change(DirEntryChange::Add(dir.to_owned(), DirEntryKind::Dir));
@@ -246,55 +246,58 @@ impl Disk for FaultyDisk {
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         if !self.list(path)?.is_empty() {
-            return Err(missing(io::ErrorKind::DirectoryNotEmpty, path));
+            return Err(path_error(io::ErrorKind::DirectoryNotEmpty, path));
         }
-        self.on()?.change(DirEntryChange::Remove(path.to_owned()));
+        self.begin_call()?.change(DirEntryChange::Remove(path.to_owned()));
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        let machine = self.on()?;
+        let machine = self.begin_call()?;
         machine.check_dir(dir)?;
-        let inside = machine.names.keys().filter(|path| path.parent() == Some(dir));
-        Ok(inside.cloned().collect())
+        let children = machine.entries.keys().filter(|path| path.parent() == Some(dir));
+        Ok(children.cloned().collect())
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         machine.check_dir(dir)?;
         machine.counts.dir += 1;
         if machine.syncs == SyncBehavior::Ignored {
             return Ok(());
         }
-        machine.fail_this_sync()?;
+        machine.inject_sync_fault()?;
         let last = machine.pending.iter().rposition(|change| change.touches(dir));
         let count = last.map_or(0, |last| last + 1);
-        machine.keep_names(count);
+        machine.persist_entries(count);
         Ok(())
     }
 
     fn sync_filesystem(&self, _dir: &Path) -> io::Result<()> {
-        let mut machine = self.on()?;
+        let mut machine = self.begin_call()?;
         machine.counts.filesystem += 1;
         if machine.syncs == SyncBehavior::Ignored {
             return Ok(());
         }
-        let failed = machine.fail_this_sync();
+        let result = machine.inject_sync_fault();
         for file in machine.files.values_mut() {
-            file.sync(failed.is_ok());
+            file.sync(result.is_ok());
         }
-        failed?;
+        result?;
         let count = machine.pending.len();
-        machine.keep_names(count);
+        machine.persist_entries(count);
         Ok(())
     }
 
     fn is_mount(&self, _dir: &Path) -> io::Result<bool> {
-        Ok(self.on()?.mount)
+        Ok(self.begin_call()?.is_mount)
     }
 
     fn room(&self, _dir: &Path) -> io::Result<FileSystemSize> {
-        Ok(FileSystemSize { total: TOTAL_BYTES, free: self.on()?.space.unwrap_or(TOTAL_BYTES) })
+        Ok(FileSystemSize {
+            total: TOTAL_BYTES,
+            free: self.begin_call()?.free_bytes.unwrap_or(TOTAL_BYTES),
+        })
     }
 }
 
@@ -307,30 +310,30 @@ struct FaultyFile {
 
 impl Drop for FaultyFile {
     fn drop(&mut self) {
-        self.disk.machine.lock().open -= 1;
+        self.disk.machine.lock().open_files -= 1;
     }
 }
 
 impl FaultyFile {
-    fn with<T>(&self, act: impl FnOnce(&mut FileState) -> T) -> io::Result<T> {
-        let mut machine = self.disk.on()?;
-        Ok(act(machine.files.get_mut(&self.id).expect("an open file outlives its name")))
+    fn with_state<T>(&self, action: impl FnOnce(&mut FileState) -> T) -> io::Result<T> {
+        let mut machine = self.disk.begin_call()?;
+        Ok(action(machine.files.get_mut(&self.id).expect("an open file outlives its name")))
     }
 }
 
 impl DiskFile for FaultyFile {
-    fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    fn write_all_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         let bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
-        let (allowed, outcome) = self.disk.on()?.admit(bytes.len());
+        let (allowed, outcome) = self.disk.begin_call()?.admit_write(bytes.len());
         let written = bytes.get(..allowed).unwrap_or(&bytes);
-        self.with(|file| file.write(position(at), written))?;
+        self.with_state(|file| file.write(to_usize(offset), written))?;
         outcome
     }
 
-    fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.disk.on()?.fail_this_read()?;
-        self.with(|file| {
-            let rest = file.volatile.get(position(at)..).unwrap_or_default();
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.disk.begin_call()?.inject_read_fault()?;
+        self.with_state(|file| {
+            let rest = file.volatile.get(to_usize(offset)..).unwrap_or_default();
             let count = rest.len().min(buffer.len());
             for (to, from) in buffer.iter_mut().zip(rest) {
                 *to = *from;
@@ -345,63 +348,63 @@ impl DiskFile for FaultyFile {
         if !delay.is_zero() {
             std::thread::sleep(delay);
         }
-        let failed = {
-            let mut machine = self.disk.on()?;
+        let result = {
+            let mut machine = self.disk.begin_call()?;
             machine.counts.data += 1;
             if machine.syncs == SyncBehavior::Ignored {
                 return Ok(());
             }
-            machine.fail_this_sync()
+            machine.inject_sync_fault()
         };
-        let errors = self.with(|file| {
-            file.sync(failed.is_ok());
+        let errors = self.with_state(|file| {
+            file.sync(result.is_ok());
             file.writeback_errors
         })?;
         let has_new_error = self.errors_seen.swap(errors, Ordering::Relaxed) != errors;
-        let failed = if has_new_error { Err(Errno::IO.into()) } else { failed };
-        if planted!(IgnoreSyncError) { Ok(()) } else { failed }
+        let result = if has_new_error { Err(Errno::IO.into()) } else { result };
+        if planted!(IgnoreSyncError) { Ok(()) } else { result }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(|file| file.set_len(position(len)))
+        self.with_state(|file| file.set_len(to_usize(len)))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        self.disk.on()?.reserve(len)?;
-        self.with(|file| file.reserved = len)
+        self.disk.begin_call()?.reserve(len)?;
+        self.with_state(|file| file.reserved = len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.with(|file| length(file.volatile.len()))
+        self.with_state(|file| to_u64(file.volatile.len()))
     }
 
-    fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
-        self.with(|file| {
-            let rest = file.volatile.get(position(at)..).unwrap_or_default();
-            let hole = rest.iter().position(|byte| *byte != 0)?;
-            Some(at + length(hole))
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
+        self.with_state(|file| {
+            let rest = file.volatile.get(to_usize(offset)..).unwrap_or_default();
+            let hole_bytes = rest.iter().position(|byte| *byte != 0)?;
+            Some(offset + to_u64(hole_bytes))
         })
     }
 
     /// Counts each sector that contains a nonzero byte as allocated.
     fn allocated(&self) -> io::Result<u64> {
-        self.with(|file| {
+        self.with_state(|file| {
             let sectors = file.volatile.chunks(SECTOR_BYTES);
             let used = sectors.filter(|sector| sector.iter().any(|byte| *byte != 0)).count();
-            file.reserved.max(length(used * SECTOR_BYTES))
+            file.reserved.max(to_u64(used * SECTOR_BYTES))
         })
     }
 }
 
-fn position(at: u64) -> usize {
-    usize::try_from(at).expect("a file in memory has 64-bit positions")
+fn to_usize(offset: u64) -> usize {
+    usize::try_from(offset).expect("a file in memory has 64-bit positions")
 }
 
-fn length(bytes: usize) -> u64 {
+fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).expect("a length in memory fits 64 bits")
 }
 
-fn missing(kind: io::ErrorKind, path: &Path) -> io::Error {
+fn path_error(kind: io::ErrorKind, path: &Path) -> io::Error {
     io::Error::new(kind, format!("{}: {kind}", path.display()))
 }
 
@@ -409,26 +412,26 @@ fn missing(kind: io::ErrorKind, path: &Path) -> io::Error {
 mod tests {
     use super::*;
 
-    const A: &str = "/data/a";
+    const FILE_A: &str = "/data/a";
 
     fn disk_with_file(seed: u64) -> (FaultyDisk, Arc<dyn DiskFile>) {
         let disk = FaultyDisk::new(seed);
         disk.create_dir(Path::new("/data")).unwrap();
-        let file = disk.create(Path::new(A)).unwrap();
+        let file = disk.create(Path::new(FILE_A)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         disk.sync_dir(Path::new("/data")).unwrap();
         (disk, file)
     }
 
     fn content(disk: &FaultyDisk) -> Vec<u8> {
-        let file = disk.open(Path::new(A)).unwrap();
-        let mut bytes = vec![0; position(file.len().unwrap())];
+        let file = disk.open(Path::new(FILE_A)).unwrap();
+        let mut bytes = vec![0; to_usize(file.len().unwrap())];
         file.read_at(0, &mut bytes).unwrap();
         bytes
     }
 
-    fn write(file: &dyn DiskFile, at: u64, bytes: &[u8]) -> io::Result<()> {
-        file.write_all_at(at, &mut [IoSlice::new(bytes)])
+    fn write(file: &dyn DiskFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        file.write_all_at(offset, &mut [IoSlice::new(bytes)])
     }
 
     #[test]
@@ -479,33 +482,33 @@ mod tests {
     #[test]
     fn a_power_cut_keeps_a_prefix_of_directory_changes_and_all_synced_ones() {
         let b = Path::new("/data/b");
-        let (mut first, mut second) = (0, 0);
+        let (mut only_rename, mut both_changes) = (0, 0);
         for seed in 0..100 {
             let (disk, _file) = disk_with_file(seed);
-            disk.rename(Path::new(A), b).unwrap();
-            disk.create(Path::new(A)).unwrap();
+            disk.rename(Path::new(FILE_A), b).unwrap();
+            disk.create(Path::new(FILE_A)).unwrap();
             let after = disk.power_cut();
             let names = after.list(Path::new("/data")).unwrap();
             match names.iter().map(|path| path.to_str().unwrap()).collect::<Vec<_>>()[..] {
                 ["/data/a"] => {}
-                ["/data/b"] => first += 1,
-                ["/data/a", "/data/b"] => second += 1,
+                ["/data/b"] => only_rename += 1,
+                ["/data/a", "/data/b"] => both_changes += 1,
                 _ => panic!("no prefix of the changes: {names:?}"),
             }
-            disk_with_synced_rename(seed, b);
+            assert_synced_rename_survives(seed, b);
         }
-        assert!(first > 0 && second > 0, "{first} {second}");
+        assert!(only_rename > 0 && both_changes > 0, "{only_rename} {both_changes}");
     }
 
-    fn disk_with_synced_rename(seed: u64, b: &Path) {
+    fn assert_synced_rename_survives(seed: u64, new_path: &Path) {
         let (disk, _file) = disk_with_file(seed);
-        disk.rename(Path::new(A), b).unwrap();
+        disk.rename(Path::new(FILE_A), new_path).unwrap();
         disk.sync_dir(Path::new("/data")).unwrap();
-        assert_eq!(disk.power_cut().list(Path::new("/data")).unwrap(), [b]);
+        assert_eq!(disk.power_cut().list(Path::new("/data")).unwrap(), [new_path]);
     }
 
     #[test]
-    fn after_a_failed_sync_the_bytes_are_clean_and_yet_not_durable() {
+    fn failed_sync_leaves_pages_clean_but_not_durable() {
         let (disk, file) = disk_with_file(1);
         file.set_len(4).unwrap();
         file.sync_data().unwrap();
@@ -520,7 +523,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_ignores_syncs_loses_what_was_synced() {
-        let is_kept = |seed| {
+        let survives = |seed| {
             let (disk, file) = disk_with_file(seed);
             disk.ignore_syncs();
             write(&*file, 0, b"here").unwrap();
@@ -528,7 +531,7 @@ mod tests {
             disk.sync_filesystem(Path::new("/data")).unwrap();
             content(&disk.power_cut()) == b"here"
         };
-        assert!(!(0..50).all(is_kept));
+        assert!(!(0..50).all(survives));
     }
 
     #[test]
@@ -583,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_directory_takes_its_files_along() {
+    fn renaming_a_directory_moves_its_files() {
         let (disk, file) = disk_with_file(1);
         write(&*file, 0, b"here").unwrap();
         disk.rename(Path::new("/data"), Path::new("/gone")).unwrap();

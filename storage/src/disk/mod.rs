@@ -60,14 +60,14 @@ pub trait Disk: Send + Sync + 'static {
 
 /// An open file with positional I/O. Offsets are in bytes, and there is no cursor.
 pub trait DiskFile: Send + Sync {
-    /// Writes all slices contiguously, starting at offset `at`.
-    fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
-    /// Reads at offset `at` until `buffer` is full or the file ends, and returns the number of bytes read.
-    fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Reads `len` bytes at offset `at`, or fewer if the file ends first.
-    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
+    /// Writes all slices contiguously, starting at offset `offset`.
+    fn write_all_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
+    /// Reads at offset `offset` until `buffer` is full or the file ends, and returns the number of bytes read.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// Reads `len` bytes at offset `offset`, or fewer if the file ends first.
+    fn read_to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; len];
-        let read = self.read_at(at, &mut buffer)?;
+        let read = self.read_at(offset, &mut buffer)?;
         buffer.truncate(read);
         Ok(buffer)
     }
@@ -83,8 +83,8 @@ pub trait DiskFile: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Returns the offset of the first possibly nonzero byte at or after `at`, or `None` if only a hole follows.
-    fn next_data(&self, at: u64) -> io::Result<Option<u64>>;
+    /// Returns the offset of the first possibly nonzero byte at or after `offset`, or `None` if only a hole follows.
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>>;
     /// Returns the number of bytes allocated on disk.
     fn allocated(&self) -> io::Result<u64>;
     /// Returns whether the file has other hard links, for example from a backup. If so, its contents must stay intact

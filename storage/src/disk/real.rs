@@ -23,43 +23,43 @@ pub struct RealDisk;
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
-        Ok(Arc::new(RealFile(file.map_err(|error| named(path, &error))?)))
+        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(path);
-        Ok(Arc::new(RealFile(file.map_err(|error| named(path, &error))?)))
+        Ok(Arc::new(RealFile(file.map_err(|error| with_path(path, &error))?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to).map_err(|error| named(from, &error))
+        fs::rename(from, to).map_err(|error| with_path(from, &error))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path).map_err(|error| named(path, &error))
+        fs::remove_file(path).map_err(|error| with_path(path, &error))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path).map_err(|error| named(path, &error))
+        fs::create_dir_all(path).map_err(|error| with_path(path, &error))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(path).map_err(|error| named(path, &error))
+        fs::remove_dir(path).map_err(|error| with_path(path, &error))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        let entries = fs::read_dir(dir).map_err(|error| named(dir, &error))?;
+        let entries = fs::read_dir(dir).map_err(|error| with_path(dir, &error))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.sort_unstable();
         Ok(paths)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all().map_err(|error| named(dir, &error))
+        File::open(dir)?.sync_all().map_err(|error| with_path(dir, &error))
     }
 
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()> {
-        let synced = syncfs(File::open(dir)?).map_err(|error| named(dir, &error.into()));
+        let synced = syncfs(File::open(dir)?).map_err(|error| with_path(dir, &error.into()));
         if planted!(IgnoreSyncError) { Ok(()) } else { synced }
     }
 
@@ -70,28 +70,28 @@ impl Disk for RealDisk {
     }
 
     fn room(&self, dir: &Path) -> io::Result<FileSystemSize> {
-        let found = statvfs(dir).map_err(|error| named(dir, &error.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok(FileSystemSize { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
+        let stats = statvfs(dir).map_err(|error| with_path(dir, &error.into()))?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Ok(FileSystemSize { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
     }
 }
 
 /// Prefixes an OS error with the path, which the OS message does not include.
-fn named(path: &Path, error: &io::Error) -> io::Error {
-    fault::named(error, format!("{}: {error}", path.display()))
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    fault::with_message(error, format!("{}: {error}", path.display()))
 }
 
 struct RealFile(File);
 
 impl DiskFile for RealFile {
-    fn write_all_at(&self, mut at: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    fn write_all_at(&self, mut offset: u64, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
             let batch = slices.get(..SLICES_MAX).unwrap_or(slices);
-            match pwritev(&self.0, batch, at) {
+            match pwritev(&self.0, batch, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    at = at.saturating_add(u64::try_from(written).unwrap_or(u64::MAX));
+                    offset = offset.saturating_add(u64::try_from(written).unwrap_or(u64::MAX));
                     IoSlice::advance_slices(&mut slices, written);
                 }
                 Err(Errno::INTR) => {}
@@ -101,14 +101,14 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    fn read_at(&self, mut at: u64, mut buffer: &mut [u8]) -> io::Result<usize> {
+    fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<usize> {
         let mut total = 0;
         while !buffer.is_empty() {
-            match FileExt::read_at(&self.0, buffer, at) {
+            match FileExt::read_at(&self.0, buffer, offset) {
                 Ok(0) => break,
                 Ok(read) => {
                     total += read;
-                    at = at.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+                    offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
                     buffer = buffer.get_mut(read..).unwrap_or_default();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -119,11 +119,11 @@ impl DiskFile for RealFile {
     }
 
     /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth of a fetch.
-    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
+    fn read_to_vec(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut buffer = Vec::with_capacity(len);
         while buffer.len() < len {
-            let at = at.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
-            match pread(&self.0, spare_capacity(&mut buffer), at) {
+            let offset = offset.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
+            match pread(&self.0, spare_capacity(&mut buffer), offset) {
                 Ok(0) => break,
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
@@ -154,12 +154,12 @@ impl DiskFile for RealFile {
         Ok(self.0.metadata()?.nlink() > 1)
     }
 
-    fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
-        match seek(&self.0, SeekFrom::Data(at)) {
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
+        match seek(&self.0, SeekFrom::Data(offset)) {
             Ok(data) => Ok(Some(data)),
             Err(Errno::NXIO) => Ok(None),
             // The file system does not report holes, so any byte may be data.
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((at < self.len()?).then_some(at)),
+            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((offset < self.len()?).then_some(offset)),
             Err(error) => Err(error.into()),
         }
     }
@@ -169,8 +169,10 @@ impl DiskFile for RealFile {
     }
 
     fn written_ms(&self) -> io::Result<Option<i64>> {
-        let found = self.0.metadata()?;
-        Ok(Some(found.mtime().saturating_mul(1000).saturating_add(found.mtime_nsec() / 1_000_000)))
+        let metadata = self.0.metadata()?;
+        Ok(Some(
+            metadata.mtime().saturating_mul(1000).saturating_add(metadata.mtime_nsec() / 1_000_000),
+        ))
     }
 }
 

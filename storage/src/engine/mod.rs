@@ -34,7 +34,7 @@ pub struct Frame {
 
 /// The information about a segment that recovery receives before scanning it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownSegmentState {
     /// The base offset of the segment's first entry.
     pub base_offset: Offset,
     /// The highest index known to have been durable, according to evidence outside the segment: a clean shutdown
@@ -75,7 +75,11 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Scans a segment's frames in order and classifies its tail as intact, torn or corrupt (see `segment::recovery`).
     /// Truncates a torn tail, and opens the segment for writing after the last intact frame.
-    fn recover(&self, segment: SegmentId, known: Known) -> Result<Vec<Header>, RecoverError>;
+    fn recover(
+        &self,
+        segment: SegmentId,
+        known: KnownSegmentState,
+    ) -> Result<Vec<Header>, RecoverError>;
 
     /// Opens a sealed segment for reads without scanning it; checks no more than its size.
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError>;
@@ -140,3 +144,7 @@ pub trait Engine: Send + Sync + 'static {
         0
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::KnownSegmentState as Known;

@@ -4,7 +4,7 @@
 //! A frame is split into rows of at most 4 KiB, because larger values would go to files that sled never syncs:
 //!
 //! ```text
-//!   entries    group, index, 0      head: CRC-32C of head and payload, header, claim │ payload …
+//!   entries    group, index, 0      header: CRC-32C of header and payload, entry header, claim │ payload …
 //!              group, index, 1..    … payload
 //!   segments   group, first index   base offset
 //! ```
@@ -14,20 +14,20 @@
 //! writes, so a power loss leaves a prefix of them. An entry that is missing or invalid at or below a durability claim
 //! is corruption.
 
-use super::{Engine, Frame, Known, NextFrames, RecoverError, SegmentId};
+use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
 use crate::{EntryKind, GroupId, Header, Index, MemoryPart, Offset, Position, StoredEntry, Term};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_head};
+use protocol::batch::{HEADER_BYTES as BATCH_HEADER_BYTES, stamped_prefix};
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 
 /// The size of the frame header: CRC, term, kind, base offset, count, timestamp, length and claim.
-const HEAD_BYTES: usize = 4 + 8 + 1 + 8 + 4 + 8 + 4 + 8;
+const FRAME_HEADER_BYTES: usize = 4 + 8 + 1 + 8 + 4 + 8 + 4 + 8;
 /// The maximum size of a row's value, leaving space for its key.
-const PIECE_BYTES: usize = ROW_BYTES_MAX - 64;
+const CHUNK_BYTES: usize = ROW_BYTES_MAX - 64;
 /// The size at which a write batch is applied, so that sled's batches stay small.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -35,7 +35,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub struct SledEngine {
     entries: sled::Tree,
     segments: sled::Tree,
-    known: Mutex<Segments>,
+    metadata: Mutex<Segments>,
     /// Held while entries are replaced or removed, so that a replacement never rewrites a removed entry.
     replacing: Mutex<()>,
     database: Database,
@@ -64,14 +64,14 @@ impl SledEngine {
         let segments = database.tree("segments")?;
         let mut base_offsets = BTreeMap::new();
         for row in &segments {
-            let (key, value) = row.map_err(|error| database.named(&from_sled(error)))?;
-            let (Some(segment), Some(offset)) = (segment_of(&key), number(&value)) else {
-                return Err(database.named(&damaged("a segment row has the wrong length")));
+            let (key, value) = row.map_err(|error| database.with_path(&from_sled(error)))?;
+            let (Some(segment), Some(offset)) = (parse_segment_key(&key), parse_u64(&value)) else {
+                return Err(database.with_path(&corruption("a segment row has the wrong length")));
             };
             base_offsets.insert(segment, Offset::new(offset));
         }
-        let known = Mutex::new(Segments { base_offsets, bytes: HashMap::new() });
-        Ok(Self { entries, segments, known, replacing: Mutex::new(()), database })
+        let metadata = Mutex::new(Segments { base_offsets, bytes: HashMap::new() });
+        Ok(Self { entries, segments, metadata, replacing: Mutex::new(()), database })
     }
 
     /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to snapshot the directory
@@ -81,8 +81,8 @@ impl SledEngine {
         self.database.after_flush(Box::new(hook));
     }
 
-    fn known(&self) -> MutexGuard<'_, Segments> {
-        self.known.lock()
+    fn lock_metadata(&self) -> MutexGuard<'_, Segments> {
+        self.metadata.lock()
     }
 
     fn lock_replacing(&self) -> MutexGuard<'_, ()> {
@@ -91,27 +91,28 @@ impl SledEngine {
 
     /// Overwrites the rows of an entry if its frame has changed.
     fn replace_entry(&self, segment: SegmentId, frame: &Frame) -> io::Result<()> {
-        let _nothing_goes = self.lock_replacing();
+        let _guard = self.lock_replacing();
         let (group, index) = (segment.group, frame.header.position.index);
-        if self.end(segment)?.is_some_and(|end| index >= end) {
-            let why = format!("{}: entry {index} is not in the segment", place(segment));
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        if self.segment_end(segment)?.is_some_and(|end| index >= end) {
+            let message = format!("{}: entry {index} is not in the segment", location(segment));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        let Some(former) = self.frame(group, index, FrameReadMode::Payload)? else {
-            return Err(damaged(format!("{}: entry {index} is missing", place(segment))));
+        let Some(previous) = self.read_frame(group, index, FrameReadMode::Payload)? else {
+            return Err(corruption(format!("{}: entry {index} is missing", location(segment))));
         };
-        let stored = stamped(frame);
-        if former.header == frame.header && former.payload == stored {
+        let stored = stored_payload(frame);
+        if previous.header == frame.header && previous.payload == stored {
             return Ok(());
         }
         let mut batch = sled::Batch::default();
         let (mut written, mut removed) = (0, 0);
-        let rows = rows(group, frame);
-        let beyond = key(group, index, u32::try_from(rows.len()).map_err(io::Error::other)?);
+        let rows = encode_rows(group, frame);
+        let first_unused_key =
+            key(group, index, u32::try_from(rows.len()).map_err(io::Error::other)?);
         for row in self.entries.range(key(group, index, 0)..key(group, index.next(), 0)) {
-            let (key, value) = row.map_err(|error| self.failed(error))?;
+            let (key, value) = row.map_err(|error| self.to_io_error(error))?;
             removed += row_bytes(&key, &value);
-            if key.as_ref() >= beyond.as_slice() {
+            if key.as_ref() >= first_unused_key.as_slice() {
                 batch.remove(key);
             }
         }
@@ -120,38 +121,38 @@ impl SledEngine {
             batch.insert(&key, value);
         }
         self.apply(batch)?;
-        if let Some(bytes) = self.known().bytes.get_mut(&group) {
+        if let Some(bytes) = self.lock_metadata().bytes.get_mut(&group) {
             *bytes = (*bytes + written).saturating_sub(removed);
         }
         Ok(())
     }
 
     /// Returns the first index of the next segment, if there is one.
-    fn end(&self, segment: SegmentId) -> io::Result<Option<Index>> {
-        let known = self.known();
-        if !known.base_offsets.contains_key(&segment) {
+    fn segment_end(&self, segment: SegmentId) -> io::Result<Option<Index>> {
+        let metadata = self.lock_metadata();
+        if !metadata.base_offsets.contains_key(&segment) {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                format!("{}: gone", place(segment)),
+                format!("{}: gone", location(segment)),
             ));
         }
         let after = SegmentId { group: segment.group, first: segment.first.next() };
-        let later = known.base_offsets.range(after..).next();
+        let later = metadata.base_offsets.range(after..).next();
         Ok(later.filter(|(later, _)| later.group == segment.group).map(|(later, _)| later.first))
     }
 
     /// Reads a frame, or returns `None` if its first row is missing. The rows are read individually, so the read is
     /// retried if a concurrent replacement made them inconsistent.
-    fn frame(
+    fn read_frame(
         &self,
         group: GroupId,
         index: Index,
-        want: FrameReadMode,
+        mode: FrameReadMode,
     ) -> io::Result<Option<DecodedFrame>> {
         loop {
             let Some(row) = self.row(group, index, 0)? else { return Ok(None) };
-            let error = match self.frame_of(group, index, &row, want) {
-                Ok(found) => return Ok(Some(found)),
+            let error = match self.assemble_frame(group, index, &row, mode) {
+                Ok(frame) => return Ok(Some(frame)),
                 Err(error) => error,
             };
             if self.row(group, index, 0)?.as_ref() == Some(&row) {
@@ -161,46 +162,48 @@ impl SledEngine {
     }
 
     /// Reads the frame whose first row is `row`.
-    fn frame_of(
+    fn assemble_frame(
         &self,
         group: GroupId,
         index: Index,
         row: &sled::IVec,
-        want: FrameReadMode,
+        mode: FrameReadMode,
     ) -> io::Result<DecodedFrame> {
-        let at =
-            |why: &str| damaged(format!("{}: {why}", place(SegmentId { group, first: index })));
-        let (mut found, crc) = decode_head(index, row).ok_or_else(|| at("invalid frame header"))?;
-        let len = usize::try_from(found.header.payload_len).map_err(io::Error::other)?;
-        if matches!(want, FrameReadMode::Header) && found.header.kind == EntryKind::Data {
+        let corrupt = |reason: &str| {
+            corruption(format!("{}: {reason}", location(SegmentId { group, first: index })))
+        };
+        let (mut frame, crc) =
+            decode_header(index, row).ok_or_else(|| corrupt("invalid frame header"))?;
+        let len = usize::try_from(frame.header.payload_len).map_err(io::Error::other)?;
+        if matches!(mode, FrameReadMode::Header) && frame.header.kind == EntryKind::Data {
             // The first row always contains the whole record batch header.
-            let header = row.get(HEAD_BYTES..).unwrap_or_default();
+            let header = row.get(FRAME_HEADER_BYTES..).unwrap_or_default();
             let header = header.get(..len.min(BATCH_HEADER_BYTES)).unwrap_or(header);
-            found.payload = Bytes::copy_from_slice(header);
-            return Ok(found);
+            frame.payload = Bytes::copy_from_slice(header);
+            return Ok(frame);
         }
-        let mut payload = BytesMut::with_capacity(len.min(VALUE_BYTES_SANE));
-        payload.extend_from_slice(row.get(HEAD_BYTES..).unwrap_or_default());
+        let mut payload = BytesMut::with_capacity(len.min(PREALLOCATE_BYTES_MAX));
+        payload.extend_from_slice(row.get(FRAME_HEADER_BYTES..).unwrap_or_default());
         for number in 1.. {
             if payload.len() >= len {
                 break;
             }
-            let row = self.row(group, index, number)?.ok_or_else(|| at("a row is missing"))?;
+            let row = self.row(group, index, number)?.ok_or_else(|| corrupt("a row is missing"))?;
             payload.extend_from_slice(&row);
         }
         if payload.len() != len {
-            return Err(at("the payload has the wrong length"));
+            return Err(corrupt("the payload has the wrong length"));
         }
         let payload = payload.freeze();
-        if checksum(index, row.get(4..HEAD_BYTES).unwrap_or_default(), &[&payload]) != crc {
-            return Err(at("its CRC-32C does not match"));
+        if checksum(index, row.get(4..FRAME_HEADER_BYTES).unwrap_or_default(), &[&payload]) != crc {
+            return Err(corrupt("its CRC-32C does not match"));
         }
-        found.payload = payload;
-        Ok(found)
+        frame.payload = payload;
+        Ok(frame)
     }
 
     fn row(&self, group: GroupId, index: Index, number: u32) -> io::Result<Option<sled::IVec>> {
-        self.entries.get(key(group, index, number)).map_err(|error| self.failed(error))
+        self.entries.get(key(group, index, number)).map_err(|error| self.to_io_error(error))
     }
 
     /// Removes rows of a group whose index is in the range.
@@ -210,32 +213,32 @@ impl SledEngine {
             None => group.next().get().to_be_bytes().to_vec(),
         };
         let mut batch = sled::Batch::default();
-        let mut gathered = 0;
+        let mut batch_bytes = 0;
         let mut removed = 0;
         for row in self.entries.range(key(group, from, 0).to_vec()..end) {
-            let (key, value) = row.map_err(|error| self.failed(error))?;
+            let (key, value) = row.map_err(|error| self.to_io_error(error))?;
             removed += row_bytes(&key, &value);
-            gathered += key.len();
+            batch_bytes += key.len();
             batch.remove(key);
-            if gathered > BATCH_BYTES_MAX {
+            if batch_bytes > BATCH_BYTES_MAX {
                 self.apply(std::mem::take(&mut batch))?;
-                gathered = 0;
+                batch_bytes = 0;
             }
         }
         self.apply(batch)?;
-        if let Some(bytes) = self.known().bytes.get_mut(&group) {
+        if let Some(bytes) = self.lock_metadata().bytes.get_mut(&group) {
             *bytes = bytes.saturating_sub(removed);
         }
         Ok(())
     }
 
     fn apply(&self, batch: sled::Batch) -> io::Result<()> {
-        self.entries.apply_batch(batch).map_err(|error| self.failed(error))
+        self.entries.apply_batch(batch).map_err(|error| self.to_io_error(error))
     }
 
     fn forget(&self, segment: SegmentId) -> io::Result<()> {
-        self.segments.remove(segment_key(segment)).map_err(|error| self.failed(error))?;
-        self.known().base_offsets.remove(&segment);
+        self.segments.remove(segment_key(segment)).map_err(|error| self.to_io_error(error))?;
+        self.lock_metadata().base_offsets.remove(&segment);
         Ok(())
     }
 
@@ -249,19 +252,19 @@ impl SledEngine {
         let below = end.unwrap_or(Index::new(u64::MAX));
         let range = key(segment.group, index.next(), 0)..key(segment.group, below, 0);
         for row in self.entries.range(range) {
-            let (found_key, _) = row.map_err(|error| self.failed(error))?;
-            let Some((later, 0)) = index_of(&found_key) else { continue };
-            if let Ok(Some(found)) = self.frame(segment.group, later, FrameReadMode::Payload)
-                && found.durable.is_some_and(|durable| durable >= index)
+            let (row_key, _) = row.map_err(|error| self.to_io_error(error))?;
+            let Some((later, 0)) = parse_row_key(&row_key) else { continue };
+            if let Ok(Some(frame)) = self.read_frame(segment.group, later, FrameReadMode::Payload)
+                && frame.durable.is_some_and(|durable| durable >= index)
             {
-                return Ok(found.durable);
+                return Ok(frame.durable);
             }
         }
         Ok(None)
     }
 
-    fn failed(&self, error: sled::Error) -> io::Error {
-        self.database.named(&from_sled(error))
+    fn to_io_error(&self, error: sled::Error) -> io::Error {
+        self.database.with_path(&from_sled(error))
     }
 }
 
@@ -275,35 +278,39 @@ enum FrameReadMode {
 
 impl Engine for SledEngine {
     fn segments(&self, group: GroupId) -> io::Result<Vec<SegmentId>> {
-        let known = self.known();
+        let metadata = self.lock_metadata();
         let first = SegmentId { group, first: Index::ZERO };
-        let of_group = known.base_offsets.range(first..).map(|(segment, _)| *segment);
-        Ok(of_group.take_while(|segment| segment.group == group).collect())
+        let segments = metadata.base_offsets.range(first..).map(|(segment, _)| *segment);
+        Ok(segments.take_while(|segment| segment.group == group).collect())
     }
 
     fn groups(&self) -> io::Result<Vec<GroupId>> {
         let mut groups: Vec<GroupId> =
-            self.known().base_offsets.keys().map(|segment| segment.group).collect();
+            self.lock_metadata().base_offsets.keys().map(|segment| segment.group).collect();
         groups.dedup();
         Ok(groups)
     }
 
     fn create(&self, segment: SegmentId, base_offset: Offset) -> io::Result<()> {
-        let mut known = self.known();
-        if known.base_offsets.contains_key(&segment) {
-            let why = format!("{}: exists already", place(segment));
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+        let mut metadata = self.lock_metadata();
+        if metadata.base_offsets.contains_key(&segment) {
+            let message = format!("{}: exists already", location(segment));
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
         self.segments
             .insert(segment_key(segment), &base_offset.get().to_be_bytes())
-            .map_err(|error| self.failed(error))?;
-        known.base_offsets.insert(segment, base_offset);
-        drop(known);
+            .map_err(|error| self.to_io_error(error))?;
+        metadata.base_offsets.insert(segment, base_offset);
+        drop(metadata);
         self.database.durable_flush()
     }
 
-    fn recover(&self, segment: SegmentId, known: Known) -> Result<Vec<Header>, RecoverError> {
-        let end = self.end(segment)?;
+    fn recover(
+        &self,
+        segment: SegmentId,
+        known: KnownSegmentState,
+    ) -> Result<Vec<Header>, RecoverError> {
+        let end = self.segment_end(segment)?;
         let mut headers = Vec::new();
         let mut expected = (segment.first, known.base_offset);
         loop {
@@ -311,14 +318,14 @@ impl Engine for SledEngine {
             if end.is_some_and(|end| index >= end) {
                 return Ok(headers);
             }
-            let why = match self.frame(segment.group, index, FrameReadMode::Payload) {
-                Ok(Some(found)) if found.header.base_offset == offset => {
-                    expected = (index.next(), found.header.next_offset());
-                    headers.push(found.header);
+            let reason = match self.read_frame(segment.group, index, FrameReadMode::Payload) {
+                Ok(Some(frame)) if frame.header.base_offset == offset => {
+                    expected = (index.next(), frame.header.next_offset());
+                    headers.push(frame.header);
                     continue;
                 }
-                Ok(Some(found)) => {
-                    format!("begins at offset {}, not {offset}", found.header.base_offset)
+                Ok(Some(frame)) => {
+                    format!("begins at offset {}, not {offset}", frame.header.base_offset)
                 }
                 Ok(None) => "missing".to_owned(),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
@@ -330,8 +337,8 @@ impl Engine for SledEngine {
             };
             if let Some(durable) = claim {
                 return Err(RecoverError::Corrupt {
-                    place: format!("{}, entry {index}", place(segment)),
-                    why: format!("{why}, but entries up to {durable} were durable"),
+                    place: format!("{}, entry {index}", location(segment)),
+                    why: format!("{reason}, but entries up to {durable} were durable"),
                 });
             }
             self.remove_rows(segment.group, index, end)?;
@@ -341,15 +348,15 @@ impl Engine for SledEngine {
     }
 
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError> {
-        let known = self.known();
-        match known.base_offsets.get(&segment) {
-            Some(found) if *found == base_offset => Ok(()),
-            Some(found) => Err(RecoverError::Corrupt {
-                place: place(segment),
-                why: format!("begins at offset {found}, not {base_offset}"),
+        let metadata = self.lock_metadata();
+        match metadata.base_offsets.get(&segment) {
+            Some(actual) if *actual == base_offset => Ok(()),
+            Some(actual) => Err(RecoverError::Corrupt {
+                place: location(segment),
+                why: format!("begins at offset {actual}, not {base_offset}"),
             }),
             None => Err(RecoverError::Corrupt {
-                place: place(segment),
+                place: location(segment),
                 why: "the segment is missing".into(),
             }),
         }
@@ -357,20 +364,20 @@ impl Engine for SledEngine {
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
         let mut batch = sled::Batch::default();
-        let (mut gathered, mut written) = (0, 0);
+        let (mut batch_bytes, mut written) = (0, 0);
         for frame in frames {
-            for (key, value) in rows(segment.group, frame) {
-                gathered += value.len();
+            for (key, value) in encode_rows(segment.group, frame) {
+                batch_bytes += value.len();
                 written += row_bytes(&key, &value);
                 batch.insert(&key, value);
             }
-            if gathered > BATCH_BYTES_MAX {
+            if batch_bytes > BATCH_BYTES_MAX {
                 self.apply(std::mem::take(&mut batch))?;
-                gathered = 0;
+                batch_bytes = 0;
             }
         }
         self.apply(batch)?;
-        if let Some(bytes) = self.known().bytes.get_mut(&segment.group) {
+        if let Some(bytes) = self.lock_metadata().bytes.get_mut(&segment.group) {
             *bytes += written;
         }
         Ok(())
@@ -381,40 +388,40 @@ impl Engine for SledEngine {
     }
 
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()> {
-        self.end(segment)?;
+        self.segment_end(segment)?;
         loop {
-            let some = frames()?;
-            if some.is_empty() {
+            let chunk = frames()?;
+            if chunk.is_empty() {
                 return self.database.durable_flush();
             }
-            for frame in &some {
+            for frame in &chunk {
                 self.replace_entry(segment, frame)?;
             }
         }
     }
 
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()> {
-        let _no_replacement = self.lock_replacing();
+        let _guard = self.lock_replacing();
         let from = last.map_or(segment.first, Index::next).max(segment.first);
-        self.remove_rows(segment.group, from, self.end(segment)?)?;
+        self.remove_rows(segment.group, from, self.segment_end(segment)?)?;
         self.database.durable_flush()
     }
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
-        let _no_replacement = self.lock_replacing();
+        let _guard = self.lock_replacing();
         // Remove the rows first: a listed segment may be empty, but an unlisted one must not have rows.
-        self.remove_rows(segment.group, segment.first, self.end(segment)?)?;
+        self.remove_rows(segment.group, segment.first, self.segment_end(segment)?)?;
         self.forget(segment)?;
         self.database.durable_flush()
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
-        let _no_replacement = self.lock_replacing();
+        let _guard = self.lock_replacing();
         self.remove_rows(group, Index::ZERO, None)?;
         for segment in self.segments(group)? {
             self.forget(segment)?;
         }
-        self.known().bytes.remove(&group);
+        self.lock_metadata().bytes.remove(&group);
         self.database.durable_flush()
     }
 
@@ -424,22 +431,22 @@ impl Engine for SledEngine {
         from: Index,
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let end = self.end(segment)?;
+        let end = self.segment_end(segment)?;
         let mut entries: Vec<StoredEntry> = Vec::new();
         let mut bytes = 0_usize;
         let mut index = from;
         while end.is_none_or(|end| index < end) {
             // Check the length first, to avoid reading an entry that exceeds the limit.
             let Some(row) = self.row(segment.group, index, 0)? else { break };
-            let len = decode_head(index, &row).map_or(0, |(found, _)| found.header.payload_len);
+            let len = decode_header(index, &row).map_or(0, |(frame, _)| frame.header.payload_len);
             bytes = bytes.saturating_add(usize::try_from(len).map_err(io::Error::other)?);
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            let Some(found) = self.frame(segment.group, index, FrameReadMode::Payload)? else {
+            let Some(frame) = self.read_frame(segment.group, index, FrameReadMode::Payload)? else {
                 break;
             };
-            entries.push(StoredEntry { header: found.header, payload: found.payload });
+            entries.push(StoredEntry { header: frame.header, payload: frame.payload });
             index = index.next();
         }
         Ok(entries)
@@ -451,14 +458,14 @@ impl Engine for SledEngine {
         from: Index,
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let end = self.end(segment)?;
+        let end = self.segment_end(segment)?;
         let mut entries = Vec::new();
         let mut index = from;
         while entries.len() < count_max.max(1) && end.is_none_or(|end| index < end) {
-            let Some(found) = self.frame(segment.group, index, FrameReadMode::Header)? else {
+            let Some(frame) = self.read_frame(segment.group, index, FrameReadMode::Header)? else {
                 break;
             };
-            entries.push(StoredEntry { header: found.header, payload: found.payload });
+            entries.push(StoredEntry { header: frame.header, payload: frame.payload });
             index = index.next();
         }
         Ok(entries)
@@ -469,29 +476,29 @@ impl Engine for SledEngine {
     }
 
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64> {
-        if let Some(bytes) = self.known().bytes.get(&group) {
+        if let Some(bytes) = self.lock_metadata().bytes.get(&group) {
             return Ok(*bytes);
         }
         let mut bytes = 0;
         for row in self.entries.scan_prefix(group.get().to_be_bytes()) {
-            let (key, value) = row.map_err(|error| self.failed(error))?;
+            let (key, value) = row.map_err(|error| self.to_io_error(error))?;
             bytes += row_bytes(&key, &value);
         }
-        self.known().bytes.insert(group, bytes);
+        self.lock_metadata().bytes.insert(group, bytes);
         Ok(bytes)
     }
 }
 
 /// The most memory that is reserved for a payload length that has not been verified by its checksum yet.
-const VALUE_BYTES_SANE: usize = 16 << 20;
+const PREALLOCATE_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the prefix of a data payload with the base offset and leader epoch written into it. Empty for other entries.
-fn head(frame: &Frame) -> Vec<u8> {
+fn payload_prefix(frame: &Frame) -> Vec<u8> {
     let header = &frame.header;
     match header.kind {
         EntryKind::Data => {
             let base = header.base_offset.get().cast_signed();
-            stamped_head(&frame.payload, base, header.leader_epoch()).to_vec()
+            stamped_prefix(&frame.payload, base, header.leader_epoch()).to_vec()
         }
         EntryKind::Blank | EntryKind::Membership | EntryKind::Trim | EntryKind::Command => {
             Vec::new()
@@ -500,17 +507,17 @@ fn head(frame: &Frame) -> Vec<u8> {
 }
 
 /// Returns a frame's payload as it is stored.
-fn stamped(frame: &Frame) -> Bytes {
-    let head = head(frame);
-    [&head, frame.payload.get(head.len()..).unwrap_or_default()].concat().into()
+fn stored_payload(frame: &Frame) -> Bytes {
+    let prefix = payload_prefix(frame);
+    [&prefix, frame.payload.get(prefix.len()..).unwrap_or_default()].concat().into()
 }
 
 /// Encodes a frame as rows.
-fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
+fn encode_rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
     let header = &frame.header;
-    let head = head(frame);
-    let rest = frame.payload.get(head.len()..).unwrap_or_default();
-    let mut fields = Vec::with_capacity(HEAD_BYTES);
+    let prefix = payload_prefix(frame);
+    let rest = frame.payload.get(prefix.len()..).unwrap_or_default();
+    let mut fields = Vec::with_capacity(FRAME_HEADER_BYTES);
     fields.put_u64(header.position.term.get());
     fields.put_u8(kind_byte(header.kind));
     fields.put_u64(header.base_offset.get());
@@ -519,12 +526,12 @@ fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
     fields.put_u32(header.payload_len);
     // The claimed index plus one, or 0 for no claim.
     fields.put_u64(frame.durable.map_or(0, |durable| durable.next().get()));
-    let crc = checksum(header.position.index, &fields, &[&head, rest]);
+    let crc = checksum(header.position.index, &fields, &[&prefix, rest]);
     let crc = crc.to_be_bytes();
-    let mut bytes = crc.chain(fields.as_slice()).chain(head.as_slice()).chain(rest);
+    let mut bytes = crc.chain(fields.as_slice()).chain(prefix.as_slice()).chain(rest);
     let mut rows = Vec::new();
     for number in 0.. {
-        let mut row = vec![0; bytes.remaining().min(PIECE_BYTES)];
+        let mut row = vec![0; bytes.remaining().min(CHUNK_BYTES)];
         bytes.copy_to_slice(&mut row);
         rows.push((key(group, header.position.index, number), row));
         if !bytes.has_remaining() {
@@ -535,11 +542,11 @@ fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
 }
 
 /// Decodes a frame's header, claim and checksum from its first row, without the payload.
-fn decode_head(index: Index, row: &[u8]) -> Option<(DecodedFrame, u32)> {
-    let mut fields = row.get(..HEAD_BYTES)?;
+fn decode_header(index: Index, row: &[u8]) -> Option<(DecodedFrame, u32)> {
+    let mut fields = row.get(..FRAME_HEADER_BYTES)?;
     let crc = fields.get_u32();
     let term = Term::new(fields.get_u64());
-    let kind = kind_of(fields.get_u8())?;
+    let kind = kind_from_byte(fields.get_u8())?;
     let header = Header {
         position: Position::new(term, index),
         kind,
@@ -567,7 +574,7 @@ fn kind_byte(kind: EntryKind) -> u8 {
     }
 }
 
-fn kind_of(byte: u8) -> Option<EntryKind> {
+fn kind_from_byte(byte: u8) -> Option<EntryKind> {
     let kinds = [
         EntryKind::Blank,
         EntryKind::Membership,
@@ -582,33 +589,33 @@ const KEY_BYTES: usize = 8 + 8 + 4;
 
 fn key(group: GroupId, index: Index, number: u32) -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
-    let mut place = key.as_mut_slice();
-    place.put_u64(group.get());
-    place.put_u64(index.get());
-    place.put_u32(number);
+    let mut cursor = key.as_mut_slice();
+    cursor.put_u64(group.get());
+    cursor.put_u64(index.get());
+    cursor.put_u32(number);
     key
 }
 
-fn index_of(key: &[u8]) -> Option<(Index, u32)> {
-    let mut place = key.get(8..KEY_BYTES)?;
-    Some((Index::new(place.get_u64()), place.get_u32()))
+fn parse_row_key(key: &[u8]) -> Option<(Index, u32)> {
+    let mut cursor = key.get(8..KEY_BYTES)?;
+    Some((Index::new(cursor.get_u64()), cursor.get_u32()))
 }
 
 fn segment_key(segment: SegmentId) -> [u8; 16] {
     let mut key = [0; 16];
-    let mut place = key.as_mut_slice();
-    place.put_u64(segment.group.get());
-    place.put_u64(segment.first.get());
+    let mut cursor = key.as_mut_slice();
+    cursor.put_u64(segment.group.get());
+    cursor.put_u64(segment.first.get());
     key
 }
 
-fn segment_of(key: &[u8]) -> Option<SegmentId> {
+fn parse_segment_key(key: &[u8]) -> Option<SegmentId> {
     let (group, first) = key.split_at_checked(8)?;
-    let group = GroupId::new(number(group)?);
-    Some(SegmentId { group, first: Index::new(number(first)?) })
+    let group = GroupId::new(parse_u64(group)?);
+    Some(SegmentId { group, first: Index::new(parse_u64(first)?) })
 }
 
-fn number(bytes: &[u8]) -> Option<u64> {
+fn parse_u64(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_be_bytes)
 }
 
@@ -616,10 +623,10 @@ fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
     u64::try_from(key.len() + value.len()).unwrap_or(u64::MAX)
 }
 
-fn place(segment: SegmentId) -> String {
+fn location(segment: SegmentId) -> String {
     format!("group {}, segment {}", segment.group, segment.first)
 }
 
-fn damaged(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.into())
+fn corruption(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }

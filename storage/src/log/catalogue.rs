@@ -43,7 +43,7 @@ pub(crate) struct ActiveSegmentMeta {
     pub(crate) base_offset: Offset,
     pub(crate) end: Option<Marker>,
     /// The largest timestamp of the first batch that has one.
-    pub(crate) begun_ms: Option<i64>,
+    pub(crate) first_timestamp: Option<i64>,
     pub(crate) max_timestamp: i64,
     pub(crate) bytes: u64,
     pub(crate) terms: Terms,
@@ -58,7 +58,7 @@ impl ActiveSegmentMeta {
             first,
             base_offset,
             end: None,
-            begun_ms: None,
+            first_timestamp: None,
             max_timestamp: -1,
             bytes: 0,
             terms: Terms::default(),
@@ -67,7 +67,7 @@ impl ActiveSegmentMeta {
     }
 
     /// Creates the summary of a segment that contains the entries with these headers.
-    pub(crate) fn with(first: Index, base_offset: Offset, headers: &[Header]) -> Self {
+    pub(crate) fn from_headers(first: Index, base_offset: Offset, headers: &[Header]) -> Self {
         let mut active = Self::new(first, base_offset);
         for header in headers {
             active.push(header);
@@ -78,7 +78,7 @@ impl ActiveSegmentMeta {
     /// Updates the summary for an appended entry.
     pub(crate) fn push(&mut self, header: &Header) {
         self.end = Some(Marker { position: header.position, next_offset: header.next_offset() });
-        self.begun_ms = self.begun_ms.or(time_of(header));
+        self.first_timestamp = self.first_timestamp.or(data_timestamp(header));
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
         self.bytes += frame_bytes(header.payload_len);
         self.terms.push(header.position);
@@ -86,13 +86,13 @@ impl ActiveSegmentMeta {
 
     /// Returns whether the entry must go into a new segment. Sizes are measured as in a segment file, which should not
     /// outgrow its preallocated length.
-    pub(crate) fn is_over_for(&self, header: &Header, roll: Roll, segment_bytes: u64) -> bool {
+    pub(crate) fn should_roll(&self, header: &Header, roll: Roll, segment_bytes: u64) -> bool {
         let bytes = FILE_HEADER_BYTES + self.bytes + frame_bytes(header.payload_len);
         let age = self
-            .begun_ms
-            .zip(time_of(header))
-            .and_then(|(begun, now)| u64::try_from(now.checked_sub(begun)?).ok());
-        let is_old = age.zip(roll.ms).is_some_and(|(age, most)| age > most);
+            .first_timestamp
+            .zip(data_timestamp(header))
+            .and_then(|(first, now)| u64::try_from(now.checked_sub(first)?).ok());
+        let is_old = age.zip(roll.ms).is_some_and(|(age, age_max)| age > age_max);
         self.end.is_some() && (bytes > roll.bytes.unwrap_or(segment_bytes) || is_old)
     }
 
@@ -117,7 +117,7 @@ impl ActiveSegmentMeta {
 }
 
 /// Returns the max timestamp of a data entry, if it has one.
-fn time_of(header: &Header) -> Option<i64> {
+fn data_timestamp(header: &Header) -> Option<i64> {
     let is_data = header.kind == EntryKind::Data;
     Some(header.max_timestamp).filter(|time| is_data && *time >= 0)
 }
@@ -195,62 +195,64 @@ pub(crate) struct TruncationEffect {
 
 impl Catalogue {
     /// Returns whether a segment starts at `first`.
-    pub(crate) fn has(&self, first: Index) -> bool {
+    pub(crate) fn has_segment(&self, first: Index) -> bool {
         self.active.as_ref().is_some_and(|active| active.first == first)
             || self.sealed.binary_search_by_key(&first, |sealed| sealed.first).is_ok()
     }
 
     /// Returns the first index of the segment that contains the entry at `index`.
-    pub(crate) fn holding(&self, index: Index) -> Option<Index> {
+    pub(crate) fn segment_containing(&self, index: Index) -> Option<Index> {
         match &self.active {
             Some(active) if active.first <= index => Some(active.first),
             _ => {
-                let place = self.sealed.partition_point(|sealed| sealed.end.position.index < index);
-                self.sealed.get(place).map(|sealed| sealed.first)
+                let position =
+                    self.sealed.partition_point(|sealed| sealed.end.position.index < index);
+                self.sealed.get(position).map(|sealed| sealed.first)
             }
         }
     }
 
     /// Returns the first sealed segment that ends after `offset`.
-    pub(crate) fn holding_offset(&self, offset: Offset) -> Option<&SealedSegmentMeta> {
-        let place = self.sealed.partition_point(|sealed| sealed.end.next_offset <= offset);
-        self.sealed.get(place)
+    pub(crate) fn sealed_containing_offset(&self, offset: Offset) -> Option<&SealedSegmentMeta> {
+        let position = self.sealed.partition_point(|sealed| sealed.end.next_offset <= offset);
+        self.sealed.get(position)
     }
 
     /// Removes the entries after `last`, or all entries if it is `None`. If the segment that contains `last` loses
-    /// entries, `left` is its new summary, recomputed from the remaining headers.
+    /// entries, `shortened` is its new summary, recomputed from the remaining headers.
     pub(crate) fn truncate(
         &mut self,
         last: Option<Index>,
-        left: Option<ActiveSegmentMeta>,
+        shortened: Option<ActiveSegmentMeta>,
     ) -> TruncationEffect {
-        let mut cut = TruncationEffect::default();
+        let mut truncation = TruncationEffect::default();
         let next = last.map_or(Index::ZERO, Index::next);
         if let Some(active) = self.active.take_if(|active| active.first >= next) {
-            cut.remove.push((active.first, active.base_offset));
+            truncation.remove.push((active.first, active.base_offset));
         }
-        while let Some(gone) = self.sealed.pop_back_if(|sealed| sealed.first >= next) {
-            cut.remove.push((gone.first, gone.base_offset));
+        while let Some(removed) = self.sealed.pop_back_if(|sealed| sealed.first >= next) {
+            truncation.remove.push((removed.first, removed.base_offset));
         }
-        let Some(left) = left else { return cut };
-        cut.shorten = Some(left.first);
+        let Some(shortened) = shortened else { return truncation };
+        truncation.shorten = Some(shortened.first);
         if self.active.is_some() {
-            self.active = Some(left);
-        } else if let Some(sealed) = left.seal() {
+            self.active = Some(shortened);
+        } else if let Some(sealed) = shortened.seal() {
             // A sealed segment stays sealed: the next append opens a new one.
             self.sealed.pop_back();
             self.sealed.push_back(sealed.clone());
-            cut.sealed = Some(sealed);
+            truncation.sealed = Some(sealed);
         }
-        cut
+        truncation
     }
 
     /// Removes segments that lie wholly at or below `last`; returns their first indices, ascending.
     pub(crate) fn purge(&mut self, last: Index) -> Vec<Index> {
         let mut removed = Vec::new();
-        while let Some(gone) = self.sealed.pop_front_if(|sealed| sealed.end.position.index <= last)
+        while let Some(segment) =
+            self.sealed.pop_front_if(|sealed| sealed.end.position.index <= last)
         {
-            removed.push(gone.first);
+            removed.push(segment.first);
         }
         let is_purged = |active: &mut ActiveSegmentMeta| match active.end {
             Some(end) => end.position.index <= last,

@@ -7,7 +7,7 @@ use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffec
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::backing::{SharedLogResources, about, group_key};
+use crate::backing::{SharedLogResources, group_key, with_log_name};
 use crate::{
     Fault, FlushPolicy, GroupId, Index, LogState, Marker, Offset, Position, Roll, State, Table,
     codec,
@@ -22,7 +22,7 @@ pub(crate) struct LogCore {
     group: GroupId,
     /// The name of the log in log messages and errors.
     name: String,
-    pub(super) backing: Arc<SharedLogResources>,
+    pub(super) shared: Arc<SharedLogResources>,
     pub(super) writer: Mutex<()>,
     inner: Mutex<Inner>,
     failure: OnceLock<Failure>,
@@ -32,7 +32,7 @@ pub(crate) struct LogCore {
 
 /// The reason why a log rejects all further operations.
 struct Failure {
-    why: String,
+    reason: String,
     /// The category of the failure, or `None` if the log was removed.
     fault: Option<Fault>,
 }
@@ -41,7 +41,7 @@ struct Failure {
 struct UnreadableEntries {
     /// The first index of the segment that contains the entries.
     first: Index,
-    why: String,
+    reason: String,
     fault: Fault,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Inner {
     pub(super) terms: Terms,
     pub(super) catalogue: Catalogue,
     pub(super) tail: TailCache,
-    pub(super) marks: Watermarks,
+    pub(super) watermarks: Watermarks,
     /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it must start over.
     pub(super) generation: u64,
     /// The positions at which recent reads stopped. A consumer's next read usually starts at one of them.
@@ -65,17 +65,17 @@ pub(super) struct Inner {
 
 impl Inner {
     /// Returns the first index of the log.
-    pub(super) fn begin(&self) -> Index {
+    pub(super) fn first_index(&self) -> Index {
         self.purged.map_or(Index::ZERO, |marker| marker.first_kept())
     }
 
     /// Returns the index of the next entry to be appended.
-    pub(super) fn next(&self) -> Index {
+    pub(super) fn next_index(&self) -> Index {
         self.last.map_or(Index::ZERO, |last| last.index.next())
     }
 
     /// Returns the offset of the first record.
-    pub(super) fn begin_offset(&self) -> Offset {
+    pub(super) fn first_offset(&self) -> Offset {
         self.purged.map_or(Offset::ZERO, |marker| marker.next_offset)
     }
 }
@@ -84,13 +84,13 @@ impl LogCore {
     pub(super) fn new(
         group: GroupId,
         name: &str,
-        backing: Arc<SharedLogResources>,
+        shared: Arc<SharedLogResources>,
         inner: Inner,
     ) -> Self {
         Self {
             group,
             name: name.to_owned(),
-            backing,
+            shared,
             writer: Mutex::new(()),
             inner: Mutex::new(inner),
             failure: OnceLock::new(),
@@ -117,18 +117,18 @@ impl LogCore {
 
     pub(super) fn state(&self) -> LogState {
         let inner = self.lock();
-        let flushed = inner.marks.flushed().previous();
+        let flushed = inner.watermarks.flushed().previous();
         LogState {
             purged: inner.purged,
             last: inner.last,
-            flushed: flushed.filter(|flushed| *flushed >= inner.begin()),
+            flushed: flushed.filter(|flushed| *flushed >= inner.first_index()),
             next_offset: inner.next_offset,
         }
     }
 
     /// Returns the reason why the log has failed, if it has.
     pub(crate) fn failure(&self) -> Option<&str> {
-        self.failure.get().map(|failure| failure.why.as_str())
+        self.failure.get().map(|failure| failure.reason.as_str())
     }
 
     /// Returns the category of the log's failure or, if it has not failed, of the last failed read.
@@ -138,19 +138,19 @@ impl LogCore {
     }
 
     /// Returns the last non-transient read error, if the log still contains the affected segment.
-    pub(super) fn damage(&self) -> Option<String> {
+    pub(super) fn corruption(&self) -> Option<String> {
         let unreadable = self.unreadable();
-        let found = unreadable.as_ref().filter(|unreadable| !unreadable.fault.passes())?;
-        self.lock().catalogue.has(found.first).then(|| found.why.clone())
+        let entries = unreadable.as_ref().filter(|unreadable| !unreadable.fault.is_transient())?;
+        self.lock().catalogue.has_segment(entries.first).then(|| entries.reason.clone())
     }
 
     /// Records a failed read, and returns the error to report to the reader.
-    pub(super) fn cannot_read(&self, first: Index, error: &io::Error) -> io::Error {
-        let error = about(&self.name, error);
-        let (fault, why) = (Fault::of(&error), error.to_string());
-        self.backing.totals.fault(fault);
-        let before = self.unreadable().replace(UnreadableEntries { first, why, fault });
-        if before.is_none_or(|before| before.first != first || before.fault != fault) {
+    pub(super) fn record_read_failure(&self, first: Index, error: &io::Error) -> io::Error {
+        let error = with_log_name(&self.name, error);
+        let (fault, reason) = (Fault::of(&error), error.to_string());
+        self.shared.totals.record_fault(fault);
+        let previous = self.unreadable().replace(UnreadableEntries { first, reason, fault });
+        if previous.is_none_or(|previous| previous.first != first || previous.fault != fault) {
             let (group, fault) = (self.group.get(), fault.name());
             tracing::error!(group, fault, "cannot read the {error}");
         }
@@ -163,35 +163,35 @@ impl LogCore {
 
     /// Marks the log as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, error: &io::Error) {
-        let why = format!("log of {} is broken: {error}", self.name);
+        let reason = format!("log of {} is broken: {error}", self.name);
         let fault = Fault::of(error);
-        if self.failure.set(Failure { why: why.clone(), fault: Some(fault) }).is_ok() {
-            self.backing.totals.fault(fault);
+        if self.failure.set(Failure { reason: reason.clone(), fault: Some(fault) }).is_ok() {
+            self.shared.totals.record_fault(fault);
             let (group, fault) = (self.group.get(), fault.name());
-            if self.backing.failure().is_none() {
-                tracing::error!(group, fault, "{why}");
+            if self.shared.failure().is_none() {
+                tracing::error!(group, fault, "{reason}");
             } else {
                 // The whole node is stopping, and it logs the reason once.
-                tracing::debug!(group, fault, "{why}");
+                tracing::debug!(group, fault, "{reason}");
             }
         }
     }
 
     /// Closes a log that is being removed.
-    pub(crate) fn end(&self) {
-        let why = format!("log of {} was removed", self.name);
-        drop(self.failure.set(Failure { why, fault: None }));
+    pub(crate) fn mark_removed(&self) {
+        let reason = format!("log of {} was removed", self.name);
+        drop(self.failure.set(Failure { reason, fault: None }));
         let mut inner = self.lock();
-        let next = inner.next();
+        let next = inner.next_index();
         inner.tail.reset(next);
         inner.generation += 1;
     }
 
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.failure.get() {
-            Some(Failure { why, fault: Some(fault) }) => Err(fault.error(why)),
-            Some(Failure { why, fault: None }) => Err(io::Error::other(why.clone())),
-            None => self.backing.check(),
+            Some(Failure { reason, fault: Some(fault) }) => Err(fault.error(reason)),
+            Some(Failure { reason, fault: None }) => Err(io::Error::other(reason.clone())),
+            None => self.shared.check(),
         }
     }
 }
@@ -200,66 +200,70 @@ impl LogCore {
 impl LogCore {
     /// Returns the index after the last entry written to the engine.
     pub(crate) fn written(&self) -> Index {
-        self.lock().marks.written()
+        self.lock().watermarks.written()
     }
 
-    pub(crate) fn wrote(&self, next: Index) {
+    pub(crate) fn mark_written(&self, next: Index) {
         let mut inner = self.lock();
-        inner.marks.write(next);
-        let written = inner.marks.written();
-        inner.tail.evict_share(written);
+        inner.watermarks.write(next);
+        let written = inner.watermarks.written();
+        inner.tail.evict_excess(written);
     }
 
-    pub(crate) fn synced(&self, next: Index) {
-        self.lock().marks.sync(next);
+    pub(crate) fn mark_synced(&self, next: Index) {
+        self.lock().watermarks.sync(next);
     }
 
-    pub(crate) fn flushed(&self, next: Index) {
-        self.lock().marks.flush(next);
+    pub(crate) fn mark_flushed(&self, next: Index) {
+        self.lock().watermarks.flush(next);
     }
 
-    pub(crate) fn was_cut(&self) {
-        self.lock().marks.cut();
+    pub(crate) fn mark_truncated(&self) {
+        self.lock().watermarks.complete_truncation();
     }
 
     /// Evicts the cached entries below `below` that have already been written.
     pub(crate) fn evict(&self, below: Index) {
         let mut inner = self.lock();
-        let below = below.min(inner.marks.written());
+        let below = below.min(inner.watermarks.written());
         inner.tail.evict(below);
     }
 }
 
 /// The state rows that the commit thread writes for a log. Only the rows of a truncation are flushed here.
 impl LogCore {
-    pub(crate) fn note_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {
+    pub(crate) fn record_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {
         self.put_row(first, &SegmentRow::Created { base_offset })
     }
 
     /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the row stays `Created`
     /// and the segment is scanned at the next start.
-    pub(crate) fn note_sealed(&self, sealed: &SealedSegmentMeta) -> io::Result<()> {
+    pub(crate) fn record_sealed(&self, sealed: &SealedSegmentMeta) -> io::Result<()> {
         self.put_row(sealed.first, &SegmentRow::Sealed(sealed.clone()))
     }
 
     /// Durably retracts the durability claims and catalogue rows for entries from `next` onwards. A stale claim would
     /// make recovery reject the log, and a stale row would describe entries that no longer exist.
-    pub(crate) fn note_cut(&self, next: Index, cut: &TruncationEffect) -> io::Result<()> {
-        let state = &self.backing.state;
-        let lowers = durable_mark(state, self.group)?.is_some_and(|mark| mark > next);
-        if lowers {
+    pub(crate) fn record_truncation(
+        &self,
+        next: Index,
+        truncation: &TruncationEffect,
+    ) -> io::Result<()> {
+        let state = &self.shared.state;
+        let lowers_mark = durable_mark(state, self.group)?.is_some_and(|mark| mark > next);
+        if lowers_mark {
             put_durable_mark(state, self.group, next)?;
         }
         let leaving = |(first, base_offset): &(Index, Offset)| {
             let row = SegmentRow::Leaving { base_offset: *base_offset };
             (row_key(self.group, *first), Some(codec::encode(&row)))
         };
-        let mut changes: Vec<_> = cut.remove.iter().map(leaving).collect();
-        if let Some(sealed) = &cut.sealed {
+        let mut changes: Vec<_> = truncation.remove.iter().map(leaving).collect();
+        if let Some(sealed) = &truncation.sealed {
             let row = codec::encode(&SegmentRow::Created { base_offset: sealed.base_offset });
             changes.push((row_key(self.group, sealed.first), Some(row)));
         }
-        if changes.is_empty() && !lowers {
+        if changes.is_empty() && !lowers_mark {
             return Ok(());
         }
         state.change(Table::Catalogue, changes)?;
@@ -267,26 +271,26 @@ impl LogCore {
     }
 
     /// Records the purge point. No segment below it may be removed until this row is durable.
-    pub(crate) fn note_purged(&self, marker: &Marker) -> io::Result<()> {
+    pub(crate) fn record_purged(&self, marker: &Marker) -> io::Result<()> {
         let key = group_key(self.group);
-        self.backing.state.put(Table::Purged, &key, &codec::encode(marker))
+        self.shared.state.put(Table::Purged, &key, &codec::encode(marker))
     }
 
-    pub(crate) fn note_removed(&self, removed: &[Index]) -> io::Result<()> {
+    pub(crate) fn record_removed(&self, removed: &[Index]) -> io::Result<()> {
         let rows = removed.iter().map(|first| (row_key(self.group, *first), None)).collect();
-        self.backing.state.change(Table::Catalogue, rows)
+        self.shared.state.change(Table::Catalogue, rows)
     }
 
     /// Records the vote. Also records the log's durable index, because the state store is about to be flushed anyway.
-    pub(crate) fn note_vote(&self, vote: &[u8]) -> io::Result<()> {
-        self.backing.state.put(Table::Votes, &group_key(self.group), vote)?;
-        self.note_durable()
+    pub(crate) fn record_vote(&self, vote: &[u8]) -> io::Result<()> {
+        self.shared.state.put(Table::Votes, &group_key(self.group), vote)?;
+        self.record_durable()
     }
 
     /// Records the index up to which the log is durable.
-    pub(crate) fn note_durable(&self) -> io::Result<()> {
-        let durable = self.lock().marks.durable();
-        put_durable_mark(&self.backing.state, self.group, durable)
+    pub(crate) fn record_durable(&self) -> io::Result<()> {
+        let durable = self.lock().watermarks.durable();
+        put_durable_mark(&self.shared.state, self.group, durable)
     }
 
     pub(super) fn put_row(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
@@ -295,7 +299,7 @@ impl LogCore {
         if key.len() + value.len() > State::ROW_BYTES_MAX {
             return Ok(());
         }
-        self.backing.state.put(Table::Catalogue, &key, &value)
+        self.shared.state.put(Table::Catalogue, &key, &value)
     }
 }
 

@@ -24,7 +24,7 @@ use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
 pub(crate) use catalogue::SegmentRow;
 pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
-pub(crate) use open::{half_removed, remove_group};
+pub(crate) use open::{interrupted_removals, remove_group};
 pub(crate) use tail_cache::TailCacheBudget;
 
 use crate::backing::group_key;
@@ -39,7 +39,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A callback that the commit thread calls once, when an operation is flushed according to the log's policy.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A snapshot of a log's positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Log {
     ///
     /// # Panics
     /// Panics if the first index does not follow the last entry.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) -> io::Result<Vec<Header>> {
+    pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) -> io::Result<Vec<Header>> {
         self.core.append(entries, Completion::new(done))
     }
     /// Removes every entry after `last`, or all unpurged entries if it is `None`, and rewinds the next offset
@@ -192,12 +192,12 @@ impl Log {
         self.core.find_timestamp(timestamp, from)
     }
     /// Stores the vote durably, after every earlier append of this log; then calls `done`.
-    pub fn save_vote(&self, vote: Vec<u8>, done: Done) -> io::Result<()> {
+    pub fn save_vote(&self, vote: Vec<u8>, done: CompletionCallback) -> io::Result<()> {
         self.core.save_vote(vote, Completion::new(done))
     }
     /// Returns the most recently stored vote.
     pub fn vote(&self) -> io::Result<Option<Vec<u8>>> {
-        self.core.backing.state.get(Table::Votes, &group_key(self.group()))
+        self.core.shared.state.get(Table::Votes, &group_key(self.group()))
     }
     /// Records the group's committed position, without waiting for it to become durable.
     pub fn save_committed(&self, committed: Option<Position>) -> io::Result<()> {
@@ -212,8 +212,8 @@ impl Log {
         self.core.committed()
     }
     /// Returns the last saved committed position, even if the log no longer contains that entry.
-    pub fn noted_committed(&self) -> io::Result<Option<Position>> {
-        self.core.noted_committed()
+    pub fn saved_committed(&self) -> io::Result<Option<Position>> {
+        self.core.saved_committed()
     }
     /// Stores the state machine's checkpoint as of `position` durably. Any size up to 16 MiB.
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {
@@ -252,18 +252,18 @@ impl Log {
     /// a failed log.
     ///
     /// # Errors
-    /// Fails if the entries cannot be read. [`Log::damage`] reports the error from then on.
+    /// Fails if the entries cannot be read. [`Log::corruption`] reports the error from then on.
     pub fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
         self.core.scrub(range, bytes_max)
     }
     /// Returns the disk space used by the log, in bytes.
     pub fn disk_bytes(&self) -> io::Result<u64> {
-        self.core.backing.engine.disk_bytes(self.group())
+        self.core.shared.engine.disk_bytes(self.group())
     }
     /// Returns whether all entries would survive a power loss.
     pub fn is_durable(&self) -> bool {
         let inner = self.core.lock();
-        inner.marks.durable() >= inner.next()
+        inner.watermarks.durable() >= inner.next_index()
     }
 
     /// Waits until all appended entries are durable, regardless of the flush policy. Used for a clean shutdown.
@@ -273,8 +273,8 @@ impl Log {
 
     /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on the
     /// callback of an append or a vote.
-    pub fn work_off(&self) {
-        self.core.backing.work_off();
+    pub fn run_pending(&self) {
+        self.core.shared.run_pending();
     }
 
     /// Returns the reason why the log has failed, if it has.
@@ -288,18 +288,42 @@ impl Log {
     }
 
     /// Returns a description of the part of the log that is unreadable because of corruption or a disk failure, if any.
-    pub fn damage(&self) -> Option<String> {
-        self.core.damage()
+    pub fn corruption(&self) -> Option<String> {
+        self.core.corruption()
     }
 
     /// Returns whether all logs of the node have stopped because the state store cannot be written.
     pub fn store_failed(&self) -> bool {
-        self.core.backing.failure().is_some()
+        self.core.shared.failure().is_some()
     }
 
     /// Returns whether the disk has space for more records replicated from another node.
+    pub fn accepts_records(&self) -> bool {
+        self.core.shared.space.accepts_records()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Log {
+    #[deprecated(note = "renamed to `saved_committed`")]
+    pub fn noted_committed(&self) -> io::Result<Option<Position>> {
+        self.saved_committed()
+    }
+
+    #[deprecated(note = "renamed to `run_pending`")]
+    pub fn work_off(&self) {
+        self.run_pending();
+    }
+
+    #[deprecated(note = "renamed to `corruption`")]
+    pub fn damage(&self) -> Option<String> {
+        self.corruption()
+    }
+
+    #[deprecated(note = "renamed to `accepts_records`")]
     pub fn takes_records(&self) -> bool {
-        self.core.backing.space.takes_records()
+        self.accepts_records()
     }
 }
 
@@ -322,35 +346,35 @@ impl LogCore {
         (sealed, inner.catalogue.active.as_ref().and_then(ActiveSegmentMeta::sealed_end))
     }
 
-    fn save_vote(self: &Arc<Self>, vote: Vec<u8>, done: Completion) -> io::Result<()> {
+    fn save_vote(self: &Arc<Self>, vote: Vec<u8>, completion: Completion) -> io::Result<()> {
         if let Err(error) = self.check() {
-            done.complete(Err(fault::copied(&error)));
+            completion.complete(Err(fault::clone_error(&error)));
             return Err(error);
         }
-        self.push(OpKind::Vote(vote), 0, done);
+        self.push(OpKind::Vote(vote), 0, completion);
         Ok(())
     }
 
     fn save_committed(&self, committed: Option<Position>) -> io::Result<()> {
         let key = group_key(self.group());
         match committed {
-            Some(committed) => self.backing.state.put_committed(&key, codec::encode(&committed)),
-            None => self.backing.state.delete(Table::Committed, &key),
+            Some(committed) => self.shared.state.put_committed(&key, codec::encode(&committed)),
+            None => self.shared.state.delete(Table::Committed, &key),
         }
     }
 
-    fn noted_committed(&self) -> io::Result<Option<Position>> {
-        let row = self.backing.state.get(Table::Committed, &group_key(self.group()))?;
+    fn saved_committed(&self) -> io::Result<Option<Position>> {
+        let row = self.shared.state.get(Table::Committed, &group_key(self.group()))?;
         row.map(|row| codec::decode(&row)).transpose()
     }
 
     fn committed(&self) -> io::Result<Option<Position>> {
-        let Some(committed) = self.noted_committed()? else { return Ok(None) };
+        let Some(committed) = self.saved_committed()? else { return Ok(None) };
         let inner = self.lock();
         if planted!(TailCommitted) {
             return Ok(Some(committed).min(inner.last));
         }
         let purged = inner.purged.map(|purged| purged.position);
-        Ok(inner.terms.surely_committed(committed).or(purged))
+        Ok(inner.terms.known_committed(committed).or(purged))
     }
 }

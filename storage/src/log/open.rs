@@ -15,8 +15,8 @@ use super::core::{Inner, LogCore, durable_mark, row_key};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::backing::{SharedLogResources, about, group_key};
-use crate::engine::{Engine, Known, RecoverError, SegmentId};
+use crate::backing::{SharedLogResources, group_key, with_log_name};
+use crate::engine::{Engine, KnownSegmentState, RecoverError, SegmentId};
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -26,14 +26,14 @@ impl LogCore {
     /// Opens a group's log, or an empty log if none exists. All messages logged in the meantime, including the
     /// engine's, are tagged with `name`.
     pub(crate) fn open(
-        backing: &Arc<SharedLogResources>,
+        shared: &Arc<SharedLogResources>,
         group: GroupId,
         name: &str,
     ) -> io::Result<Arc<Self>> {
-        let _marked = tracing::error_span!("opening", log = name).entered();
-        let opening = LogOpener::begin(backing, group).map_err(|error| about(name, &error))?;
-        let inner = opening.finish().map_err(|error| about(name, &error))?;
-        let core = Arc::new(Self::new(group, name, Arc::clone(backing), inner));
+        let _span = tracing::error_span!("opening", log = name).entered();
+        let opener = LogOpener::load(shared, group).map_err(|error| with_log_name(name, &error))?;
+        let inner = opener.finish().map_err(|error| with_log_name(name, &error))?;
+        let core = Arc::new(Self::new(group, name, Arc::clone(shared), inner));
         core.drop_checkpoints_beyond_the_log()?;
         Ok(core)
     }
@@ -41,17 +41,17 @@ impl LogCore {
 
 /// A log that is being opened.
 struct LogOpener<'a> {
-    backing: &'a Arc<SharedLogResources>,
+    shared: &'a Arc<SharedLogResources>,
     group: GroupId,
     purged: Option<Marker>,
     rows: BTreeMap<Index, SegmentRow>,
     /// The index after the last entry that is known to have been durable.
-    mark: Option<Index>,
+    durable_mark: Option<Index>,
 }
 
 impl<'a> LogOpener<'a> {
-    fn begin(backing: &'a Arc<SharedLogResources>, group: GroupId) -> io::Result<Self> {
-        let state = &backing.state;
+    fn load(shared: &'a Arc<SharedLogResources>, group: GroupId) -> io::Result<Self> {
+        let state = &shared.state;
         let purged = state
             .get(Table::Purged, &group_key(group))?
             .map(|row| codec::decode(&row))
@@ -62,116 +62,116 @@ impl<'a> LogOpener<'a> {
             let first = first.ok_or_else(|| corrupt("a catalogue key has the wrong length"))?;
             rows.insert(Index::new(u64::from_be_bytes(first)), codec::decode(&row)?);
         }
-        Ok(Self { backing, group, purged, rows, mark: durable_mark(state, group)? })
+        Ok(Self { shared, group, purged, rows, durable_mark: durable_mark(state, group)? })
     }
 
     fn finish(mut self) -> io::Result<Inner> {
-        let segments = self.remaining()?;
+        let segments = self.retain_live_segments()?;
         let mut catalogue = Catalogue::default();
-        for (place, first) in segments.iter().enumerate() {
-            self.open_segment(&mut catalogue, *first, segments.get(place + 1).copied())?;
+        for (position, first) in segments.iter().enumerate() {
+            self.open_segment(&mut catalogue, *first, segments.get(position + 1).copied())?;
         }
-        self.check(&catalogue)?;
-        Ok(self.inner(catalogue))
+        self.check_durable_end(&catalogue)?;
+        Ok(self.build_inner(catalogue))
     }
 
-    fn begin_index(&self) -> Index {
+    fn first_index(&self) -> Index {
         self.purged.map_or(Index::ZERO, |purged| purged.first_kept())
     }
 
     /// Returns the segments that contain entries above the purge point, and removes the others.
-    fn remaining(&mut self) -> io::Result<Vec<Index>> {
-        let begin = self.begin_index();
-        let segments = self.backing.engine.segments(self.group)?;
+    fn retain_live_segments(&mut self) -> io::Result<Vec<Index>> {
+        let log_start = self.first_index();
+        let segments = self.shared.engine.segments(self.group)?;
         let mut remaining = Vec::new();
-        for (place, segment) in segments.iter().enumerate() {
-            let end = match (segments.get(place + 1), self.rows.get(&segment.first)) {
-                (Some(later), _) => Some(later.first),
+        for (position, segment) in segments.iter().enumerate() {
+            let end = match (segments.get(position + 1), self.rows.get(&segment.first)) {
+                (Some(next), _) => Some(next.first),
                 (None, Some(SegmentRow::Sealed(sealed))) => Some(sealed.end.position.index.next()),
                 (None, _) => None,
             };
-            if end.is_some_and(|end| end <= begin) {
+            if end.is_some_and(|end| end <= log_start) {
                 self.remove(segment.first)?;
             } else {
                 remaining.push(segment.first);
             }
         }
-        let lost = self.rows.iter().find(|(first, row)| {
+        let missing = self.rows.iter().find(|(first, row)| {
             !remaining.contains(*first)
                 && match row {
-                    SegmentRow::Sealed(sealed) => sealed.end.position.index >= begin,
-                    SegmentRow::Created { .. } => **first >= begin,
+                    SegmentRow::Sealed(sealed) => sealed.end.position.index >= log_start,
+                    SegmentRow::Created { .. } => **first >= log_start,
                     SegmentRow::Leaving { .. } => false,
                 }
         });
-        if let Some((first, _)) = lost {
+        if let Some((first, _)) = missing {
             return Err(corrupt(format!("the segment that begins at index {first} is gone")));
         }
         Ok(remaining)
     }
 
     fn remove(&mut self, first: Index) -> io::Result<()> {
-        self.backing.engine.remove(SegmentId { group: self.group, first })?;
+        self.shared.engine.remove(SegmentId { group: self.group, first })?;
         self.rows.remove(&first);
-        self.backing.state.delete(Table::Catalogue, &row_key(self.group, first))
+        self.shared.state.delete(Table::Catalogue, &row_key(self.group, first))
     }
 
     fn open_segment(
         &mut self,
         catalogue: &mut Catalogue,
         first: Index,
-        later: Option<Index>,
+        next_first: Option<Index>,
     ) -> io::Result<()> {
-        self.check_follows(catalogue, first)?;
+        self.check_contiguous(catalogue, first)?;
         let base_offset = self.base_offset(catalogue, first)?;
         let segment = SegmentId { group: self.group, first };
-        let engine = self.backing.engine.as_ref();
+        let engine = self.shared.engine.as_ref();
         if let Some(SegmentRow::Sealed(sealed)) = self.rows.get(&first) {
-            engine.open_sealed(segment, base_offset).map_err(refused)?;
+            engine.open_sealed(segment, base_offset).map_err(recover_to_io_error)?;
             catalogue.sealed.push_back(sealed.clone());
             return Ok(());
         }
-        let durable = match later {
-            Some(later) => later.previous(),
-            None => self.mark.and_then(Index::previous),
+        let durable = match next_first {
+            Some(next_first) => next_first.previous(),
+            None => self.durable_mark.and_then(Index::previous),
         };
         let durable = durable.filter(|durable| *durable >= first);
-        let known = Known { base_offset, durable };
+        let known = KnownSegmentState { base_offset, durable };
         // Read the modification time before recovery writes to the file.
-        let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.backing.clock.now_ms());
-        let headers = engine.recover(segment, known).map_err(refused)?;
-        let mut active = ActiveSegmentMeta::with(first, base_offset, &headers);
+        let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.shared.clock.now_ms());
+        let headers = engine.recover(segment, known).map_err(recover_to_io_error)?;
+        let mut active = ActiveSegmentMeta::from_headers(first, base_offset, &headers);
         active.appended_ms = Some(written_ms);
-        if later.is_some() {
+        if next_first.is_some() {
             let sealed = active.seal().ok_or_else(|| {
                 corrupt(format!("the segment that begins at index {first} is empty"))
             })?;
-            self.note(first, &SegmentRow::Created { base_offset })?;
-            self.note(first, &SegmentRow::Sealed(sealed.clone()))?;
+            self.update_row(first, &SegmentRow::Created { base_offset })?;
+            self.update_row(first, &SegmentRow::Sealed(sealed.clone()))?;
             catalogue.sealed.push_back(sealed);
             return Ok(());
         }
-        let is_below = |end: Marker| end.position.index < self.begin_index();
-        let stale = active.end.map_or(first < self.begin_index(), is_below);
+        let is_purged = |end: Marker| end.position.index < self.first_index();
+        let stale = active.end.map_or(first < self.first_index(), is_purged);
         if stale {
             return self.remove(first);
         }
         // After a process crash, the last writes may still be only in the page cache. Sync them now, because the frames
         // that follow will claim that they are durable.
         engine.barrier(&[segment])?;
-        self.note(first, &SegmentRow::Created { base_offset })?;
+        self.update_row(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
         Ok(())
     }
 
-    fn check_follows(&self, catalogue: &Catalogue, first: Index) -> io::Result<()> {
-        let begin = self.begin_index();
+    fn check_contiguous(&self, catalogue: &Catalogue, first: Index) -> io::Result<()> {
+        let log_start = self.first_index();
         let (is_next, expected) = match catalogue.sealed.back() {
             Some(sealed) => {
                 let next = sealed.end.position.index.next();
                 (first == next, next)
             }
-            None => (first <= begin, begin),
+            None => (first <= log_start, log_start),
         };
         if is_next {
             return Ok(());
@@ -200,25 +200,25 @@ impl<'a> LogOpener<'a> {
 
     /// Rewrites a segment's row if it is missing or outdated. Once a purge point falls inside the segment, the row is
     /// the only record of its base offset.
-    fn note(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
+    fn update_row(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
         let value = codec::encode(row);
         let key = row_key(self.group, first);
         if key.len() + value.len() > State::ROW_BYTES_MAX || self.rows.get(&first) == Some(row) {
             return Ok(());
         }
-        self.backing.state.put(Table::Catalogue, &key, &value)
+        self.shared.state.put(Table::Catalogue, &key, &value)
     }
 
     /// Checks that no entry known to have been durable is missing from the end of the log.
-    fn check(&self, catalogue: &Catalogue) -> io::Result<()> {
-        let next = catalogue.last().map_or(self.begin_index(), |last| last.index.next());
-        match self.mark.filter(|mark| *mark > next && *mark > self.begin_index()) {
+    fn check_durable_end(&self, catalogue: &Catalogue) -> io::Result<()> {
+        let next = catalogue.last().map_or(self.first_index(), |last| last.index.next());
+        match self.durable_mark.filter(|mark| *mark > next && *mark > self.first_index()) {
             Some(mark) => Err(corrupt(format!("entries from index {next} to {mark} are gone"))),
             None => Ok(()),
         }
     }
 
-    fn inner(&self, catalogue: Catalogue) -> Inner {
+    fn build_inner(&self, catalogue: Catalogue) -> Inner {
         let end = catalogue.active.as_ref().and_then(|active| active.end);
         let end = end.or_else(|| catalogue.sealed.back().map(|sealed| sealed.end)).or(self.purged);
         let next = end.map_or(Index::ZERO, |end| end.position.index.next());
@@ -229,7 +229,7 @@ impl<'a> LogOpener<'a> {
         if let Some(active) = &catalogue.active {
             terms.extend(&active.terms);
         }
-        terms.purge(self.begin_index());
+        terms.purge(self.first_index());
         Inner {
             policy: FlushPolicy::default(),
             roll: Roll::default(),
@@ -237,8 +237,8 @@ impl<'a> LogOpener<'a> {
             last: end.map(|end| end.position),
             next_offset: end.map_or(Offset::ZERO, |end| end.next_offset),
             terms,
-            tail: TailCache::new(next, Arc::clone(&self.backing.budget)),
-            marks: Watermarks::at(next),
+            tail: TailCache::new(next, Arc::clone(&self.shared.budget)),
+            watermarks: Watermarks::new(next),
             catalogue,
             generation: 0,
             cursors: VecDeque::new(),
@@ -266,9 +266,10 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
 }
 
 /// Returns the groups whose removal a crash interrupted.
-pub(crate) fn half_removed(state: &State) -> io::Result<Vec<GroupId>> {
-    let rows = state.scan(Table::Node, REMOVING)?;
-    let group = |key: &[u8]| key.get(REMOVING.len()..).and_then(|group| group.try_into().ok());
+pub(crate) fn interrupted_removals(state: &State) -> io::Result<Vec<GroupId>> {
+    let rows = state.scan(Table::Node, REMOVAL_PREFIX)?;
+    let group =
+        |key: &[u8]| key.get(REMOVAL_PREFIX.len()..).and_then(|group| group.try_into().ok());
     Ok(rows
         .iter()
         .filter_map(|(key, _)| group(key))
@@ -277,13 +278,13 @@ pub(crate) fn half_removed(state: &State) -> io::Result<Vec<GroupId>> {
         .collect())
 }
 
-const REMOVING: &[u8] = b"removing/";
+const REMOVAL_PREFIX: &[u8] = b"removing/";
 
 fn removal_key(group: GroupId) -> Vec<u8> {
-    [REMOVING, &group_key(group)].concat()
+    [REMOVAL_PREFIX, &group_key(group)].concat()
 }
 
-fn refused(error: RecoverError) -> io::Error {
+fn recover_to_io_error(error: RecoverError) -> io::Error {
     match error {
         RecoverError::Io(error) => error,
         corrupt @ RecoverError::Corrupt { .. } => {
@@ -292,6 +293,6 @@ fn refused(error: RecoverError) -> io::Error {
     }
 }
 
-fn corrupt(why: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.into())
+fn corrupt(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }

@@ -45,18 +45,18 @@ impl LogCore {
         range: Range<Index>,
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let mut found: Vec<StoredEntry> = Vec::new();
-        let mut left = bytes_max;
-        let all = |entry: StoredEntry| {
-            if !found.is_empty() && entry.payload.len() > left {
+        let mut entries: Vec<StoredEntry> = Vec::new();
+        let mut remaining = bytes_max;
+        let collect = |entry: StoredEntry| {
+            if !entries.is_empty() && entry.payload.len() > remaining {
                 return None;
             }
-            left = left.saturating_sub(entry.payload.len());
-            found.push(entry);
-            Some(left)
+            remaining = remaining.saturating_sub(entry.payload.len());
+            entries.push(entry);
+            Some(remaining)
         };
-        self.walk(range, LogReadMode::Payloads(bytes_max), all)?;
-        Ok(found)
+        self.walk(range, LogReadMode::Payloads(bytes_max), collect)?;
+        Ok(entries)
     }
 
     pub(super) fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
@@ -66,12 +66,12 @@ impl LogCore {
         let end = range.end.min(self.lock().tail.first());
         let read = self.entries(range.start..end, bytes_max)?;
         let bytes = read.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
-        self.backing.totals.scrubbed(bytes);
+        self.shared.totals.record_scrub(bytes);
         Ok(read.last().map(|last| last.header.position.index.next()))
     }
 
     pub(super) fn segment_ranges(&self) -> Vec<Range<Index>> {
-        self.stretches_with(i64::MIN)
+        self.ranges_since(i64::MIN)
     }
 
     pub(super) fn headers(
@@ -79,26 +79,26 @@ impl LogCore {
         range: Range<Index>,
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         let count_max = count_max.max(1);
-        let all = |entry: StoredEntry| {
-            found.push(entry);
-            Some(count_max - found.len()).filter(|left| *left > 0)
+        let collect = |entry: StoredEntry| {
+            entries.push(entry);
+            Some(count_max - entries.len()).filter(|remaining| *remaining > 0)
         };
-        self.walk(range, LogReadMode::Headers(count_max), all)?;
-        Ok(found)
+        self.walk(range, LogReadMode::Headers(count_max), collect)?;
+        Ok(entries)
     }
 
     pub(super) fn header(&self, index: Index) -> io::Result<Option<Header>> {
-        let piece = self.piece(index..index.next(), LogReadMode::Headers(1))?;
-        Ok(piece.entries.first().map(|entry| entry.header))
+        let chunk = self.read_chunk(index..index.next(), LogReadMode::Headers(1))?;
+        Ok(chunk.entries.first().map(|entry| entry.header))
     }
 
     pub(super) fn next_offset_after(&self, index: Index) -> io::Result<Offset> {
         let purged = self.lock().purged;
         match purged.filter(|purged| index <= purged.position.index) {
             Some(purged) => Ok(purged.next_offset),
-            None => Ok(self.must_have(index)?.next_offset()),
+            None => Ok(self.require_header(index)?.next_offset()),
         }
     }
 
@@ -110,38 +110,38 @@ impl LogCore {
     ) -> io::Result<Vec<Bytes>> {
         let Some(start) = self.find_offset(from)? else { return Ok(Vec::new()) };
         let mut batches: Vec<Bytes> = Vec::new();
-        let mut left = bytes_max;
-        let mut stopped = None;
+        let mut remaining = bytes_max;
+        let mut cursor = None;
         // The most recent batch in the current run of empty batches.
-        let mut passed = None;
-        let end = self.lock().next();
+        let mut last_empty = None;
+        let end = self.lock().next_index();
         self.walk(start..end, LogReadMode::Batches(bytes_max), |entry| {
             let header = entry.header;
             if header.next_offset() > below {
                 return None;
             }
             if header.kind != EntryKind::Data || header.next_offset() <= from {
-                return Some(left);
+                return Some(remaining);
             }
-            let before = stopped;
-            stopped = Some((header.next_offset(), header.position.index.next()));
+            let previous_cursor = cursor;
+            cursor = Some((header.next_offset(), header.position.index.next()));
             if batch::is_empty(&entry.payload) {
-                passed = Some(entry.payload);
-                return Some(left);
+                last_empty = Some(entry.payload);
+                return Some(remaining);
             }
-            if !batches.is_empty() && entry.payload.len() > left {
-                stopped = before;
+            if !batches.is_empty() && entry.payload.len() > remaining {
+                cursor = previous_cursor;
                 return None;
             }
-            left = left.saturating_sub(entry.payload.len());
-            passed = None;
+            remaining = remaining.saturating_sub(entry.payload.len());
+            last_empty = None;
             batches.push(entry.payload);
-            Some(left)
+            Some(remaining)
         })?;
-        batches.extend(passed);
-        if let Some((offset, index)) = stopped {
+        batches.extend(last_empty);
+        if let Some((offset, index)) = cursor {
             let index = if planted!(WrongCursor) { index.next() } else { index };
-            self.remember(from, (offset, index));
+            self.save_cursor(from, (offset, index));
         }
         Ok(batches)
     }
@@ -151,12 +151,12 @@ impl LogCore {
         timestamp: i64,
         from: Offset,
     ) -> io::Result<Option<Header>> {
-        for range in self.stretches_with(timestamp) {
+        for range in self.ranges_since(timestamp) {
             let mut found = None;
             self.walk(range, LogReadMode::Headers(SEARCH_HEADERS), |entry| {
                 let header = entry.header;
-                let is_in_time = header.max_timestamp >= timestamp && header.next_offset() > from;
-                if header.kind == EntryKind::Data && is_in_time {
+                let is_match = header.max_timestamp >= timestamp && header.next_offset() > from;
+                if header.kind == EntryKind::Data && is_match {
                     found = Some(header);
                     return None;
                 }
@@ -170,38 +170,42 @@ impl LogCore {
     }
 
     /// Returns the index ranges of the segments that contain a timestamp at or above `timestamp`.
-    fn stretches_with(&self, timestamp: i64) -> Vec<Range<Index>> {
+    fn ranges_since(&self, timestamp: i64) -> Vec<Range<Index>> {
         let inner = self.lock();
         let sealed = inner.catalogue.sealed.iter();
-        let mut stretches: Vec<Range<Index>> = sealed
+        let mut ranges: Vec<Range<Index>> = sealed
             .filter(|sealed| sealed.max_timestamp >= timestamp)
             .map(|sealed| sealed.first..sealed.end.position.index.next())
             .collect();
         if let Some(active) = &inner.catalogue.active
             && active.max_timestamp >= timestamp
         {
-            stretches.push(active.first..inner.next());
+            ranges.push(active.first..inner.next_index());
         }
-        stretches
+        ranges
     }
 
     /// Returns the index of the first entry that ends after `offset`, if the log contains that offset.
     fn find_offset(&self, offset: Offset) -> io::Result<Option<Index>> {
         let (mut low, mut high) = {
             let inner = self.lock();
-            if offset < inner.begin_offset() || offset >= inner.next_offset {
+            if offset < inner.first_offset() || offset >= inner.next_offset {
                 return Ok(None);
             }
-            if let Some((_, index)) = inner.cursors.iter().find(|(at, _)| *at == offset) {
+            if let Some((_, index)) =
+                inner.cursors.iter().find(|(cursor_offset, _)| *cursor_offset == offset)
+            {
                 return Ok(Some(*index));
             }
             let tail = inner.tail.get(inner.tail.first());
             if tail.is_some_and(|cached| cached.header.base_offset <= offset) {
                 return Ok(inner.tail.find_offset(offset));
             }
-            match (inner.catalogue.holding_offset(offset), &inner.catalogue.active) {
-                (Some(sealed), _) => (sealed.first.max(inner.begin()), sealed.end.position.index),
-                (None, Some(active)) => (active.first.max(inner.begin()), inner.next()),
+            match (inner.catalogue.sealed_containing_offset(offset), &inner.catalogue.active) {
+                (Some(sealed), _) => {
+                    (sealed.first.max(inner.first_index()), sealed.end.position.index)
+                }
+                (None, Some(active)) => (active.first.max(inner.first_index()), inner.next_index()),
                 (None, None) => return Ok(None),
             }
         };
@@ -218,41 +222,41 @@ impl LogCore {
     }
 
     /// Caches the position at which a consumer stopped reading, replacing the cursor that it read from.
-    fn remember(&self, from: Offset, stopped: (Offset, Index)) {
+    fn save_cursor(&self, from: Offset, cursor: (Offset, Index)) {
         let mut inner = self.lock();
-        if stopped.1 < inner.begin() || stopped.1 > inner.next() {
+        if cursor.1 < inner.first_index() || cursor.1 > inner.next_index() {
             return;
         }
-        inner.cursors.retain(|(at, _)| *at != from && *at != stopped.0);
+        inner.cursors.retain(|(offset, _)| *offset != from && *offset != cursor.0);
         if inner.cursors.len() == CURSORS_MAX {
             inner.cursors.pop_front();
         }
-        inner.cursors.push_back(stopped);
+        inner.cursors.push_back(cursor);
     }
 
-    /// Passes the entries of `range` to `take` until it returns `None`, the range ends, or entries are removed from the
-    /// log. `take` returns its remaining byte or entry budget.
+    /// Passes the entries of `range` to `visit` until it returns `None`, the range ends, or entries are removed from the
+    /// log. `visit` returns its remaining byte or entry budget.
     fn walk(
         &self,
         range: Range<Index>,
-        mut want: LogReadMode,
-        mut take: impl FnMut(StoredEntry) -> Option<usize>,
+        mut mode: LogReadMode,
+        mut visit: impl FnMut(StoredEntry) -> Option<usize>,
     ) -> io::Result<()> {
         let mut from = range.start;
         let mut generation = None;
         while from < range.end {
-            let piece = self.piece(from..range.end, want)?;
-            if *generation.get_or_insert(piece.generation) != piece.generation {
+            let chunk = self.read_chunk(from..range.end, mode)?;
+            if *generation.get_or_insert(chunk.generation) != chunk.generation {
                 return Ok(());
             }
-            let Some(last) = piece.entries.last() else { return Ok(()) };
+            let Some(last) = chunk.entries.last() else { return Ok(()) };
             from = last.header.position.index.next();
-            for entry in piece.entries {
-                let Some(left) = take(entry) else { return Ok(()) };
-                want = match want {
-                    LogReadMode::Payloads(_) => LogReadMode::Payloads(left),
-                    LogReadMode::Batches(_) => LogReadMode::Batches(left),
-                    LogReadMode::Headers(_) => LogReadMode::Headers(left),
+            for entry in chunk.entries {
+                let Some(remaining) = visit(entry) else { return Ok(()) };
+                mode = match mode {
+                    LogReadMode::Payloads(_) => LogReadMode::Payloads(remaining),
+                    LogReadMode::Batches(_) => LogReadMode::Batches(remaining),
+                    LogReadMode::Headers(_) => LogReadMode::Headers(remaining),
                 };
             }
         }
@@ -261,25 +265,25 @@ impl LogCore {
 
     /// Reads the first entries of `range` from a single source, either the tail cache or one segment. The result is
     /// empty if the log has no entries in the range.
-    fn piece(&self, range: Range<Index>, want: LogReadMode) -> io::Result<EntryChunk> {
+    fn read_chunk(&self, range: Range<Index>, mode: LogReadMode) -> io::Result<EntryChunk> {
         loop {
             let inner = self.lock();
             let generation = inner.generation;
-            let from = range.start.max(inner.begin());
-            let end = range.end.min(inner.next());
+            let from = range.start.max(inner.first_index());
+            let end = range.end.min(inner.next_index());
             if from >= end {
                 return Ok(EntryChunk { entries: Vec::new(), generation });
             }
             if from >= inner.tail.first() {
-                let cached = take_cached(inner.tail.from(from), end, want);
+                let cached = collect_cached(inner.tail.iter_from(from), end, mode);
                 drop(inner);
-                return Ok(EntryChunk { entries: self.hand_out(cached, want), generation });
+                return Ok(EntryChunk { entries: self.convert_cached(cached, mode), generation });
             }
             let below = end.min(inner.tail.first());
-            let holding = inner.catalogue.holding(from);
+            let segment_first = inner.catalogue.segment_containing(from);
             drop(inner);
-            let first = holding.expect("the catalogue covers every entry of the log");
-            let outcome = self.piece_of(SegmentId { group: self.group(), first }, from, want);
+            let first = segment_first.expect("the catalogue covers every entry of the log");
+            let outcome = self.read_segment(SegmentId { group: self.group(), first }, from, mode);
             let unchanged = self.lock().generation == generation;
             match outcome {
                 Ok(mut entries) => {
@@ -288,25 +292,26 @@ impl LogCore {
                         return Ok(EntryChunk { entries, generation });
                     }
                     if unchanged {
-                        let why = format!("no entry {from} in the segment that begins at {first}");
-                        let error = io::Error::new(io::ErrorKind::InvalidData, why);
-                        return Err(self.cannot_read(first, &error));
+                        let message =
+                            format!("no entry {from} in the segment that begins at {first}");
+                        let error = io::Error::new(io::ErrorKind::InvalidData, message);
+                        return Err(self.record_read_failure(first, &error));
                     }
                 }
-                Err(error) if unchanged => return Err(self.cannot_read(first, &error)),
-                Err(_gone_meanwhile) => {}
+                Err(error) if unchanged => return Err(self.record_read_failure(first, &error)),
+                Err(_removed) => {}
             }
         }
     }
 
-    fn piece_of(
+    fn read_segment(
         &self,
         segment: SegmentId,
         from: Index,
-        want: LogReadMode,
+        mode: LogReadMode,
     ) -> io::Result<Vec<StoredEntry>> {
-        let engine = self.backing.engine.as_ref();
-        match want {
+        let engine = self.shared.engine.as_ref();
+        match mode {
             LogReadMode::Payloads(bytes) | LogReadMode::Batches(bytes) => {
                 engine.read(segment, from, bytes)
             }
@@ -316,10 +321,10 @@ impl LogCore {
 
     /// Converts cached entries to the requested form. If a payload must be copied to set its base offset and leader
     /// epoch, the copy is cached for later readers.
-    fn hand_out(&self, cached: Vec<CachedEntry>, want: LogReadMode) -> Vec<StoredEntry> {
+    fn convert_cached(&self, cached: Vec<CachedEntry>, mode: LogReadMode) -> Vec<StoredEntry> {
         let mut entries = Vec::with_capacity(cached.len());
         for cached in cached {
-            entries.push(match want {
+            entries.push(match mode {
                 LogReadMode::Headers(_) if cached.header.kind == EntryKind::Data => {
                     let CachedEntry { header, mut payload, .. } = cached;
                     payload.truncate(HEADER_BYTES);
@@ -327,7 +332,7 @@ impl LogCore {
                 }
                 LogReadMode::Batches(_) if !cached.stamped => {
                     let stamped = cached.into_stamped();
-                    self.lock().tail.keep_stamped(&stamped);
+                    self.lock().tail.store_stamped(&stamped);
                     stamped.into()
                 }
                 LogReadMode::Headers(_) | LogReadMode::Payloads(_) | LogReadMode::Batches(_) => {
@@ -340,23 +345,23 @@ impl LogCore {
 }
 
 /// Collects the requested entries from the tail cache. Payloads are shared, not copied.
-fn take_cached<'a>(
+fn collect_cached<'a>(
     tail: impl Iterator<Item = &'a CachedEntry>,
     end: Index,
-    want: LogReadMode,
+    mode: LogReadMode,
 ) -> Vec<CachedEntry> {
-    let mut taken: Vec<CachedEntry> = Vec::new();
+    let mut entries: Vec<CachedEntry> = Vec::new();
     let mut bytes = 0;
     for cached in tail.take_while(|cached| cached.header.position.index < end) {
         bytes += cached.payload.len();
-        let enough = match want {
-            LogReadMode::Payloads(most) | LogReadMode::Batches(most) => bytes > most,
-            LogReadMode::Headers(most) => taken.len() >= most,
+        let is_over_limit = match mode {
+            LogReadMode::Payloads(limit) | LogReadMode::Batches(limit) => bytes > limit,
+            LogReadMode::Headers(limit) => entries.len() >= limit,
         };
-        if enough && !taken.is_empty() {
+        if is_over_limit && !entries.is_empty() {
             break;
         }
-        taken.push(cached.clone());
+        entries.push(cached.clone());
     }
-    taken
+    entries
 }

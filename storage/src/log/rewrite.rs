@@ -14,7 +14,7 @@ use protocol::batch;
 use std::io;
 
 /// The number of payload bytes that are read and passed to the engine at a time.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 type EntryRewriter<'a> = &'a mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>;
 
@@ -33,7 +33,7 @@ impl LogCore {
         self.check()?;
         let Some(sealed) = self.sealed_at(end) else { return Ok(0) };
         self.rewrite_sealed(&sealed, edit).or_else(|error| match self.sealed_at(end) {
-            Some(_) => Err(self.cannot_read(sealed.first, &error)),
+            Some(_) => Err(self.record_read_failure(sealed.first, &error)),
             // The segment was removed during the rewrite.
             None => Ok(0),
         })
@@ -43,7 +43,7 @@ impl LogCore {
     fn sealed_at(&self, end: Index) -> Option<SealedSegmentMeta> {
         let inner = self.lock();
         let found = inner.catalogue.sealed.iter().find(|sealed| sealed.end.position.index == end);
-        found.filter(|_| end < inner.marks.durable()).cloned()
+        found.filter(|_| end < inner.watermarks.durable()).cloned()
     }
 
     fn rewrite_sealed(
@@ -53,15 +53,15 @@ impl LogCore {
     ) -> io::Result<u64> {
         let segment = SegmentId { group: self.group(), first: sealed.first };
         let last = sealed.end.position.index;
-        let begin = || SegmentPass { core: self, segment, last, next: sealed.first };
+        let new_pass = || SegmentPass { core: self, segment, last, next: sealed.first };
         // Most segments do not change again after their first compaction, so write nothing until an entry changes.
-        let Some((changed, replacement)) = begin().first_change(edit)? else { return Ok(0) };
+        let Some((changed, replacement)) = new_pass().first_change(edit)? else { return Ok(0) };
         let mut replacement = Some(replacement);
-        let mut pass = begin();
+        let mut pass = new_pass();
         let (mut bytes, mut max_timestamp) = (0, -1);
-        self.backing.engine.replace(segment, &mut || {
+        self.shared.engine.replace(segment, &mut || {
             let mut frames = Vec::new();
-            for entry in pass.piece()? {
+            for entry in pass.next_chunk()? {
                 let index = entry.header.position.index;
                 let edited = match entry.header.kind {
                     EntryKind::Data if index == changed => replacement.take(),
@@ -72,53 +72,53 @@ impl LogCore {
                     | EntryKind::Trim
                     | EntryKind::Command => None,
                 };
-                let frame = frame(entry, edited)?;
+                let frame = rewritten_frame(entry, edited)?;
                 bytes += frame_bytes(frame.header.payload_len);
                 max_timestamp = frame.header.max_timestamp.max(max_timestamp);
                 frames.push(frame);
             }
             Ok(frames)
         })?;
-        self.rewrote(SealedSegmentMeta { max_timestamp, bytes, ..sealed.clone() })?;
+        self.record_rewrite(SealedSegmentMeta { max_timestamp, bytes, ..sealed.clone() })?;
         Ok(sealed.bytes.saturating_sub(bytes))
     }
 
     /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the tail cache.
-    fn rewrote(&self, now: SealedSegmentMeta) -> io::Result<()> {
+    fn record_rewrite(&self, updated: SealedSegmentMeta) -> io::Result<()> {
         let mut inner = self.lock();
-        let last = now.end.position.index;
-        let below = last.next().min(inner.marks.written());
+        let last = updated.end.position.index;
+        let below = last.next().min(inner.watermarks.written());
         inner.tail.evict(below);
-        let known = inner.catalogue.sealed.iter_mut().find(|sealed| sealed.end == now.end);
-        let Some(known) = known.filter(|_| self.failure().is_none()) else { return Ok(()) };
-        *known = now.clone();
+        let current = inner.catalogue.sealed.iter_mut().find(|sealed| sealed.end == updated.end);
+        let Some(current) = current.filter(|_| self.failure().is_none()) else { return Ok(()) };
+        *current = updated.clone();
         // Write the row under the lock. A removal must first take the segment out of the catalogue, so it deletes the
         // row only after this write.
-        self.put_row(now.first, &SegmentRow::Sealed(now))
+        self.put_row(updated.first, &SegmentRow::Sealed(updated))
     }
 }
 
 impl SegmentPass<'_> {
     /// Reads the next entries. The result is empty at the end of the segment.
-    fn piece(&mut self) -> io::Result<Vec<StoredEntry>> {
+    fn next_chunk(&mut self) -> io::Result<Vec<StoredEntry>> {
         if self.next > self.last {
             return Ok(Vec::new());
         }
-        let engine = self.core.backing.engine.as_ref();
-        let mut entries = engine.read(self.segment, self.next, PIECE_BYTES)?;
+        let engine = self.core.shared.engine.as_ref();
+        let mut entries = engine.read(self.segment, self.next, CHUNK_BYTES)?;
         entries.retain(|entry| entry.header.position.index <= self.last);
-        let Some(read) = entries.last() else {
-            let why = format!("no entry {} in segment {}", self.next, self.segment.first);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        let Some(last_read) = entries.last() else {
+            let message = format!("no entry {} in segment {}", self.next, self.segment.first);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         };
-        self.next = read.header.position.index.next();
+        self.next = last_read.header.position.index.next();
         Ok(entries)
     }
 
     /// Returns the index and replacement of the first entry that `edit` changes.
     fn first_change(mut self, edit: EntryRewriter<'_>) -> io::Result<Option<(Index, Bytes)>> {
         loop {
-            let entries = self.piece()?;
+            let entries = self.next_chunk()?;
             if entries.is_empty() {
                 return Ok(None);
             }
@@ -133,23 +133,23 @@ impl SegmentPass<'_> {
 
 /// Builds the frame for a rewritten entry. Its durability claim covers only earlier entries, although the whole segment
 /// was durable: later entries may be truncated, and a remaining frame must not claim them.
-fn frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
+fn rewritten_frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
     let StoredEntry { mut header, payload } = entry;
     let payload = match edited {
         None => payload,
         Some(edited) => {
-            let invalid = |why: String| {
+            let invalid = |reason: String| {
                 let index = header.position.index;
-                io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {why}"))
+                io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {reason}"))
             };
             let (span, max_timestamp) =
                 batch::summary(&edited).map_err(|error| invalid(error.to_string()))?;
             if span != header.record_count {
-                let why = format!(
+                let reason = format!(
                     "the replacement spans {span} offsets instead of {}",
                     header.record_count
                 );
-                return Err(invalid(why));
+                return Err(invalid(reason));
             }
             header.max_timestamp = max_timestamp;
             header.payload_len = u32::try_from(edited.len())

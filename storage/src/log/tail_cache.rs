@@ -16,17 +16,17 @@
 
 use crate::{EntryKind, Header, Index, MemoryPart, Offset, StoredEntry};
 use bytes::{Bytes, BytesMut};
-use protocol::batch::stamped_head;
+use protocol::batch::stamped_prefix;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The memory overhead of an entry in addition to its payload.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 /// The largest payload that is copied. A socket read buffer is at least this large.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 /// One log may use at most 1/N of the node's budget.
-const SHARE_MAX: usize = 2;
+const LOG_SHARE_DIVISOR: usize = 2;
 
 /// The memory budget shared by all tail caches of a node.
 pub(crate) struct TailCacheBudget {
@@ -50,7 +50,7 @@ impl TailCacheBudget {
     }
 
     /// Returns whether the budget is exceeded, so that entries must be evicted.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.used() > self.max
     }
 }
@@ -95,14 +95,15 @@ impl CachedEntry {
     }
 
     fn cost(&self) -> usize {
-        self.payload.len() + ENTRY_BYTES
+        self.payload.len() + ENTRY_OVERHEAD_BYTES
     }
 }
 
 fn stamp(header: &Header, payload: &mut BytesMut) {
-    let head = stamped_head(payload, header.base_offset.get().cast_signed(), header.leader_epoch());
-    if let Some(place) = payload.get_mut(..head.len()) {
-        place.copy_from_slice(&head);
+    let prefix =
+        stamped_prefix(payload, header.base_offset.get().cast_signed(), header.leader_epoch());
+    if let Some(target) = payload.get_mut(..prefix.len()) {
+        target.copy_from_slice(&prefix);
     }
 }
 
@@ -127,43 +128,45 @@ impl TailCache {
 
     /// Returns the cached entry at `index`.
     pub(crate) fn get(&self, index: Index) -> Option<&CachedEntry> {
-        self.entries.get(self.place(index)?)
+        self.entries.get(self.position_of(index)?)
     }
 
     /// Returns the entries starting at `from`, which must not be before [`TailCache::first`].
-    pub(crate) fn from(&self, from: Index) -> impl Iterator<Item = &CachedEntry> {
-        self.entries.iter().skip(self.place(from).unwrap_or(usize::MAX))
+    pub(crate) fn iter_from(&self, from: Index) -> impl Iterator<Item = &CachedEntry> {
+        self.entries.iter().skip(self.position_of(from).unwrap_or(usize::MAX))
     }
 
     /// Returns the index of the first cached entry that ends after `offset`.
     pub(crate) fn find_offset(&self, offset: Offset) -> Option<Index> {
-        let place = self.entries.partition_point(|cached| cached.header.next_offset() <= offset);
-        self.entries.get(place).map(|cached| cached.header.position.index)
+        let position = self.entries.partition_point(|cached| cached.header.next_offset() <= offset);
+        self.entries.get(position).map(|cached| cached.header.position.index)
     }
 
     /// Adds the log's next entry.
     pub(crate) fn push(&mut self, entry: CachedEntry) {
-        debug_assert_eq!(Some(self.entries.len()), self.place(entry.header.position.index));
+        debug_assert_eq!(Some(self.entries.len()), self.position_of(entry.header.position.index));
         self.charge(entry.cost());
         self.entries.push_back(entry);
     }
 
     /// Stores a stamped payload for later readers, if the same entry is still cached.
-    pub(crate) fn keep_stamped(&mut self, entry: &CachedEntry) {
-        let Some(place) = self.place(entry.header.position.index) else { return };
-        if let Some(kept) = self.entries.get_mut(place).filter(|kept| kept.header == entry.header) {
-            kept.payload = entry.payload.clone();
-            kept.stamped = true;
+    pub(crate) fn store_stamped(&mut self, entry: &CachedEntry) {
+        let Some(position) = self.position_of(entry.header.position.index) else { return };
+        if let Some(cached) =
+            self.entries.get_mut(position).filter(|cached| cached.header == entry.header)
+        {
+            cached.payload = entry.payload.clone();
+            cached.stamped = true;
         }
     }
 
     /// Removes the entries from `next` onwards. `next` becomes the log's next index.
     pub(crate) fn truncate(&mut self, next: Index) {
-        match self.place(next) {
-            Some(kept) => {
-                while self.entries.len() > kept {
-                    let gone = self.entries.pop_back();
-                    self.refund(gone.as_ref());
+        match self.position_of(next) {
+            Some(len) => {
+                while self.entries.len() > len {
+                    let removed = self.entries.pop_back();
+                    self.refund(removed.as_ref());
                 }
             }
             None => self.reset(next),
@@ -181,20 +184,20 @@ impl TailCache {
     /// Evicts the entries below `below`. The caller must ensure that they are written or purged.
     pub(crate) fn evict(&mut self, below: Index) {
         while self.first < below && !self.entries.is_empty() {
-            let gone = self.entries.pop_front();
-            self.refund(gone.as_ref());
+            let removed = self.entries.pop_front();
+            self.refund(removed.as_ref());
             self.first = self.first.next();
         }
     }
 
     /// Evicts the oldest entries below `written` while this log exceeds its share of the budget.
-    pub(crate) fn evict_share(&mut self, written: Index) {
-        while self.bytes > self.budget.max / SHARE_MAX && self.first < written {
+    pub(crate) fn evict_excess(&mut self, written: Index) {
+        while self.bytes > self.budget.max / LOG_SHARE_DIVISOR && self.first < written {
             self.evict(self.first.next());
         }
     }
 
-    fn place(&self, index: Index) -> Option<usize> {
+    fn position_of(&self, index: Index) -> Option<usize> {
         usize::try_from(index.get().checked_sub(self.first.get())?).ok()
     }
 
@@ -203,8 +206,8 @@ impl TailCache {
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn refund(&mut self, gone: Option<&CachedEntry>) {
-        let bytes = gone.map_or(0, CachedEntry::cost);
+    fn refund(&mut self, removed: Option<&CachedEntry>) {
+        let bytes = removed.map_or(0, CachedEntry::cost);
         self.bytes -= bytes;
         self.budget.used.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -264,10 +267,10 @@ mod tests {
     #[test]
     fn a_large_payload_is_not_copied() {
         let payload = batch(&vec![7; 2 * COPIED_BYTES_MAX]);
-        let held = payload.clone();
+        let shared = payload.clone();
         let cached = cached(EntryKind::Data, payload);
-        assert!(!held.is_unique() && !cached.stamped);
-        assert_ne!(cached.into_stamped().payload, held);
-        assert!(held.is_unique());
+        assert!(!shared.is_unique() && !cached.stamped);
+        assert_ne!(cached.into_stamped().payload, shared);
+        assert!(shared.is_unique());
     }
 }

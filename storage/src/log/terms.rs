@@ -32,8 +32,8 @@ impl Terms {
         };
         let kept = self.0.partition_point(|(_, end)| *end <= last);
         let covers_last = kept == 0 || self.0.get(kept - 1).is_some_and(|(_, end)| *end < last);
-        if let Some(cut) = self.0.get_mut(kept).filter(|_| covers_last) {
-            cut.1 = last;
+        if let Some(boundary) = self.0.get_mut(kept).filter(|_| covers_last) {
+            boundary.1 = last;
             self.0.truncate(kept + 1);
         } else {
             self.0.truncate(kept);
@@ -55,7 +55,7 @@ impl Terms {
     /// | include `committed` or a later one | `committed` |
     /// | are all before `committed` | the last of them |
     /// | none | `None` |
-    pub(crate) fn surely_committed(&self, committed: Position) -> Option<Position> {
+    pub(crate) fn known_committed(&self, committed: Position) -> Option<Position> {
         let (term, last) = self.0.iter().find(|(term, _)| *term == committed.term)?;
         Some(Position::new(*term, committed.index.min(*last)))
     }
@@ -81,14 +81,14 @@ mod tests {
     #[test]
     fn only_entries_of_the_committing_term_are_known_to_be_committed() {
         let log = terms(&[(1, 0), (1, 1), (3, 2), (3, 3)]);
-        let surely = |term, index| {
-            let found = log.surely_committed(Position::new(Term::new(term), Index::new(index)));
+        let known_committed = |term, index| {
+            let found = log.known_committed(Position::new(Term::new(term), Index::new(index)));
             found.map(|found| (found.term.get(), found.index.get()))
         };
-        assert_eq!(surely(3, 2), Some((3, 2)));
-        assert_eq!(surely(3, 9), Some((3, 3)));
-        assert_eq!(surely(4, 3), None);
-        assert_eq!(surely(4, 9), None);
+        assert_eq!(known_committed(3, 2), Some((3, 2)));
+        assert_eq!(known_committed(3, 9), Some((3, 3)));
+        assert_eq!(known_committed(4, 3), None);
+        assert_eq!(known_committed(4, 9), None);
     }
 
     #[test]
@@ -97,8 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_moves_the_end_of_the_term_it_cuts() {
-        for (next, left) in [
+    fn truncation_shortens_the_last_remaining_term() {
+        for (next, expected) in [
             (0, &[][..]),
             (1, &[(1, 0)]),
             (2, &[(1, 1)]),
@@ -106,20 +106,20 @@ mod tests {
             (5, &[(1, 1), (3, 4)]),
             (9, &[(1, 1), (3, 4)]),
         ] {
-            let mut cut = terms(&[(1, 1), (3, 4)]);
-            cut.truncate(Index::new(next));
+            let mut truncated = terms(&[(1, 1), (3, 4)]);
+            truncated.truncate(Index::new(next));
             if next == 9 {
-                assert_eq!(cut, terms(&[(1, 1), (3, 4)]));
+                assert_eq!(truncated, terms(&[(1, 1), (3, 4)]));
             } else {
-                assert_eq!(cut, terms(left), "truncated before {next}");
+                assert_eq!(truncated, terms(expected), "truncated before {next}");
             }
         }
     }
 
     #[test]
-    fn a_purge_forgets_terms_that_ended_before() {
-        let mut kept = terms(&[(1, 1), (3, 4)]);
-        kept.purge(Index::new(2));
-        assert_eq!(kept, terms(&[(3, 4)]));
+    fn purge_removes_terms_that_end_below_the_first_index() {
+        let mut purged = terms(&[(1, 1), (3, 4)]);
+        purged.purge(Index::new(2));
+        assert_eq!(purged, terms(&[(3, 4)]));
     }
 }

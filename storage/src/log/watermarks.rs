@@ -18,13 +18,13 @@ pub(crate) struct Watermarks {
     written: Index,
     flushed: Index,
     /// The truncation points that have not been applied on disk yet, in order.
-    cuts: VecDeque<Index>,
+    pending_truncations: VecDeque<Index>,
 }
 
 impl Watermarks {
     /// Creates watermarks for a log whose entries below `next` are all durable.
-    pub(crate) fn at(next: Index) -> Self {
-        Self { durable: next, written: next, flushed: next, cuts: VecDeque::new() }
+    pub(crate) fn new(next: Index) -> Self {
+        Self { durable: next, written: next, flushed: next, pending_truncations: VecDeque::new() }
     }
 
     pub(crate) fn durable(&self) -> Index {
@@ -59,12 +59,12 @@ impl Watermarks {
         self.durable = self.durable.min(next);
         self.written = self.written.min(next);
         self.flushed = self.flushed.min(next);
-        self.cuts.push_back(next);
+        self.pending_truncations.push_back(next);
     }
 
     /// Records that the oldest pending truncation has been applied on disk.
-    pub(crate) fn cut(&mut self) {
-        self.cuts.pop_front();
+    pub(crate) fn complete_truncation(&mut self) {
+        self.pending_truncations.pop_front();
     }
 
     /// Records that the log is empty and starts at `next`. A purge within the log does not move the watermarks: purging
@@ -76,7 +76,7 @@ impl Watermarks {
     }
 
     fn capped(&self, next: Index) -> Index {
-        self.cuts.iter().copied().fold(next, Index::min)
+        self.pending_truncations.iter().copied().fold(next, Index::min)
     }
 }
 
@@ -90,31 +90,31 @@ mod tests {
 
     #[test]
     fn a_write_of_truncated_entries_does_not_advance_the_watermark() {
-        let mut marks = Watermarks::at(index(10));
+        let mut marks = Watermarks::new(index(10));
         marks.truncate(index(12));
         marks.write(index(20));
         assert_eq!(marks.written(), index(12), "12..20 were truncated before they were written");
-        marks.cut();
+        marks.complete_truncation();
         marks.write(index(15));
         assert_eq!(marks.written(), index(15), "12..15 were written again after the truncation");
     }
 
     #[test]
     fn the_lower_of_two_pending_truncations_caps_the_written_watermark() {
-        let mut marks = Watermarks::at(index(10));
+        let mut marks = Watermarks::new(index(10));
         marks.truncate(index(9));
         marks.truncate(index(5));
-        marks.cut();
+        marks.complete_truncation();
         marks.write(index(11));
         assert_eq!(marks.written(), index(5));
     }
 
     #[test]
     fn a_sync_completing_after_truncation_stops_at_the_written_watermark() {
-        let mut marks = Watermarks::at(index(10));
+        let mut marks = Watermarks::new(index(10));
         marks.write(index(20));
         marks.truncate(index(12));
-        marks.cut();
+        marks.complete_truncation();
         marks.sync(index(20));
         marks.flush(index(20));
         assert_eq!((marks.durable(), marks.flushed()), (index(12), index(12)));

@@ -5,7 +5,7 @@ use super::catalogue::ActiveSegmentMeta;
 use super::core::{Inner, LogCore};
 use super::tail_cache::CachedEntry;
 use super::terms::Terms;
-use crate::backing::about;
+use crate::backing::with_log_name;
 use crate::commit::{AppendStep, Completion, Op, OpKind};
 use crate::engine::{Frame, SegmentId};
 use crate::{Entry, EntryKind, Header, Index, Marker, Offset, Position, fault};
@@ -22,46 +22,50 @@ struct SummarizedEntry {
 }
 
 impl LogCore {
-    /// Appends entries. `done` is completed exactly once, even if this returns an error.
+    /// Appends entries. `completion` is completed exactly once, even if this returns an error.
     pub(super) fn append(
         self: &Arc<Self>,
         entries: Vec<Entry>,
-        done: Completion,
+        completion: Completion,
     ) -> io::Result<Vec<Header>> {
         let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        let refused = |error: io::Error, done: Completion| {
-            let error = about(self.name(), &error);
-            done.complete(Err(fault::copied(&error)));
+        let reject = |error: io::Error, completion: Completion| {
+            let error = with_log_name(self.name(), &error);
+            completion.complete(Err(fault::clone_error(&error)));
             error
         };
-        let summed = match sum_up(entries) {
-            Ok(summed) => summed,
-            Err(error) => return Err(refused(error, done)),
+        let summarized = match summarize(entries) {
+            Ok(summarized) => summarized,
+            Err(error) => return Err(reject(error, completion)),
         };
         let _writer = self.lock_writer();
-        if let Err(error) = self.check().and_then(|()| self.backing.reserve(bytes)) {
-            return Err(refused(error, done));
+        if let Err(error) = self.check().and_then(|()| self.shared.reserve(bytes)) {
+            return Err(reject(error, completion));
         }
-        let (headers, work) = {
+        let (headers, kind) = {
             let mut inner = self.lock();
-            if let Some(first) = summed.first() {
+            if let Some(first) = summarized.first() {
                 let index = first.entry.position.index;
-                assert_eq!(index, inner.next(), "{}: not the next index", self.name());
+                assert_eq!(index, inner.next_index(), "{}: not the next index", self.name());
             }
-            self.take(&mut inner, summed)
+            self.append_in_memory(&mut inner, summarized)
         };
-        self.push(work, bytes, done);
+        self.push(kind, bytes, completion);
         Ok(headers)
     }
 
     /// Adds the entries to the in-memory state, and returns their headers and the work for the commit thread.
-    fn take(&self, inner: &mut Inner, summed: Vec<SummarizedEntry>) -> (Vec<Header>, OpKind) {
-        let mut headers = Vec::with_capacity(summed.len());
+    fn append_in_memory(
+        &self,
+        inner: &mut Inner,
+        summarized: Vec<SummarizedEntry>,
+    ) -> (Vec<Header>, OpKind) {
+        let mut headers = Vec::with_capacity(summarized.len());
         let mut steps: Vec<AppendStep> = Vec::new();
         let mut records = 0;
-        let durable = inner.marks.durable().previous();
-        let now_ms = self.backing.clock.now_ms();
-        for SummarizedEntry { entry, payload_len, record_count, max_timestamp } in summed {
+        let durable = inner.watermarks.durable().previous();
+        let now_ms = self.shared.clock.now_ms();
+        for SummarizedEntry { entry, payload_len, record_count, max_timestamp } in summarized {
             let header = Header {
                 position: entry.position,
                 kind: entry.kind,
@@ -70,11 +74,11 @@ impl LogCore {
                 max_timestamp,
                 payload_len,
             };
-            let empties = is_trim_of_everything(&entry, inner.next_offset);
-            if let Some(create) = self.roll(inner, &header, empties) {
+            let trims_all = is_trim_of_everything(&entry, inner.next_offset);
+            if let Some(create) = self.roll(inner, &header, trims_all) {
                 steps.push(create);
             }
-            let first = inner.count_in(&header, now_ms);
+            let first = inner.record_append(&header, now_ms);
             let cached = CachedEntry::new(header, entry.payload);
             let frame = Frame { header, payload: cached.payload.clone(), durable };
             inner.tail.push(cached);
@@ -87,23 +91,23 @@ impl LogCore {
             records += u64::from(record_count);
             headers.push(header);
         }
-        (headers, OpKind::Append { steps, policy: inner.policy, next: inner.next(), records })
+        (headers, OpKind::Append { steps, policy: inner.policy, next: inner.next_index(), records })
     }
 
-    /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry
-    /// `empties` the log. In the last case, the earlier records can then be removed with their segment even though it
+    /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry trims all records
+    /// (`trims_all`). In the last case, the earlier records can then be removed with their segment even though it
     /// is not full.
-    fn roll(&self, inner: &mut Inner, header: &Header, empties: bool) -> Option<AppendStep> {
+    fn roll(&self, inner: &mut Inner, header: &Header, trims_all: bool) -> Option<AppendStep> {
         let roll = inner.roll;
-        let is_over = |active: &mut ActiveSegmentMeta| {
-            active.is_over_for(header, roll, self.backing.segment_bytes)
-                || (empties && active.base_offset < header.base_offset)
+        let should_roll = |active: &mut ActiveSegmentMeta| {
+            active.should_roll(header, roll, self.shared.segment_bytes)
+                || (trims_all && active.base_offset < header.base_offset)
         };
-        let over = inner.catalogue.active.take_if(is_over);
+        let rolled = inner.catalogue.active.take_if(should_roll);
         if inner.catalogue.active.is_some() {
             return None;
         }
-        let seals = over.and_then(ActiveSegmentMeta::seal);
+        let seals = rolled.and_then(ActiveSegmentMeta::seal);
         inner.catalogue.sealed.extend(seals.clone());
         let first = header.position.index;
         inner.catalogue.active = Some(ActiveSegmentMeta::new(first, header.base_offset));
@@ -125,56 +129,61 @@ impl LogCore {
             catalogue.sealed.push_back(sealed.clone());
             sealed
         };
-        let answer = self.push_and_wait(OpKind::Seal(sealed));
+        let wait = self.push_and_wait(OpKind::Seal(sealed));
         drop(writer);
-        answer()
+        wait()
     }
 
     pub(super) fn truncate_after(self: &Arc<Self>, last: Option<Index>) -> io::Result<()> {
         let _writer = self.lock_writer();
         self.check()?;
-        let (begin, end) = {
+        let (log_start, end) = {
             let inner = self.lock();
-            (inner.begin(), inner.next())
+            (inner.first_index(), inner.next_index())
         };
-        let next = last.map_or(begin, Index::next);
-        if next < begin {
-            let why = format!("cannot truncate to {next}: the log begins at {begin}");
-            return Err(about(self.name(), &io::Error::new(io::ErrorKind::InvalidInput, why)));
+        let next = last.map_or(log_start, Index::next);
+        if next < log_start {
+            let message = format!("cannot truncate to {next}: the log begins at {log_start}");
+            return Err(with_log_name(
+                self.name(),
+                &io::Error::new(io::ErrorKind::InvalidInput, message),
+            ));
         }
         if next >= end {
             return Ok(());
         }
         // If no entry above the purge point remains, remove all segments, including one that was partially purged.
-        let last = next.previous().filter(|_| next > begin);
-        let kept = last.map(|last| self.must_have(last)).transpose()?;
-        let left = last.map(|last| self.recount(last)).transpose()?.flatten();
-        let cut = {
+        let last = next.previous().filter(|_| next > log_start);
+        let last_header = last.map(|last| self.require_header(last)).transpose()?;
+        let shortened = last.map(|last| self.recompute_summary(last)).transpose()?.flatten();
+        let truncation = {
             let mut inner = self.lock();
-            let cut = inner.catalogue.truncate(last, left);
-            inner.next_offset = kept.map_or(inner.begin_offset(), |kept| kept.next_offset());
-            inner.last =
-                kept.map(|kept| kept.position).or(inner.purged.map(|purged| purged.position));
+            let truncation = inner.catalogue.truncate(last, shortened);
+            inner.next_offset =
+                last_header.map_or(inner.first_offset(), |last_header| last_header.next_offset());
+            inner.last = last_header
+                .map(|last_header| last_header.position)
+                .or(inner.purged.map(|purged| purged.position));
             match last {
                 Some(_) => inner.terms.truncate(next),
                 None => inner.terms = Terms::default(),
             }
             inner.tail.truncate(next);
-            inner.marks.truncate(next);
+            inner.watermarks.truncate(next);
             inner.cursors.clear();
             inner.generation += 1;
-            cut
+            truncation
         };
-        self.push(OpKind::Cut { next, cut }, 0, Completion::nobody());
+        self.push(OpKind::Truncate { next, truncation }, 0, Completion::noop());
         Ok(())
     }
 
     /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None` if a sealed segment
     /// ends exactly at `last`.
-    fn recount(&self, last: Index) -> io::Result<Option<ActiveSegmentMeta>> {
-        let (first, base_offset, begin, appended_ms) = {
+    fn recompute_summary(&self, last: Index) -> io::Result<Option<ActiveSegmentMeta>> {
+        let (first, base_offset, log_start, appended_ms) = {
             let inner = self.lock();
-            let Some(first) = inner.catalogue.holding(last) else { return Ok(None) };
+            let Some(first) = inner.catalogue.segment_containing(last) else { return Ok(None) };
             let sealed = inner.catalogue.sealed.iter().find(|sealed| sealed.first == first);
             if sealed.is_some_and(|sealed| sealed.end.position.index == last) {
                 return Ok(None);
@@ -184,19 +193,19 @@ impl LogCore {
                 (None, Some(active)) => (active.base_offset, active.appended_ms),
                 (None, None) => return Ok(None),
             };
-            (first, base_offset, inner.begin(), appended_ms)
+            (first, base_offset, inner.first_index(), appended_ms)
         };
-        let mut left =
+        let mut summary =
             ActiveSegmentMeta { appended_ms, ..ActiveSegmentMeta::new(first, base_offset) };
-        let mut next = first.max(begin);
+        let mut next = first.max(log_start);
         while next <= last {
-            let some = self.headers(next..last.next(), RECOUNT_HEADERS)?;
-            for entry in &some {
-                left.push(&entry.header);
+            let chunk = self.headers(next..last.next(), RECOMPUTE_HEADERS)?;
+            for entry in &chunk {
+                summary.push(&entry.header);
             }
-            next = left.end.map_or(last.next(), |end| end.position.index.next());
+            next = summary.end.map_or(last.next(), |end| end.position.index.next());
         }
-        Ok(Some(left))
+        Ok(Some(summary))
     }
 
     pub(super) fn purge(self: &Arc<Self>, marker: Marker) -> io::Result<()> {
@@ -209,22 +218,25 @@ impl LogCore {
         if let Some(header) = self.header(index)?
             && header.next_offset() != marker.next_offset
         {
-            let why = format!(
+            let message = format!(
                 "cannot purge to {index}: the marker's next offset is {}, the log's is {}",
                 marker.next_offset,
                 header.next_offset()
             );
-            return Err(about(self.name(), &io::Error::new(io::ErrorKind::InvalidInput, why)));
+            return Err(with_log_name(
+                self.name(),
+                &io::Error::new(io::ErrorKind::InvalidInput, message),
+            ));
         }
         let remove = {
             let mut inner = self.lock();
             inner.purged = Some(marker);
             let first = marker.first_kept();
-            if first >= inner.next() {
+            if first >= inner.next_index() {
                 inner.last = Some(marker.position);
                 inner.next_offset = marker.next_offset;
                 inner.tail.reset(first);
-                inner.marks.restart(first);
+                inner.watermarks.restart(first);
             } else {
                 inner.tail.evict(first);
             }
@@ -233,45 +245,45 @@ impl LogCore {
             inner.generation += 1;
             inner.catalogue.purge(index)
         };
-        let answer = self.push_and_wait(OpKind::Purge { marker, remove });
+        let wait = self.push_and_wait(OpKind::Purge { marker, remove });
         drop(writer);
-        answer()
+        wait()
     }
 
-    /// Queues `work` and returns a function that blocks until it completes.
+    /// Queues `kind` and returns a function that blocks until it completes.
     pub(crate) fn push_and_wait(
         self: &Arc<Self>,
-        work: OpKind,
+        kind: OpKind,
     ) -> impl FnOnce() -> io::Result<()> + use<> {
-        let (tell, told) = mpsc::sync_channel(1);
-        let done = Completion::new(Box::new(move |result| drop(tell.send(result))));
-        self.push(work, 0, done);
-        let backing = Arc::clone(&self.backing);
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let completion = Completion::new(Box::new(move |result| drop(sender.send(result))));
+        self.push(kind, 0, completion);
+        let shared = Arc::clone(&self.shared);
         move || {
-            backing.work_off();
-            told.recv().expect("a completion is called exactly once")
+            shared.run_pending();
+            receiver.recv().expect("a completion is called exactly once")
         }
     }
 
-    pub(super) fn push(self: &Arc<Self>, work: OpKind, bytes: usize, done: Completion) {
-        self.backing.queue.push(Op { log: Arc::clone(self), work, bytes, done });
+    pub(super) fn push(self: &Arc<Self>, kind: OpKind, bytes: usize, completion: Completion) {
+        self.shared.queue.push(Op { log: Arc::clone(self), kind, bytes, completion });
     }
 
     /// Returns the header of an entry that the log must contain, or fails with `NotFound`.
-    pub(super) fn must_have(&self, index: Index) -> io::Result<Header> {
+    pub(super) fn require_header(&self, index: Index) -> io::Result<Header> {
         self.header(index)?.ok_or_else(|| {
-            let why = format!("no entry at index {index}");
-            about(self.name(), &io::Error::new(io::ErrorKind::NotFound, why))
+            let message = format!("no entry at index {index}");
+            with_log_name(self.name(), &io::Error::new(io::ErrorKind::NotFound, message))
         })
     }
 }
 
 /// The number of headers read at a time when a segment's summary is recomputed.
-const RECOUNT_HEADERS: usize = 4096;
+const RECOMPUTE_HEADERS: usize = 4096;
 
 impl Inner {
     /// Updates the log's state for an appended entry, and returns the first index of its segment.
-    fn count_in(&mut self, header: &Header, now_ms: i64) -> Index {
+    fn record_append(&mut self, header: &Header, now_ms: i64) -> Index {
         let position: Position = header.position;
         self.last = Some(position);
         self.next_offset = header.next_offset();
@@ -288,18 +300,19 @@ impl Inner {
 /// Returns whether `entry` is a trim that removes all records of a log that ends at `next_offset`. The result depends
 /// only on the log's contents, so every replica rolls at the same entry.
 fn is_trim_of_everything(entry: &Entry, next_offset: Offset) -> bool {
-    let to = || entry.payload.as_ref().try_into().map(u64::from_be_bytes).ok();
-    entry.kind == EntryKind::Trim && to().is_some_and(|to| to >= next_offset.get())
+    let trim_offset = || entry.payload.as_ref().try_into().map(u64::from_be_bytes).ok();
+    entry.kind == EntryKind::Trim
+        && trim_offset().is_some_and(|trim_offset| trim_offset >= next_offset.get())
 }
 
 /// Validates the entries and reads their record batch headers, before any state is modified.
-fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<SummarizedEntry>> {
+fn summarize(entries: Vec<Entry>) -> io::Result<Vec<SummarizedEntry>> {
     let mut next: Option<Index> = None;
-    let mut summed = Vec::with_capacity(entries.len());
+    let mut summarized = Vec::with_capacity(entries.len());
     for entry in entries {
         let index = entry.position.index;
-        let invalid = |why: String| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {why}"))
+        let invalid = |reason: String| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("entry {index}: {reason}"))
         };
         if next.is_some_and(|next| next != index) {
             return Err(invalid("does not follow the entry before it".into()));
@@ -312,7 +325,7 @@ fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<SummarizedEntry>> {
         } else {
             (0, -1)
         };
-        summed.push(SummarizedEntry { entry, payload_len, record_count, max_timestamp });
+        summarized.push(SummarizedEntry { entry, payload_len, record_count, max_timestamp });
     }
-    Ok(summed)
+    Ok(summarized)
 }

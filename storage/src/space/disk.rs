@@ -25,18 +25,18 @@ impl ReservedDisk {
         Self { disk, space }
     }
 
-    fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         Arc::new(ReservedFile { file, space: Arc::clone(&self.space) })
     }
 }
 
-/// Runs `act`. If it fails for lack of space and the reserve can be released, retries it once.
+/// Runs `operation`. If it fails for lack of space and the reserve can be released, retries it once.
 fn with_reserve<T>(
     space: &DiskSpaceMonitor,
-    mut act: impl FnMut() -> io::Result<T>,
+    mut operation: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    match act() {
-        Err(error) if Fault::of(&error) == Fault::NoSpace && space.give_back() => act(),
+    match operation() {
+        Err(error) if Fault::of(&error) == Fault::NoSpace && space.release_reserve() => operation(),
         outcome => outcome,
     }
 }
@@ -44,11 +44,11 @@ fn with_reserve<T>(
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped disk")]
 impl Disk for ReservedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        with_reserve(&self.space, || self.disk.create(path)).map(|file| self.file(file))
+        with_reserve(&self.space, || self.disk.create(path)).map(|file| self.wrap(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.disk.open(path).map(|file| self.file(file))
+        self.disk.open(path).map(|file| self.wrap(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -90,23 +90,23 @@ impl Disk for ReservedDisk {
 
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped file")]
 impl DiskFile for ReservedFile {
-    fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    fn write_all_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         // A write advances its slices, so keep the originals for the retry.
-        let mut whole = slices.to_vec();
-        match self.file.write_all_at(at, slices) {
-            Err(error) if Fault::of(&error) == Fault::NoSpace && self.space.give_back() => {
-                self.file.write_all_at(at, &mut whole)
+        let mut originals = slices.to_vec();
+        match self.file.write_all_at(position, slices) {
+            Err(error) if Fault::of(&error) == Fault::NoSpace && self.space.release_reserve() => {
+                self.file.write_all_at(position, &mut originals)
             }
             outcome => outcome,
         }
     }
 
-    fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read_at(at, buffer)
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(position, buffer)
     }
 
-    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
-        self.file.read_to_vec(at, len)
+    fn read_to_vec(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.file.read_to_vec(position, len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -129,8 +129,8 @@ impl DiskFile for ReservedFile {
         self.file.is_empty()
     }
 
-    fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
-        self.file.next_data(at)
+    fn next_data(&self, position: u64) -> io::Result<Option<u64>> {
+        self.file.next_data(position)
     }
 
     fn allocated(&self) -> io::Result<u64> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::disk::FaultyDisk;
 use storage::engine::segment::{HEADER_BYTES, SegmentEngine, frame_bytes};
-use storage::engine::{Engine, Frame, Known, RecoverError, SegmentId};
+use storage::engine::{Engine, Frame, KnownSegmentState, RecoverError, SegmentId};
 use storage::{EntryKind, GroupId, Header, Index, Offset, Position, StoredEntry, Term};
 
 const DIR: &str = "/data";
@@ -31,7 +31,7 @@ fn path(segment: SegmentId) -> PathBuf {
 
 /// Builds a frame. `version` distinguishes entries with the same index that were written before and after a truncation.
 fn frame(index: u64, version: u64, len: usize, durable: Option<u64>) -> Frame {
-    let fill = |at: usize| (index as usize * 7 + version as usize * 13 + at) as u8;
+    let fill = |position: usize| (index as usize * 7 + version as usize * 13 + position) as u8;
     let payload: Bytes = (0..len).map(fill).collect();
     let header = Header {
         position: Position::new(Term::new(version), Index::new(index)),
@@ -61,7 +61,7 @@ impl ModelSegment {
 
 type ModelLog = BTreeMap<SegmentId, ModelSegment>;
 
-struct World {
+struct Harness {
     disk: FaultyDisk,
     engine: SegmentEngine,
     logs: BTreeMap<u64, ModelLog>,
@@ -72,9 +72,9 @@ struct World {
 enum Step {
     Append { group: u64, lens: Vec<usize> },
     Barrier { groups: Vec<u64> },
-    Cut { group: u64, keep: prop::sample::Index },
+    Truncate { group: u64, keep: prop::sample::Index },
     Roll { group: u64 },
-    Replace { group: u64, which: prop::sample::Index, fails: bool },
+    Replace { group: u64, target: prop::sample::Index, fails: bool },
     RemoveFirst { group: u64 },
     RemoveGroup { group: u64 },
     PowerCut,
@@ -90,10 +90,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         10 => (group.clone(), lens).prop_map(|(group, lens)| Step::Append { group, lens }),
         5 => groups.prop_map(|groups| Step::Barrier { groups }),
         2 => (group.clone(), any::<prop::sample::Index>())
-            .prop_map(|(group, keep)| Step::Cut { group, keep }),
+            .prop_map(|(group, keep)| Step::Truncate { group, keep }),
         1 => group.clone().prop_map(|group| Step::Roll { group }),
         3 => (group.clone(), any::<prop::sample::Index>(), prop::bool::weighted(0.3))
-            .prop_map(|(group, which, fails)| Step::Replace { group, which, fails }),
+            .prop_map(|(group, target, fails)| Step::Replace { group, target, fails }),
         1 => group.clone().prop_map(|group| Step::RemoveFirst { group }),
         1 => group.clone().prop_map(|group| Step::RemoveGroup { group }),
         3 => Just(Step::PowerCut),
@@ -103,10 +103,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-impl World {
-    fn new(seed: u64, mount: bool) -> Self {
+impl Harness {
+    fn new(seed: u64, is_mount: bool) -> Self {
         let disk = FaultyDisk::new(seed);
-        disk.set_mount(mount);
+        disk.set_mount(is_mount);
         let engine = open(&disk);
         Self { disk, engine, logs: BTreeMap::new(), version: 1 }
     }
@@ -115,9 +115,9 @@ impl World {
         match step {
             Step::Append { group, lens } => self.append(group, &lens),
             Step::Barrier { groups } => self.barrier(&groups),
-            Step::Cut { group, keep } => self.cut(group, keep),
+            Step::Truncate { group, keep } => self.truncate(group, keep),
             Step::Roll { group } => self.roll(group),
-            Step::Replace { group, which, fails } => self.replace(group, which, fails),
+            Step::Replace { group, target, fails } => self.replace(group, target, fails),
             Step::RemoveFirst { group } => self.remove_first(group),
             Step::RemoveGroup { group } => {
                 self.engine.remove_group(GroupId::new(group)).unwrap();
@@ -131,17 +131,17 @@ impl World {
 
     fn append(&mut self, group: u64, lens: &[usize]) {
         if self.logs.get(&group).and_then(|log| log.values().last()).is_none_or(|last| {
-            let more: u64 = lens.iter().map(|len| frame_bytes(*len as u32)).sum();
-            last.bytes() + more > SEGMENT_BYTES
+            let added_bytes: u64 = lens.iter().map(|len| frame_bytes(*len as u32)).sum();
+            last.bytes() + added_bytes > SEGMENT_BYTES
         }) {
             self.roll(group);
         }
         let (segment, model) = self.logs.get_mut(&group).unwrap().last_entry_mut();
         let next = segment.first.get() + model.entries.len() as u64;
         let durable = model.durable.checked_sub(1).map(|last| segment.first.get() + last as u64);
-        let new = (next..).zip(lens);
+        let indexed_lens = (next..).zip(lens);
         let frames: Vec<Frame> =
-            new.map(|(index, len)| frame(index, self.version, *len, durable)).collect();
+            indexed_lens.map(|(index, len)| frame(index, self.version, *len, durable)).collect();
         self.engine.write(segment, &frames).unwrap();
         model.entries.extend(frames);
     }
@@ -158,9 +158,9 @@ impl World {
     }
 
     fn barrier(&mut self, groups: &[u64]) {
-        let all = self.logs.iter_mut().filter(|(group, _)| groups.contains(group));
+        let selected = self.logs.iter_mut().filter(|(group, _)| groups.contains(group));
         let mut dirty = Vec::new();
-        for (segment, model) in all.flat_map(|(_, log)| log.iter_mut()) {
+        for (segment, model) in selected.flat_map(|(_, log)| log.iter_mut()) {
             if model.durable < model.entries.len() {
                 dirty.push(*segment);
                 model.durable = model.entries.len();
@@ -170,32 +170,33 @@ impl World {
     }
 
     /// Truncates as a log does: removes whole segments from the end, then shortens the last remaining one.
-    fn cut(&mut self, group: u64, keep: prop::sample::Index) {
+    fn truncate(&mut self, group: u64, keep: prop::sample::Index) {
         let Some(log) = self.logs.get_mut(&group) else { return };
         let total: usize = log.values().map(|model| model.entries.len()).sum();
         let mut removed = total - keep.index(total + 1);
         while let Some(entry) = log.last_entry() {
-            let (segment, held) = (*entry.key(), entry.get().entries.len());
-            if removed < held || log.len() == 1 {
+            let (segment, count) = (*entry.key(), entry.get().entries.len());
+            if removed < count || log.len() == 1 {
                 break;
             }
-            removed -= held;
+            removed -= count;
             self.engine.remove(segment).unwrap();
             log.remove(&segment);
         }
         let (segment, model) = log.last_entry_mut();
-        let kept = model.entries.len() - removed;
-        let last = kept.checked_sub(1).map(|last| Index::new(segment.first.get() + last as u64));
+        let remaining = model.entries.len() - removed;
+        let last =
+            remaining.checked_sub(1).map(|last| Index::new(segment.first.get() + last as u64));
         self.engine.cut(segment, last).unwrap();
-        model.entries.truncate(kept);
-        model.durable = model.durable.min(kept);
+        model.entries.truncate(remaining);
+        model.durable = model.durable.min(remaining);
         self.version += 1;
     }
 
     /// Replaces a segment as compaction does. The segment must be durable and have a successor.
-    fn replace(&mut self, group: u64, which: prop::sample::Index, fails: bool) {
+    fn replace(&mut self, group: u64, target: prop::sample::Index, fails: bool) {
         let Some(log) = self.logs.get_mut(&group).filter(|log| log.len() > 1) else { return };
-        let sealed = which.index(log.len() - 1);
+        let sealed = target.index(log.len() - 1);
         let (segment, model) = log.iter_mut().nth(sealed).unwrap();
         if model.durable < model.entries.len() {
             return;
@@ -207,13 +208,13 @@ impl World {
             Frame { header, payload, durable: header.position.index.previous() }
         });
         let shrunk: Vec<Frame> = shrunk.collect();
-        let mut pieces = shrunk.chunks(3);
+        let mut chunks = shrunk.chunks(3);
         if fails {
             self.disk.fail_syncs(1);
         }
-        let replaced =
-            self.engine.replace(*segment, &mut || Ok(pieces.next().unwrap_or_default().to_vec()));
-        assert_eq!(replaced.is_err(), fails, "{replaced:?}");
+        let result =
+            self.engine.replace(*segment, &mut || Ok(chunks.next().unwrap_or_default().to_vec()));
+        assert_eq!(result.is_err(), fails, "{result:?}");
         if !fails {
             model.entries = shrunk;
         }
@@ -238,7 +239,8 @@ impl World {
         let more = [frame(next, self.version, 10, None)];
         self.engine.write(segment, &more).expect_err("a failed sync poisons the segment");
         self.engine.barrier(&[segment]).expect_err("a failed sync is never retried");
-        let known = Known { base_offset: Offset::new(segment.first.get()), durable: None };
+        let known =
+            KnownSegmentState { base_offset: Offset::new(segment.first.get()), durable: None };
         let headers = self.engine.recover(segment, known).unwrap();
         assert_eq!(headers.len(), model.entries.len());
         // Recovery rewrote and synced the entries.
@@ -253,11 +255,11 @@ impl World {
         self.engine = open(&FaultyDisk::new(0));
         self.engine = open(&self.disk);
         self.version += 1;
-        let known_groups: Vec<u64> =
+        let actual_groups: Vec<u64> =
             self.engine.groups().unwrap().iter().map(|group| group.get()).collect();
-        let groups: Vec<u64> = self.logs.keys().copied().collect();
+        let expected_groups: Vec<u64> = self.logs.keys().copied().collect();
         assert!(
-            known_groups.iter().all(|group| groups.contains(group)),
+            actual_groups.iter().all(|group| expected_groups.contains(group)),
             "a removed group reappeared"
         );
         for (group, log) in &mut self.logs {
@@ -267,7 +269,7 @@ impl World {
                 recover(&self.engine, *segment, model, power_cut);
             }
             // Segments after a gap were never durable either, so the log layer would remove them.
-            drop_after_hole(&self.engine, log);
+            drop_after_gap(&self.engine, log);
         }
     }
 
@@ -297,10 +299,10 @@ fn stored(frames: &[Frame]) -> Vec<StoredEntry> {
     frames.iter().map(entry).collect()
 }
 
-fn recover(engine: &SegmentEngine, segment: SegmentId, model: &mut ModelSegment, cut: bool) {
+fn recover(engine: &SegmentEngine, segment: SegmentId, model: &mut ModelSegment, power_cut: bool) {
     let first = segment.first.get();
     let durable = model.durable.checked_sub(1).map(|last| Index::new(first + last as u64));
-    let known = Known { base_offset: Offset::new(first), durable };
+    let known = KnownSegmentState { base_offset: Offset::new(first), durable };
     let headers = engine.recover(segment, known).unwrap();
     assert!(headers.len() >= model.durable, "{} of {} durable", headers.len(), model.durable);
     let (found, written) = (headers.len(), model.entries.len());
@@ -308,20 +310,20 @@ fn recover(engine: &SegmentEngine, segment: SegmentId, model: &mut ModelSegment,
         found <= written,
         "found {found} entries in {segment:?}, but only {written} were written"
     );
-    assert!(cut || headers.len() == model.entries.len(), "lost without a power cut");
+    assert!(power_cut || headers.len() == model.entries.len(), "lost without a power cut");
     model.entries.truncate(headers.len());
     model.durable = headers.len();
     let written: Vec<Header> = model.entries.iter().map(|frame| frame.header).collect();
     assert_eq!(headers, written);
 }
 
-fn drop_after_hole(engine: &SegmentEngine, log: &mut ModelLog) {
+fn drop_after_gap(engine: &SegmentEngine, log: &mut ModelLog) {
     let mut next = None;
-    let mut hole = false;
+    let mut has_gap = false;
     let mut dropped = Vec::new();
     for (segment, model) in &*log {
-        hole |= next.is_some_and(|next| next != segment.first.get());
-        if hole {
+        has_gap |= next.is_some_and(|next| next != segment.first.get());
+        if has_gap {
             assert_eq!(model.durable.min(1), model.entries.len().min(1));
             dropped.push(*segment);
         }
@@ -331,7 +333,7 @@ fn drop_after_hole(engine: &SegmentEngine, log: &mut ModelLog) {
         engine.remove(segment).unwrap();
         log.remove(&segment);
     }
-    if hole {
+    if has_gap {
         let (segment, model) = log.last_entry_mut();
         let last = model.entries.last().map(|frame| frame.header.position.index);
         engine.cut(segment, last).unwrap();
@@ -347,13 +349,13 @@ proptest! {
         mount in any::<bool>(),
         steps in steps(),
     ) {
-        let mut world = World::new(seed, mount);
+        let mut harness = Harness::new(seed, mount);
         for step in steps {
-            world.step(step);
+            harness.step(step);
         }
-        world.check_reads();
-        world.reopen(true);
-        world.check_reads();
+        harness.check_reads();
+        harness.reopen(true);
+        harness.check_reads();
     }
 
     #[test]
@@ -376,12 +378,12 @@ proptest! {
         let claimed = if clean { &frames[..] } else { &frames[..frames.len() - 1] };
         let claimed_bytes: u64 =
             claimed.iter().map(|frame| frame_bytes(frame.header.payload_len)).sum();
-        let at = HEADER_BYTES + place.index(claimed_bytes as usize) as u64;
-        disk.flip(&path(segment), at, 1 << bit);
+        let position = HEADER_BYTES + place.index(claimed_bytes as usize) as u64;
+        disk.flip(&path(segment), position, 1 << bit);
 
         // Read through the running engine.
-        let seen = engine.read(segment, Index::ZERO, usize::MAX);
-        prop_assert!(is_sound(seen, &frames) , "byte {at} passed a read");
+        let read = engine.read(segment, Index::ZERO, usize::MAX);
+        prop_assert!(is_intact_or_crc_error(read, &frames) , "byte {position} passed a read");
         engine.create(id(1, next), Offset::ZERO).unwrap();
         drop(engine);
 
@@ -389,21 +391,21 @@ proptest! {
         let engine = open(&disk);
         engine.open_sealed(segment, Offset::ZERO).unwrap();
         engine.open_sealed(id(1, next), Offset::ZERO).unwrap();
-        let seen = engine.read(segment, Index::ZERO, usize::MAX);
-        prop_assert!(is_sound(seen, &frames), "byte {at} passed a sealed read");
+        let read = engine.read(segment, Index::ZERO, usize::MAX);
+        prop_assert!(is_intact_or_crc_error(read, &frames), "byte {position} passed a sealed read");
         drop(engine);
 
         // Recovery.
         let engine = open(&disk);
         let durable = clean.then(|| Index::new(next - 1));
-        match engine.recover(segment, Known { base_offset: Offset::ZERO, durable }) {
+        match engine.recover(segment, KnownSegmentState { base_offset: Offset::ZERO, durable }) {
             Err(RecoverError::Corrupt { place, .. }) => {
                 prop_assert!(place.contains("00000000000000000000.log"), "{place}");
             }
             Ok(_) => {
                 // Only a change to the padding may go undetected, because padding is not part of an entry.
-                let seen = engine.read(segment, Index::ZERO, usize::MAX).unwrap();
-                prop_assert_eq!(seen, stored(&frames), "byte {} passed recovery", at);
+                let read = engine.read(segment, Index::ZERO, usize::MAX).unwrap();
+                prop_assert_eq!(read, stored(&frames), "byte {} passed recovery", position);
             }
             Err(RecoverError::Io(error)) => panic!("{error}"),
         }
@@ -412,7 +414,7 @@ proptest! {
 
 /// Returns whether the read either failed with a CRC error that includes the byte position, or returned exactly the
 /// written bytes because only padding was corrupted.
-fn is_sound(read: std::io::Result<Vec<StoredEntry>>, frames: &[Frame]) -> bool {
+fn is_intact_or_crc_error(read: std::io::Result<Vec<StoredEntry>>, frames: &[Frame]) -> bool {
     match read {
         Ok(entries) => entries == stored(frames),
         Err(error) => {

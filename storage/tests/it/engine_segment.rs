@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use storage::disk::{FaultyDisk, RealDisk};
 use storage::engine::segment::{HEADER_BYTES, SegmentEngine, frame_bytes};
-use storage::engine::{Engine, Frame, Known, RecoverError, SegmentId};
+use storage::engine::{Engine, Frame, KnownSegmentState, RecoverError, SegmentId};
 use storage::{EntryKind, GroupId, Header, Index, Offset, Position, Term};
 
 const SEGMENT_BYTES: u64 = 64 << 10;
-const LEN: usize = 1000;
+const PAYLOAD_LEN: usize = 1000;
 
 fn id(group: u64, first: u64) -> SegmentId {
     SegmentId { group: GroupId::new(group), first: Index::new(first) }
@@ -24,7 +24,7 @@ fn id(group: u64, first: u64) -> SegmentId {
 
 fn frame(index: u64, term: u64, len: usize) -> Frame {
     let payload: Bytes =
-        (0..len).map(|at| (index as usize * 3 + term as usize + at) as u8).collect();
+        (0..len).map(|position| (index as usize * 3 + term as usize + position) as u8).collect();
     let header = Header {
         position: Position::new(Term::new(term), Index::new(index)),
         kind: EntryKind::Command,
@@ -37,7 +37,7 @@ fn frame(index: u64, term: u64, len: usize) -> Frame {
 }
 
 fn frames(indices: std::ops::Range<u64>) -> Vec<Frame> {
-    indices.map(|index| frame(index, 1, LEN)).collect()
+    indices.map(|index| frame(index, 1, PAYLOAD_LEN)).collect()
 }
 
 fn open_at(dir: &Path) -> SegmentEngine {
@@ -52,15 +52,16 @@ fn path(dir: &Path, segment: SegmentId) -> PathBuf {
     dir.join(format!("segments/{}/{:020}.log", segment.group, segment.first.get()))
 }
 
-/// Returns the file position of the `nth` frame when all payloads are `LEN` bytes long.
-fn at(nth: u64) -> u64 {
-    HEADER_BYTES + nth * frame_bytes(LEN as u32)
+/// Returns the file position of the `nth` frame when all payloads are `PAYLOAD_LEN` bytes long.
+fn frame_position(nth: u64) -> u64 {
+    HEADER_BYTES + nth * frame_bytes(PAYLOAD_LEN as u32)
 }
 
-const UNKNOWN: Known = Known { base_offset: Offset::ZERO, durable: None };
+const NONE_DURABLE: KnownSegmentState =
+    KnownSegmentState { base_offset: Offset::ZERO, durable: None };
 
-fn known(durable: u64) -> Known {
-    Known { durable: Some(Index::new(durable)), ..UNKNOWN }
+fn durable_through(durable: u64) -> KnownSegmentState {
+    KnownSegmentState { durable: Some(Index::new(durable)), ..NONE_DURABLE }
 }
 
 fn indices(headers: &[Header]) -> Vec<(u64, u64)> {
@@ -68,12 +69,15 @@ fn indices(headers: &[Header]) -> Vec<(u64, u64)> {
 }
 
 /// Writes frames 0 to 2 to one segment, closes the engine, applies `damage` to the file, and reopens the engine.
-fn damaged(damage: impl Fn(&File), claim: Option<u64>) -> (tempfile::TempDir, SegmentEngine) {
+fn damaged_segment(
+    damage: impl Fn(&File),
+    durable: Option<u64>,
+) -> (tempfile::TempDir, SegmentEngine) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     let mut frames = frames(0..3);
-    frames[2].durable = claim.map(Index::new);
+    frames[2].durable = durable.map(Index::new);
     engine.write(id(1, 0), &frames).unwrap();
     drop(engine);
     damage(&File::options().write(true).open(path(dir.path(), id(1, 0))).unwrap());
@@ -82,18 +86,19 @@ fn damaged(damage: impl Fn(&File), claim: Option<u64>) -> (tempfile::TempDir, Se
 }
 
 fn lose_frame_1(file: &File) {
-    file.write_all_at(&vec![0; frame_bytes(LEN as u32) as usize], at(1)).unwrap();
+    file.write_all_at(&vec![0; frame_bytes(PAYLOAD_LEN as u32) as usize], frame_position(1))
+        .unwrap();
 }
 
 #[test]
 fn stale_frames_after_a_hole_do_not_reappear_when_it_is_filled() {
-    let (dir, engine) = damaged(lose_frame_1, None);
-    assert_eq!(indices(&engine.recover(id(1, 0), UNKNOWN).unwrap()), [(0, 1)]);
-    engine.write(id(1, 0), &[frame(1, 2, LEN)]).unwrap();
+    let (dir, engine) = damaged_segment(lose_frame_1, None);
+    assert_eq!(indices(&engine.recover(id(1, 0), NONE_DURABLE).unwrap()), [(0, 1)]);
+    engine.write(id(1, 0), &[frame(1, 2, PAYLOAD_LEN)]).unwrap();
     engine.barrier(&[id(1, 0)]).unwrap();
     drop(engine);
     let engine = open_at(dir.path());
-    assert_eq!(indices(&engine.recover(id(1, 0), UNKNOWN).unwrap()), [(0, 1), (1, 2)]);
+    assert_eq!(indices(&engine.recover(id(1, 0), NONE_DURABLE).unwrap()), [(0, 1), (1, 2)]);
 }
 
 #[test]
@@ -105,37 +110,41 @@ fn a_frame_with_noncontiguous_record_offsets_is_rejected() {
     frames[2].header.base_offset = Offset::new(7);
     engine.write(id(1, 0), &frames).unwrap();
     drop(engine);
-    let Err(RecoverError::Corrupt { why, .. }) = open_at(dir.path()).recover(id(1, 0), UNKNOWN)
+    let Err(RecoverError::Corrupt { why, .. }) =
+        open_at(dir.path()).recover(id(1, 0), NONE_DURABLE)
     else {
         panic!("the segment was recovered")
     };
-    let place = format!("byte {}", at(2));
-    assert!(why.contains(&place) && why.contains("base offset at entry 2"), "{why}");
+    let location = format!("byte {}", frame_position(2));
+    assert!(why.contains(&location) && why.contains("base offset at entry 2"), "{why}");
 }
 
 #[test]
 fn a_hole_in_durable_data_fails_recovery_with_file_and_byte_position() {
-    let (_dir, engine) = damaged(lose_frame_1, Some(1));
-    let Err(RecoverError::Corrupt { place, why }) = engine.recover(id(1, 0), UNKNOWN) else {
+    let (_dir, engine) = damaged_segment(lose_frame_1, Some(1));
+    let Err(RecoverError::Corrupt { place, why }) = engine.recover(id(1, 0), NONE_DURABLE) else {
         panic!("a hole in durable entries was not rejected")
     };
     assert!(place.ends_with("segments/1/00000000000000000000.log"), "{place}");
-    assert!(why.contains(&format!("frame at byte {}:", at(1))), "{why}");
+    assert!(why.contains(&format!("frame at byte {}:", frame_position(1))), "{why}");
 }
 
 #[test]
 fn a_torn_last_frame_is_truncated_unless_known_to_be_durable() {
-    let tear = |file: &File| file.write_all_at(b"torn", at(2) + 500).unwrap();
-    let (_dir, engine) = damaged(tear, None);
-    assert_eq!(engine.recover(id(1, 0), known(1)).unwrap().len(), 2);
-    let (_dir, engine) = damaged(tear, None);
-    assert!(matches!(engine.recover(id(1, 0), known(2)), Err(RecoverError::Corrupt { .. })));
+    let tear = |file: &File| file.write_all_at(b"torn", frame_position(2) + 500).unwrap();
+    let (_dir, engine) = damaged_segment(tear, None);
+    assert_eq!(engine.recover(id(1, 0), durable_through(1)).unwrap().len(), 2);
+    let (_dir, engine) = damaged_segment(tear, None);
+    assert!(matches!(
+        engine.recover(id(1, 0), durable_through(2)),
+        Err(RecoverError::Corrupt { .. })
+    ));
 }
 
 #[test]
 fn recovery_restores_the_length_of_a_truncated_file() {
-    let (dir, engine) = damaged(|file| file.set_len(at(2) + 9).unwrap(), None);
-    assert_eq!(engine.recover(id(1, 0), known(1)).unwrap().len(), 2);
+    let (dir, engine) = damaged_segment(|file| file.set_len(frame_position(2) + 9).unwrap(), None);
+    assert_eq!(engine.recover(id(1, 0), durable_through(1)).unwrap().len(), 2);
     assert_eq!(fs::metadata(path(dir.path(), id(1, 0))).unwrap().len(), SEGMENT_BYTES);
 }
 
@@ -145,28 +154,34 @@ fn a_blank_file_is_a_new_segment_unless_it_held_durable_entries() {
         file.set_len(0).unwrap();
         file.set_len(SEGMENT_BYTES).unwrap();
     };
-    let (_dir, engine) = damaged(blank, None);
-    assert!(matches!(engine.recover(id(1, 0), known(0)), Err(RecoverError::Corrupt { .. })));
-    assert_eq!(engine.recover(id(1, 0), UNKNOWN).unwrap(), []);
+    let (_dir, engine) = damaged_segment(blank, None);
+    assert!(matches!(
+        engine.recover(id(1, 0), durable_through(0)),
+        Err(RecoverError::Corrupt { .. })
+    ));
+    assert_eq!(engine.recover(id(1, 0), NONE_DURABLE).unwrap(), []);
     engine.write(id(1, 0), &frames(0..2)).unwrap();
     assert_eq!(engine.read(id(1, 0), Index::ZERO, usize::MAX).unwrap().len(), 2);
 }
 
 #[test]
 fn a_damaged_or_missing_file_is_refused() {
-    let (dir, engine) = damaged(|file| file.write_all_at(b"x", 20).unwrap(), None);
-    let refused = engine.recover(id(1, 0), UNKNOWN).unwrap_err().to_string();
-    assert!(refused.contains("header at byte 0: crc"), "{refused}");
+    let (dir, engine) = damaged_segment(|file| file.write_all_at(b"x", 20).unwrap(), None);
+    let error = engine.recover(id(1, 0), NONE_DURABLE).unwrap_err().to_string();
+    assert!(error.contains("header at byte 0: crc"), "{error}");
     fs::remove_file(path(dir.path(), id(1, 0))).unwrap();
-    assert!(matches!(engine.recover(id(1, 0), known(0)), Err(RecoverError::Corrupt { .. })));
+    assert!(matches!(
+        engine.recover(id(1, 0), durable_through(0)),
+        Err(RecoverError::Corrupt { .. })
+    ));
     let sealed = engine.open_sealed(id(1, 0), Offset::ZERO);
     assert!(matches!(sealed, Err(RecoverError::Corrupt { .. })));
 }
 
 #[test]
 fn a_base_offset_that_differs_from_the_logs_is_rejected() {
-    let (_dir, engine) = damaged(|_| (), None);
-    let known = Known { base_offset: Offset::new(5), durable: None };
+    let (_dir, engine) = damaged_segment(|_| (), None);
+    let known = KnownSegmentState { base_offset: Offset::new(5), durable: None };
     assert!(matches!(engine.recover(id(1, 0), known), Err(RecoverError::Corrupt { .. })));
 }
 
@@ -178,25 +193,25 @@ fn a_recycled_file_never_exposes_its_old_frames() {
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     engine.write(id(1, 0), &frames(0..20)).unwrap();
     engine.barrier(&[id(1, 0)]).unwrap();
-    let former = inode(id(1, 0));
+    let old_inode = inode(id(1, 0));
     engine.create(id(1, 20), Offset::ZERO).unwrap();
     engine.remove(id(1, 0)).unwrap();
     let mut first = 20;
-    while inode(id(1, first)) != former {
+    while inode(id(1, first)) != old_inode {
         first += 1;
         assert!(first < 30, "the file was not reused");
         engine.create(id(1, first), Offset::ZERO).unwrap();
     }
     drop(engine);
     let engine = open_at(dir.path());
-    assert_eq!(engine.recover(id(1, first), UNKNOWN).unwrap(), []);
+    assert_eq!(engine.recover(id(1, first), NONE_DURABLE).unwrap(), []);
 }
 
 #[test]
 fn a_file_with_an_active_reader_is_not_recycled() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
-    let (read, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let (bytes_read, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
@@ -204,7 +219,7 @@ fn a_file_with_an_active_reader_is_not_recycled() {
                     match engine.read(id(1, first), Index::new(first), usize::MAX) {
                         Ok(entries) => {
                             let bytes = entries.iter().map(|entry| entry.payload.len() as u64);
-                            read.fetch_add(bytes.sum(), Ordering::Relaxed);
+                            bytes_read.fetch_add(bytes.sum(), Ordering::Relaxed);
                         }
                         Err(error) => assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}"),
                     }
@@ -218,7 +233,7 @@ fn a_file_with_an_active_reader_is_not_recycled() {
                 engine.remove(id(1, old)).unwrap();
             }
         }
-        while read.load(Ordering::Relaxed) == 0 {
+        while bytes_read.load(Ordering::Relaxed) == 0 {
             std::thread::yield_now();
         }
         stop.store(true, Ordering::Relaxed);
@@ -262,17 +277,17 @@ fn a_full_disk_poisons_the_segment_until_it_is_recovered() {
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     engine.write(id(1, 0), &frames(0..3)).unwrap();
     disk.limit_space(Some(1500));
-    let full = engine.write(id(1, 0), &frames(3..6)).unwrap_err();
-    assert_eq!(full.kind(), io::ErrorKind::StorageFull);
+    let full_error = engine.write(id(1, 0), &frames(3..6)).unwrap_err();
+    assert_eq!(full_error.kind(), io::ErrorKind::StorageFull);
     disk.limit_space(None);
-    let refused = engine.write(id(1, 0), &frames(3..6)).unwrap_err();
-    assert!(refused.to_string().contains("recover it first"), "{refused}");
+    let error = engine.write(id(1, 0), &frames(3..6)).unwrap_err();
+    assert!(error.to_string().contains("recover it first"), "{error}");
     assert_eq!(engine.read(id(1, 0), Index::ZERO, usize::MAX).unwrap().len(), 3);
     // One of the three frames was written completely.
-    assert_eq!(engine.recover(id(1, 0), UNKNOWN).unwrap().len(), 4);
+    assert_eq!(engine.recover(id(1, 0), NONE_DURABLE).unwrap().len(), 4);
     engine.write(id(1, 0), &frames(4..6)).unwrap();
     engine.barrier(&[id(1, 0)]).unwrap();
-    assert_eq!(open_on(&disk.power_cut()).recover(id(1, 0), known(5)).unwrap().len(), 6);
+    assert_eq!(open_on(&disk.power_cut()).recover(id(1, 0), durable_through(5)).unwrap().len(), 6);
 }
 
 #[test]
@@ -282,14 +297,16 @@ fn a_short_write_leaves_nothing_of_its_entry() {
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     disk.shorten_next_write(700);
     engine.write(id(1, 0), &frames(0..1)).unwrap_err();
-    assert_eq!(engine.recover(id(1, 0), UNKNOWN).unwrap(), []);
+    assert_eq!(engine.recover(id(1, 0), NONE_DURABLE).unwrap(), []);
 }
 
 #[test]
 fn a_barrier_performs_the_planned_number_of_syncs() {
-    for (mount, dirty, data, filesystem) in [(false, 4, 4, 0), (false, 5, 5, 0), (true, 9, 9, 0)] {
+    for (is_mount, dirty, data_syncs, fs_syncs) in
+        [(false, 4, 4, 0), (false, 5, 5, 0), (true, 9, 9, 0)]
+    {
         let disk = FaultyDisk::new(1);
-        disk.set_mount(mount);
+        disk.set_mount(is_mount);
         let engine = open_on(&disk);
         let segments: Vec<SegmentId> = (0..dirty).map(|group| id(group, 0)).collect();
         for segment in &segments {
@@ -302,11 +319,11 @@ fn a_barrier_performs_the_planned_number_of_syncs() {
         let after = disk.counts();
         assert_eq!(
             (after.data - before.data, after.filesystem - before.filesystem),
-            (data, filesystem)
+            (data_syncs, fs_syncs)
         );
         let after_cut = open_on(&disk.power_cut());
         for segment in segments {
-            assert_eq!(after_cut.recover(segment, known(54)).unwrap().len(), 55);
+            assert_eq!(after_cut.recover(segment, durable_through(54)).unwrap().len(), 55);
         }
     }
 }
@@ -331,7 +348,7 @@ fn a_small_barrier_needs_one_sync_for_any_number_of_segments() {
     assert!(syncs < 400, "{syncs} syncs of 40 barriers over 20 segments");
     let after_cut = open_on(&disk.power_cut());
     for segment in segments {
-        assert_eq!(after_cut.recover(segment, known(39)).unwrap().len(), 40);
+        assert_eq!(after_cut.recover(segment, durable_through(39)).unwrap().len(), 40);
     }
 }
 
@@ -342,9 +359,9 @@ fn a_barrier_covers_writes_to_a_sealed_and_closed_segment() {
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     engine.write(id(1, 0), &frames(0..3)).unwrap();
     engine.create(id(1, 3), Offset::ZERO).unwrap();
-    let open = disk.open_files();
+    let open_files = disk.open_files();
     // At the descriptor limit, the engine closes idle files in order to open new ones.
-    disk.limit_open_files(Some(open));
+    disk.limit_open_files(Some(open_files));
     for group in 2..8 {
         drop(engine.create(id(group, 0), Offset::ZERO));
     }
@@ -352,7 +369,7 @@ fn a_barrier_covers_writes_to_a_sealed_and_closed_segment() {
     engine.barrier(&[id(1, 0)]).unwrap();
     drop(engine);
     let after_cut = open_on(&disk.power_cut());
-    assert_eq!(after_cut.recover(id(1, 0), known(2)).unwrap().len(), 3);
+    assert_eq!(after_cut.recover(id(1, 0), durable_through(2)).unwrap().len(), 3);
 }
 
 #[test]
@@ -374,7 +391,7 @@ fn a_failed_journal_sync_poisons_every_segment_it_covered() {
 }
 
 /// Creates the first segment of `groups` logs, and writes `count` frames to each without a barrier.
-fn written(engine: &SegmentEngine, groups: u64, count: u64) -> Vec<SegmentId> {
+fn write_segments(engine: &SegmentEngine, groups: u64, count: u64) -> Vec<SegmentId> {
     let segments: Vec<SegmentId> = (0..groups).map(|group| id(group, 0)).collect();
     for segment in &segments {
         engine.create(*segment, Offset::ZERO).unwrap();
@@ -390,7 +407,7 @@ fn a_barrier_reports_a_failed_writeback_for_any_number_of_files() {
         disk.set_mount(mount);
         let engine = open_on(&disk);
         // Write more than the journal accepts.
-        let segments = written(&engine, groups, 55);
+        let segments = write_segments(&engine, groups, 55);
         disk.fail_writeback();
         assert!(engine.barrier(&segments).is_err(), "{groups} files, mount: {mount}");
         assert!(engine.barrier(&segments).is_err(), "a second barrier must not succeed either");
@@ -401,7 +418,7 @@ fn a_barrier_reports_a_failed_writeback_for_any_number_of_files() {
 fn a_sealed_segment_stays_open_until_its_writeback_error_is_reported() {
     let disk = FaultyDisk::new(1);
     let engine = open_on(&disk);
-    let segments = written(&engine, 1, 55);
+    let segments = write_segments(&engine, 1, 55);
     engine.create(id(0, 55), Offset::ZERO).unwrap();
     disk.fail_writeback();
     // Running out of descriptors closes every file that can be closed.
@@ -416,7 +433,7 @@ fn a_sealed_segment_stays_open_until_its_writeback_error_is_reported() {
 fn the_journal_does_not_copy_pages_that_a_failed_writeback_dropped() {
     let disk = FaultyDisk::new(1);
     let engine = open_on(&disk);
-    let segments = written(&engine, 3, 2);
+    let segments = write_segments(&engine, 3, 2);
     disk.fail_writeback();
     disk.evict_clean_pages();
     let error = engine.barrier(&segments).unwrap_err();
@@ -429,7 +446,7 @@ fn the_journal_keeps_writes_whose_writeback_failed_after_the_barrier() {
     let disk = FaultyDisk::new(1);
     disk.set_mount(true);
     let engine = open_on(&disk);
-    let segments = written(&engine, 6, 1);
+    let segments = write_segments(&engine, 6, 1);
     engine.barrier(&segments).unwrap();
     disk.fail_writeback();
     // These barriers fill the journal, which is reused only after its segments were synced.
@@ -441,7 +458,7 @@ fn the_journal_keeps_writes_whose_writeback_failed_after_the_barrier() {
     }
     let after_cut = open_on(&disk.power_cut());
     for segment in segments {
-        assert_eq!(after_cut.recover(segment, known(0)).unwrap().len(), 1);
+        assert_eq!(after_cut.recover(segment, durable_through(0)).unwrap().len(), 1);
     }
 }
 
@@ -491,8 +508,8 @@ fn entries_out_of_order_are_refused() {
     let engine = open_at(dir.path());
     engine.create(id(1, 0), Offset::ZERO).unwrap();
     engine.write(id(1, 0), &frames(0..2)).unwrap();
-    for wrong in [frames(1..2), frames(3..4)] {
-        let error = engine.write(id(1, 0), &wrong).unwrap_err();
+    for out_of_order in [frames(1..2), frames(3..4)] {
+        let error = engine.write(id(1, 0), &out_of_order).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
     }
     assert_eq!(engine.read(id(1, 0), Index::ZERO, usize::MAX).unwrap().len(), 2);

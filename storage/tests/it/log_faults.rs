@@ -7,19 +7,19 @@ use std::time::Duration;
 use storage::disk::{FaultyDisk, RealDisk};
 use storage::{EngineKind, FlushPolicy, GroupId, Index, Log, Store};
 
-const DEADLINE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 fn start(dir: &Path, disk: &FaultyDisk) -> Store {
     Store::open(options(dir, EngineKind::Segment, Arc::new(disk.clone()))).unwrap()
 }
 
-fn put(log: &Log, index: u64) -> mpsc::Receiver<std::io::Result<()>> {
-    let (done, told) = done();
+fn start_append(log: &Log, index: u64) -> mpsc::Receiver<std::io::Result<()>> {
+    let (done, completion) = done();
     log.append(vec![data(1, index, batch(1, 100, index))], done).unwrap();
-    told
+    completion
 }
 
-fn last(log: &Log) -> Option<Index> {
+fn last_index(log: &Log) -> Option<Index> {
     log.state().last.map(|last| last.index)
 }
 
@@ -32,17 +32,18 @@ fn a_failed_sync_fails_only_the_affected_log() {
     append(&other, vec![data(1, 0, batch(1, 100, 0))]);
 
     disk.fail_syncs(1);
-    let refused = put(&log, 1).recv_timeout(DEADLINE).unwrap().unwrap_err().to_string();
-    assert!(refused.contains("log of group 1 is broken"), "{refused}");
-    assert_eq!(log.failure().as_ref(), Some(&refused));
+    let error = start_append(&log, 1).recv_timeout(TIMEOUT).unwrap().unwrap_err().to_string();
+    assert!(error.contains("log of group 1 is broken"), "{error}");
+    assert_eq!(log.failure().as_ref(), Some(&error));
 
-    let (done, told) = done();
-    let again = log.append(vec![data(1, 2, batch(1, 100, 2))], done).unwrap_err().to_string();
-    assert!(again.contains("broken"), "{again}");
-    told.recv_timeout(DEADLINE).unwrap().unwrap_err();
-    let (done, told) = crate::logs::done();
+    let (done, completion) = done();
+    let second_error =
+        log.append(vec![data(1, 2, batch(1, 100, 2))], done).unwrap_err().to_string();
+    assert!(second_error.contains("broken"), "{second_error}");
+    completion.recv_timeout(TIMEOUT).unwrap().unwrap_err();
+    let (done, completion) = crate::logs::done();
     log.save_vote(vec![1], done).unwrap_err();
-    told.recv_timeout(DEADLINE).unwrap().unwrap_err();
+    completion.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert!(store.log(GroupId::new(1)).is_err(), "a failed log cannot be opened");
 
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
@@ -58,12 +59,12 @@ fn nothing_acknowledged_is_lost_after_a_failed_sync() {
         append(&log, vec![data(1, index, batch(1, 100, index))]);
     }
     disk.fail_syncs(1);
-    put(&log, 5).recv_timeout(DEADLINE).unwrap().unwrap_err();
+    start_append(&log, 5).recv_timeout(TIMEOUT).unwrap().unwrap_err();
     drop((log, store));
     let disk = disk.power_cut();
     let store = start(dir.path(), &disk);
     let log = store.log(GroupId::new(1)).unwrap();
-    assert!(last(&log) >= Some(Index::new(4)), "{:?}", last(&log));
+    assert!(last_index(&log) >= Some(Index::new(4)), "{:?}", last_index(&log));
     let next = log.state().last.unwrap().index.get() + 1;
     append(&log, vec![data(2, next, batch(1, 100, 9))]);
 }
@@ -75,14 +76,14 @@ fn a_full_disk_breaks_the_log_with_a_clear_message() {
     let log = store.log(GroupId::new(1)).unwrap();
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.limit_space(Some(0));
-    let refused = put(&log, 1).recv_timeout(DEADLINE).unwrap().unwrap_err().to_string();
-    assert!(refused.contains("log of group 1 is broken"), "{refused}");
-    assert!(refused.to_lowercase().contains("no space"), "{refused}");
+    let error = start_append(&log, 1).recv_timeout(TIMEOUT).unwrap().unwrap_err().to_string();
+    assert!(error.contains("log of group 1 is broken"), "{error}");
+    assert!(error.to_lowercase().contains("no space"), "{error}");
     drop((log, store));
     disk.limit_space(None);
     let store = start(dir.path(), &disk);
     let log = store.log(GroupId::new(1)).unwrap();
-    assert_eq!(last(&log), Some(Index::ZERO));
+    assert_eq!(last_index(&log), Some(Index::ZERO));
     append(&log, vec![data(1, 1, batch(1, 100, 1))]);
 }
 
@@ -93,11 +94,11 @@ fn a_short_write_fails_the_log_and_is_truncated_on_restart() {
     let log = store.log(GroupId::new(1)).unwrap();
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.shorten_next_write(20);
-    put(&log, 1).recv_timeout(DEADLINE).unwrap().unwrap_err();
+    start_append(&log, 1).recv_timeout(TIMEOUT).unwrap().unwrap_err();
     drop((log, store));
     let store = start(dir.path(), &disk);
     let log = store.log(GroupId::new(1)).unwrap();
-    assert_eq!(last(&log), Some(Index::ZERO));
+    assert_eq!(last_index(&log), Some(Index::ZERO));
     append(&log, vec![data(1, 1, batch(1, 100, 1))]);
 }
 
@@ -110,23 +111,23 @@ fn a_failed_vote_is_not_stored() {
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.fail_syncs(1);
     // The append needed no barrier, but the vote needs one that covers all earlier writes.
-    let (done, told) = done();
+    let (done, completion) = done();
     log.save_vote(vec![9], done).unwrap();
-    told.recv_timeout(DEADLINE).unwrap().unwrap_err();
+    completion.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert_eq!(log.vote().unwrap(), None);
 }
 
 /// Blocks the commit thread in a callback until the returned sender is used or dropped.
-fn hold(log: &Log, index: u64) -> mpsc::Sender<()> {
-    let (release, held) = mpsc::channel::<()>();
-    let (holding, holds) = mpsc::channel();
+fn block_commit_thread(log: &Log, index: u64) -> mpsc::Sender<()> {
+    let (release, release_rx) = mpsc::channel::<()>();
+    let (blocked_tx, blocked_rx) = mpsc::channel();
     let done = Box::new(move |result: std::io::Result<()>| {
         result.unwrap();
-        holding.send(()).unwrap();
-        let _released = held.recv();
+        blocked_tx.send(()).unwrap();
+        let _released = release_rx.recv();
     });
     log.append(vec![data(1, index, batch(1, 100, index))], done).unwrap();
-    holds.recv_timeout(DEADLINE).unwrap();
+    blocked_rx.recv_timeout(TIMEOUT).unwrap();
     release
 }
 
@@ -139,13 +140,13 @@ fn appends_of_many_logs_share_one_barrier() {
         for log in &logs {
             append(log, vec![data(1, 0, batch(1, 100, 0))]);
         }
-        let release = hold(&logs[0], 1);
+        let release = block_commit_thread(&logs[0], 1);
         let before = store.counters();
-        let told: Vec<_> = logs[1..].iter().map(|log| put(log, 1)).collect();
+        let pending: Vec<_> = logs[1..].iter().map(|log| start_append(log, 1)).collect();
         assert_eq!(store.counters().queue_depth, 39);
         drop(release);
-        for told in told {
-            told.recv_timeout(DEADLINE).unwrap().unwrap();
+        for pending in pending {
+            pending.recv_timeout(TIMEOUT).unwrap().unwrap();
         }
         let after = store.counters();
         assert_eq!(after.entries - before.entries, 39);
@@ -172,7 +173,7 @@ fn the_interval_flush_policy_triggers_on_record_count_or_time() {
 
     log.set_flush(FlushPolicy::Interval { every: Duration::from_millis(1), messages: 1000 });
     append(&log, vec![data(1, 3, batch(1, 100, 3))]);
-    let deadline = std::time::Instant::now() + DEADLINE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while store.counters().barriers < 2 {
         assert!(std::time::Instant::now() < deadline, "no barrier after the interval");
         std::thread::yield_now();
@@ -184,14 +185,14 @@ fn pending_callbacks_are_called_when_the_store_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk))).unwrap();
     let log = store.log(GroupId::new(1)).unwrap();
-    let release = hold(&log, 0);
-    let told: Vec<_> = (1..20).map(|index| put(&log, index)).collect();
+    let release = block_commit_thread(&log, 0);
+    let pending: Vec<_> = (1..20).map(|index| start_append(&log, index)).collect();
     drop(release);
     drop(store);
-    for told in told {
-        told.recv_timeout(DEADLINE).unwrap().unwrap();
+    for pending in pending {
+        pending.recv_timeout(TIMEOUT).unwrap().unwrap();
     }
-    let (done, told) = done();
+    let (done, pending) = done();
     log.append(vec![data(1, 20, batch(1, 100, 20))], done).unwrap_err();
-    assert!(told.recv_timeout(DEADLINE).unwrap().is_err());
+    assert!(pending.recv_timeout(TIMEOUT).unwrap().is_err());
 }

@@ -14,7 +14,7 @@ enum Step {
     /// Appends entries of these kinds and sizes, in a new term if the flag is set.
     Append(Vec<(Kind, usize)>, bool),
     /// Appends entries of these kinds and sizes without waiting for the flush.
-    AppendOnly(Vec<(Kind, usize)>),
+    AppendNoWait(Vec<(Kind, usize)>),
     /// Truncates the log to this fraction (out of 255) of its entries.
     Truncate(u8),
     /// Purges this fraction (out of 255) of the entries.
@@ -45,7 +45,7 @@ fn entries() -> impl Strategy<Value = Vec<(Kind, usize)>> {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (entries(), prop::bool::weighted(0.2)).prop_map(|(e, term)| Step::Append(e, term)),
-        3 => entries().prop_map(Step::AppendOnly),
+        3 => entries().prop_map(Step::AppendNoWait),
         3 => any::<u8>().prop_map(Step::Truncate),
         2 => any::<u8>().prop_map(Step::Purge),
         1 => (0_u8..3).prop_map(Step::PurgeBeyond),
@@ -55,7 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-struct Run {
+struct Harness {
     engine: EngineKind,
     store: Option<Store>,
     log: Option<Log>,
@@ -66,7 +66,7 @@ struct Run {
     dir: tempfile::TempDir,
 }
 
-impl Run {
+impl Harness {
     fn new(engine: EngineKind) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), engine);
@@ -81,9 +81,9 @@ impl Run {
 
     fn entries(&mut self, sizes: &[(Kind, usize)]) -> Vec<Entry> {
         let mut entries = Vec::new();
-        for (place, (kind, size)) in sizes.iter().enumerate() {
+        for (number, (kind, size)) in sizes.iter().enumerate() {
             self.seed += 1;
-            let index = self.model.next() + place as u64;
+            let index = self.model.next_index() + number as u64;
             let plain =
                 |kind, payload| Entry { position: position(self.term, index), kind, payload };
             entries.push(match kind {
@@ -105,27 +105,27 @@ impl Run {
                 let expected = self.model.append(&entries);
                 assert_eq!(append(self.log(), entries), expected);
             }
-            Step::AppendOnly(sizes) => {
+            Step::AppendNoWait(sizes) => {
                 let entries = self.entries(sizes);
                 self.model.append(&entries);
                 self.log().append(entries, Box::new(|result| result.unwrap())).unwrap();
             }
-            Step::Truncate(part) => {
-                let next = self.part(*part);
+            Step::Truncate(fraction) => {
+                let next = self.index_at(*fraction);
                 self.model.truncate(next);
                 self.term += 1;
                 self.log().truncate_after(Index::new(next).previous()).unwrap();
             }
-            Step::Purge(part) => {
-                let next = self.part(*part);
-                if next > self.model.begin() {
+            Step::Purge(fraction) => {
+                let next = self.index_at(*fraction);
+                if next > self.model.first_index() {
                     self.purge(self.model.marker(next - 1));
                 }
             }
-            Step::PurgeBeyond(more) => {
-                self.purge(self.model.marker(self.model.next() + u64::from(*more)));
+            Step::PurgeBeyond(distance) => {
+                self.purge(self.model.marker(self.model.next_index() + u64::from(*distance)));
             }
-            Step::Rewrite(which) => self.rewrite(*which),
+            Step::Rewrite(selector) => self.rewrite(*selector),
             Step::Seal => self.log.as_ref().unwrap().seal().unwrap(),
             Step::Reopen(clean) => {
                 if *clean {
@@ -143,22 +143,22 @@ impl Run {
     }
 
     /// Compacts a sealed segment: a third of the batches lose all their records, and another third lose some.
-    fn rewrite(&mut self, which: u8) {
+    fn rewrite(&mut self, selector: u8) {
         let ends = self.log().sealed_ends();
-        let Some(end) = ends.get(usize::from(which) % ends.len().max(1)) else { return };
+        let Some(end) = ends.get(usize::from(selector) % ends.len().max(1)) else { return };
         self.log().sync().unwrap();
         let log = self.log.clone().unwrap();
         self.model.rewrite(end.marker.position.index.get(), &log, |index, payload| {
             let batch = RecordBatch::stored(payload.clone()).unwrap();
-            let keep = |offset: i64| match (index + u64::from(which)) % 3 {
+            let keep = |offset: i64| match (index + u64::from(selector)) % 3 {
                 0 => true,
                 1 => offset % 2 == 0,
                 _ => false,
             };
             // The model's copy of the batch does not have the assigned base offset.
             let base = batch.base_offset();
-            let left = batch.retain(1 << 20, |record| keep(record.offset - base)).unwrap();
-            left.map(RecordBatch::into_bytes)
+            let retained = batch.retain(1 << 20, |record| keep(record.offset - base)).unwrap();
+            retained.map(RecordBatch::into_bytes)
         });
     }
 
@@ -167,8 +167,8 @@ impl Run {
         self.log().purge(marker).unwrap();
     }
 
-    fn part(&self, part: u8) -> u64 {
-        self.model.begin() + self.model.entries.len() as u64 * u64::from(part) / 255
+    fn index_at(&self, part: u8) -> u64 {
+        self.model.first_index() + self.model.entries.len() as u64 * u64::from(part) / 255
     }
 
     fn check_ends(&self) {
@@ -179,11 +179,11 @@ impl Run {
     }
 }
 
-fn runs_as_its_model(engine: EngineKind, steps: &[Step]) {
-    let mut run = Run::new(engine);
-    run.log().set_flush(FlushPolicy::Always);
+fn check_against_model(engine: EngineKind, steps: &[Step]) {
+    let mut harness = Harness::new(engine);
+    harness.log().set_flush(FlushPolicy::Always);
     for step in steps {
-        run.step(step);
+        harness.step(step);
     }
 }
 
@@ -192,11 +192,11 @@ proptest! {
 
     #[test]
     fn the_segment_engine_log_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
-        runs_as_its_model(EngineKind::Segment, &steps);
+        check_against_model(EngineKind::Segment, &steps);
     }
 
     #[test]
     fn the_sled_engine_log_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
-        runs_as_its_model(EngineKind::Sled, &steps);
+        check_against_model(EngineKind::Sled, &steps);
     }
 }

@@ -56,7 +56,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// The log after an operation, as if nothing had been purged.
 #[derive(Debug, Clone, Default)]
-struct Past {
+struct ModelState {
     entries: BTreeMap<u64, (Header, Bytes)>,
     /// The next index after the operation. `torn_next` is the lowest next index that a torn append may leave.
     next: u64,
@@ -67,60 +67,60 @@ struct Past {
 /// The state of the simulated machine: whether it has power, and the last acknowledged operation and vote.
 #[derive(Default)]
 struct Machine {
-    off: bool,
+    powered_off: bool,
     acknowledged: usize,
     vote: u64,
 }
 
-struct Run {
+struct Harness {
     disk: FaultyDisk,
     policy: FlushPolicy,
     machine: Arc<Mutex<Machine>>,
     store: Option<Store>,
     log: Option<Log>,
     /// The state of the log after each operation, indexed by operation number.
-    past: Vec<Past>,
+    history: Vec<ModelState>,
     purged: Vec<Option<Marker>>,
     acknowledged_purge: Option<Marker>,
     checkpoint: Option<(Position, Vec<u8>)>,
-    votes: u64,
+    vote_count: u64,
     term: u64,
     seed: u64,
     /// Declared last, so that it is dropped last.
     dir: tempfile::TempDir,
 }
 
-impl Run {
+impl Harness {
     fn new(seed: u64, policy: FlushPolicy) -> Self {
-        let mut run = Self {
+        let mut harness = Self {
             dir: tempfile::tempdir().unwrap(),
             disk: FaultyDisk::new(seed),
             policy,
             machine: Arc::default(),
             store: None,
             log: None,
-            past: vec![Past::default()],
+            history: vec![ModelState::default()],
             purged: vec![None],
             acknowledged_purge: None,
             checkpoint: None,
-            votes: 0,
+            vote_count: 0,
             term: 1,
             seed,
         };
-        run.start();
-        run
+        harness.start();
+        harness
     }
 
     fn start(&mut self) {
         let disk = Arc::new(self.disk.clone());
         let store = Store::open(options(self.dir.path(), EngineKind::Segment, disk)).unwrap();
-        let (state, picture) = (self.dir.path().join("state"), self.dir.path().join("picture"));
-        copy(&state, &picture);
+        let (state, snapshot) = (self.dir.path().join("state"), self.dir.path().join("picture"));
+        copy_dir(&state, &snapshot);
         let machine = Arc::clone(&self.machine);
         store.state().after_flush(move || {
             let machine = machine.lock().unwrap();
-            if !machine.off {
-                copy(&state, &picture);
+            if !machine.powered_off {
+                copy_dir(&state, &snapshot);
             }
         });
         let log = store.log(GROUP).unwrap();
@@ -132,26 +132,26 @@ impl Run {
         self.log.as_ref().unwrap()
     }
 
-    fn now(&self) -> &Past {
-        self.past.last().unwrap()
+    fn current(&self) -> &ModelState {
+        self.history.last().unwrap()
     }
 
-    fn begin(&self) -> u64 {
+    fn first_index(&self) -> u64 {
         self.purged.last().unwrap().map_or(0, |marker| marker.first_kept().get())
     }
 
     /// Returns a callback that records operation `number` as acknowledged, unless the power is off.
-    fn acknowledge(&self, number: usize, vote: Option<u64>) -> storage::Done {
+    fn ack_callback(&self, number: usize, vote: Option<u64>) -> storage::CompletionCallback {
         let machine = Arc::clone(&self.machine);
-        let counts = vote.is_some() || self.policy == FlushPolicy::Always;
+        let is_durable = vote.is_some() || self.policy == FlushPolicy::Always;
         Box::new(move |result| {
             let mut machine = machine.lock().unwrap();
-            if machine.off {
+            if machine.powered_off {
                 return;
             }
             result.unwrap();
             machine.vote = vote.unwrap_or(machine.vote);
-            if counts {
+            if is_durable {
                 assert!(number >= machine.acknowledged, "out of order");
                 machine.acknowledged = number;
             }
@@ -161,32 +161,32 @@ impl Run {
     fn step(&mut self, step: &Step) {
         match step {
             Step::Append(sizes) => self.append(sizes),
-            Step::Truncate(part) => self.truncate(*part),
-            Step::Purge(part) => {
-                let begin = self.begin();
-                let past = self.now();
-                let index = begin + (past.next - begin) * u64::from(*part) / 256;
-                if let Some((header, _)) = past.entries.get(&index).filter(|_| index >= begin) {
+            Step::Truncate(fraction) => self.truncate(*fraction),
+            Step::Purge(fraction) => {
+                let first = self.first_index();
+                let state = self.current();
+                let index = first + (state.next - first) * u64::from(*fraction) / 256;
+                if let Some((header, _)) = state.entries.get(&index).filter(|_| index >= first) {
                     let next_offset = header.next_offset();
                     self.purge(Marker { position: header.position, next_offset });
                 }
             }
             Step::PurgeBeyond => {
-                let next_offset = self.now().next_offset.plus(5);
-                let position = position(self.term, self.now().next + 2);
+                let next_offset = self.current().next_offset.plus(5);
+                let position = position(self.term, self.current().next + 2);
                 self.purge(Marker { position, next_offset });
             }
-            Step::Rewrite(which) => self.rewrite(*which),
+            Step::Rewrite(selector) => self.rewrite(*selector),
             Step::Vote => {
-                self.votes += 1;
-                self.past.push(self.quiet_past());
-                let done = self.acknowledge(self.past.len() - 1, Some(self.votes));
-                self.log().save_vote(self.votes.to_be_bytes().to_vec(), done).unwrap();
+                self.vote_count += 1;
+                self.history.push(self.next_state());
+                let done = self.ack_callback(self.history.len() - 1, Some(self.vote_count));
+                self.log().save_vote(self.vote_count.to_be_bytes().to_vec(), done).unwrap();
             }
             Step::Checkpoint => {
                 let Some(last) = self.log().state().last else { return };
                 if self.log().state().flushed == Some(last.index) {
-                    let bytes = self.votes.to_be_bytes().repeat(1000);
+                    let bytes = self.vote_count.to_be_bytes().repeat(1000);
                     self.log().put_checkpoint(last, &bytes).unwrap();
                     self.checkpoint = Some((last, bytes));
                 }
@@ -201,95 +201,98 @@ impl Run {
             }
             Step::Wait => {
                 self.log().sync().unwrap();
-                let number = self.past.len() - 1;
+                let number = self.history.len() - 1;
                 self.machine.lock().unwrap().acknowledged = number;
             }
         }
     }
 
-    fn quiet_past(&self) -> Past {
-        let mut past = self.now().clone();
-        past.torn_next = past.next;
-        past
+    fn next_state(&self) -> ModelState {
+        let mut state = self.current().clone();
+        state.torn_next = state.next;
+        state
     }
 
     fn append(&mut self, sizes: &[usize]) {
-        let mut past = self.quiet_past();
+        let mut state = self.next_state();
         let mut entries = Vec::new();
         for size in sizes {
             self.seed += 1;
             entries.push(data(
                 self.term,
-                past.next + entries.len() as u64,
+                state.next + entries.len() as u64,
                 batch(2, *size, self.seed),
             ));
         }
         // An operation has the same number as the state that it produces.
-        let done = self.acknowledge(self.past.len(), None);
+        let done = self.ack_callback(self.history.len(), None);
         let payloads: Vec<Bytes> = entries.iter().map(|entry| entry.payload.clone()).collect();
         let headers = self.log().append(entries, done).unwrap();
         for (header, payload) in headers.into_iter().zip(payloads) {
-            past.next = header.position.index.get() + 1;
-            past.next_offset = header.next_offset();
-            past.entries.insert(header.position.index.get(), (header, payload));
+            state.next = header.position.index.get() + 1;
+            state.next_offset = header.next_offset();
+            state.entries.insert(header.position.index.get(), (header, payload));
         }
-        self.past.push(past);
+        self.history.push(state);
         self.purged.push(*self.purged.last().unwrap());
     }
 
-    fn truncate(&mut self, part: u8) {
-        let mut past = self.quiet_past();
-        let begin = self.begin();
-        past.next = begin + (past.next - begin) * u64::from(part) / 255;
-        past.torn_next = past.next;
-        past.entries.split_off(&past.next);
-        let last = past.next.checked_sub(1);
+    fn truncate(&mut self, fraction: u8) {
+        let mut state = self.next_state();
+        let first = self.first_index();
+        state.next = first + (state.next - first) * u64::from(fraction) / 255;
+        state.torn_next = state.next;
+        state.entries.split_off(&state.next);
+        let last = state.next.checked_sub(1);
         let last_header =
-            last.and_then(|last| past.entries.get(&last)).filter(|_| past.next > begin);
+            last.and_then(|last| state.entries.get(&last)).filter(|_| state.next > first);
         let purged = self.purged.last().unwrap().map(|marker| marker.next_offset);
         let next_offset = last_header.map(|(header, _)| header.next_offset()).or(purged);
-        past.next_offset = next_offset.unwrap_or_default();
+        state.next_offset = next_offset.unwrap_or_default();
         self.term += 1;
-        self.checkpoint = self.checkpoint.take().filter(|(at, _)| at.index.get() < past.next);
+        self.checkpoint =
+            self.checkpoint.take().filter(|(position, _)| position.index.get() < state.next);
         self.log().truncate_after(last.map(Index::new)).unwrap();
-        self.past.push(past);
+        self.history.push(state);
     }
 
     /// Rewrites a segment as compaction does. The segment is durable before and after, and never has any other
     /// contents.
-    fn rewrite(&mut self, which: u8) {
+    fn rewrite(&mut self, selector: u8) {
         self.step(&Step::Wait);
         let ends = self.log().sealed_ends();
-        let Some(end) = ends.get(usize::from(which) % ends.len().max(1)) else { return };
-        let mut past = self.quiet_past();
+        let Some(end) = ends.get(usize::from(selector) % ends.len().max(1)) else { return };
+        let mut state = self.next_state();
         self.log()
             .rewrite(end.marker.position.index, &mut |entry| {
                 let index = entry.header.position.index.get();
-                if (index + u64::from(which)).is_multiple_of(2) {
+                if (index + u64::from(selector)).is_multiple_of(2) {
                     return Ok(None);
                 }
                 let batch = RecordBatch::stored(entry.payload.clone()).unwrap();
-                let Some(left) = batch.retain(1 << 20, |_| false).unwrap() else { return Ok(None) };
-                let left = left.into_bytes();
-                if let Some((header, payload)) = past.entries.get_mut(&index) {
-                    (header.max_timestamp, header.payload_len) = (-1, left.len() as u32);
-                    *payload = left.clone();
+                let Some(emptied) = batch.retain(1 << 20, |_| false).unwrap() else {
+                    return Ok(None);
+                };
+                let emptied = emptied.into_bytes();
+                if let Some((header, payload)) = state.entries.get_mut(&index) {
+                    (header.max_timestamp, header.payload_len) = (-1, emptied.len() as u32);
+                    *payload = emptied.clone();
                 }
-                Ok(Some(left))
+                Ok(Some(emptied))
             })
             .unwrap();
-        self.past.push(past);
-        self.machine.lock().unwrap().acknowledged = self.past.len() - 1;
+        self.history.push(state);
+        self.machine.lock().unwrap().acknowledged = self.history.len() - 1;
     }
 
     fn purge(&mut self, marker: Marker) {
-        let mut past = self.quiet_past();
-        if marker.first_kept().get() > past.next {
-            past.next = marker.first_kept().get();
-            past.torn_next = past.next;
-            past.next_offset = marker.next_offset;
+        let mut state = self.next_state();
+        if marker.first_kept().get() > state.next {
+            state.next = marker.first_kept().get();
+            state.torn_next = state.next;
+            state.next_offset = marker.next_offset;
         }
-        self.past.push(past);
+        self.history.push(state);
         self.purged.push(Some(marker));
         self.log().purge(marker).unwrap();
         self.acknowledged_purge = Some(marker);
@@ -299,86 +302,103 @@ impl Run {
     fn power_cut(&mut self) {
         {
             let mut machine = self.machine.lock().unwrap();
-            machine.off = true;
+            machine.powered_off = true;
             self.disk = self.disk.power_cut();
         }
         self.log = None;
         self.store = None;
-        let (state, picture) = (self.dir.path().join("state"), self.dir.path().join("picture"));
-        copy(&picture, &state);
-        self.machine.lock().unwrap().off = false;
+        let (state, snapshot) = (self.dir.path().join("state"), self.dir.path().join("picture"));
+        copy_dir(&snapshot, &state);
+        self.machine.lock().unwrap().powered_off = false;
         self.start();
-        self.compare();
+        self.check_recovered();
     }
 
-    fn compare(&mut self) {
+    fn check_recovered(&mut self) {
         let log = self.log.clone().unwrap();
         let state = log.state();
-        let begin = state.purged.map_or(0, |marker| marker.first_kept().get());
+        let first = state.purged.map_or(0, |marker| marker.first_kept().get());
         assert!(self.purged.contains(&state.purged), "the purge point was never requested");
         let acknowledged = self.acknowledged_purge.map(|marker| marker.first_kept().get());
-        assert!(begin >= acknowledged.unwrap_or(0), "an acknowledged purge is undone");
+        assert!(first >= acknowledged.unwrap_or(0), "an acknowledged purge is undone");
         let next = state.last.map_or(0, |last| last.index.get() + 1);
-        let mut found = Vec::new();
-        while begin + (found.len() as u64) < next {
-            let from = Index::new(begin + found.len() as u64);
-            found.extend(log.entries(from..Index::new(next), usize::MAX).unwrap());
+        let mut recovered = Vec::new();
+        while first + (recovered.len() as u64) < next {
+            let from = Index::new(first + recovered.len() as u64);
+            recovered.extend(log.entries(from..Index::new(next), usize::MAX).unwrap());
         }
         let acknowledged = self.machine.lock().unwrap().acknowledged;
-        let matches = |past: &Past, least: u64, most: u64| {
+        let matches = |model: &ModelState, next_min: u64, next_max: u64| {
             // A purge point may be durable before the entries below it.
-            let is_end = (least..=most).contains(&next) || (next == begin && least <= next);
-            is_end
-                && found.iter().all(|entry| {
+            let end_matches =
+                (next_min..=next_max).contains(&next) || (next == first && next_min <= next);
+            end_matches
+                && recovered.iter().all(|entry| {
                     let index = entry.header.position.index.get();
-                    past.entries.get(&index).is_some_and(|(header, payload)| {
+                    model.entries.get(&index).is_some_and(|(header, payload)| {
                         *header == entry.header && payload[16..] == entry.payload[16..]
                     })
                 })
         };
-        let past = &self.past;
-        let is_past =
-            matches(&past[acknowledged], past[acknowledged].next, past[acknowledged].next)
-                || (acknowledged + 1..past.len()).any(|number| {
-                    let (before, after) = (&past[number - 1], &past[number]);
+        let model = &self.history;
+        let is_in_history =
+            matches(&model[acknowledged], model[acknowledged].next, model[acknowledged].next)
+                || (acknowledged + 1..model.len()).any(|number| {
+                    let (before, after) = (&model[number - 1], &model[number]);
                     // An interrupted append may leave some of its entries, and an interrupted truncation some of those
                     // that it removes.
                     matches(after, after.torn_next, after.next)
                         || matches(before, after.next, before.next)
                 });
         assert!(
-            is_past,
-            "found {begin}..{next}, which matches no state of the log since operation {acknowledged}: {:?}",
-            self.past.iter().map(|past| (past.torn_next, past.next)).collect::<Vec<_>>()
+            is_in_history,
+            "found {first}..{next}, which matches no state of the log since operation {acknowledged}: {:?}",
+            self.history.iter().map(|model| (model.torn_next, model.next)).collect::<Vec<_>>()
         );
-        self.compare_state(&log, next);
-        self.go_on_from(next, state, &found);
+        self.check_vote_and_checkpoints(&log, next);
+        self.reset_history(next, state, &recovered);
     }
 
-    fn compare_state(&self, log: &Log, next: u64) {
+    fn check_vote_and_checkpoints(&self, log: &Log, next: u64) {
         let vote = log.vote().unwrap().map_or(0, |v| u64::from_be_bytes(v.try_into().unwrap()));
         let acknowledged = self.machine.lock().unwrap().vote;
-        assert!((acknowledged..=self.votes).contains(&vote), "vote {vote} after {acknowledged}");
+        assert!(
+            (acknowledged..=self.vote_count).contains(&vote),
+            "vote {vote} after {acknowledged}"
+        );
         let checkpoints = log.checkpoints().unwrap();
-        assert!(checkpoints.iter().all(|(at, _)| at.index.get() < next), "ahead of the log");
-        if let Some((at, bytes)) = self.checkpoint.as_ref().filter(|(at, _)| at.index.get() < next)
+        assert!(
+            checkpoints.iter().all(|(position, _)| position.index.get() < next),
+            "ahead of the log"
+        );
+        if let Some((position, bytes)) =
+            self.checkpoint.as_ref().filter(|(position, _)| position.index.get() < next)
         {
-            assert!(checkpoints.contains(&(*at, bytes.clone())), "checkpoint {at} is lost");
+            assert!(
+                checkpoints.contains(&(*position, bytes.clone())),
+                "checkpoint {position} is lost"
+            );
         }
     }
 
-    fn go_on_from(&mut self, next: u64, state: storage::LogState, found: &[storage::StoredEntry]) {
-        let entries = found.iter().map(|entry| {
+    fn reset_history(
+        &mut self,
+        next: u64,
+        state: storage::LogState,
+        recovered: &[storage::StoredEntry],
+    ) {
+        let entries = recovered.iter().map(|entry| {
             (entry.header.position.index.get(), (entry.header, entry.payload.clone()))
         });
         let next_offset = state.next_offset;
-        self.past = vec![Past { entries: entries.collect(), next, torn_next: next, next_offset }];
+        self.history =
+            vec![ModelState { entries: entries.collect(), next, torn_next: next, next_offset }];
         self.purged = vec![state.purged];
         self.checkpoint = None;
         self.term += 1;
         let mut machine = self.machine.lock().unwrap();
         machine.acknowledged = 0;
-        machine.vote = self.votes;
+        machine.vote = self.vote_count;
         drop(machine);
         // Store a new vote, so that the stored vote is known from here on.
         self.step(&Step::Vote);
@@ -387,7 +407,7 @@ impl Run {
 }
 
 /// Replaces `to` with a recursive copy of `from`.
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();
     }
@@ -396,20 +416,20 @@ fn copy(from: &Path, to: &Path) {
         let entry: PathBuf = entry.unwrap().path();
         let target = to.join(entry.file_name().unwrap());
         if entry.is_dir() {
-            copy(&entry, &target);
+            copy_dir(&entry, &target);
         } else {
             std::fs::copy(&entry, &target).unwrap();
         }
     }
 }
 
-fn survives(seed: u64, policy: FlushPolicy, rounds: &[Vec<Step>]) {
-    let mut run = Run::new(seed, policy);
+fn check_power_cuts(seed: u64, policy: FlushPolicy, rounds: &[Vec<Step>]) {
+    let mut harness = Harness::new(seed, policy);
     for round in rounds {
         for step in round {
-            run.step(step);
+            harness.step(step);
         }
-        run.power_cut();
+        harness.power_cut();
     }
 }
 
@@ -422,11 +442,11 @@ proptest! {
 
     #[test]
     fn acknowledged_entries_survive_power_cuts(seed: u64, rounds in rounds()) {
-        survives(seed, FlushPolicy::Always, &rounds);
+        check_power_cuts(seed, FlushPolicy::Always, &rounds);
     }
 
     #[test]
     fn entries_covered_by_a_vote_or_sync_survive_under_any_flush_policy(seed: u64, rounds in rounds()) {
-        survives(seed, FlushPolicy::Os, &rounds);
+        check_power_cuts(seed, FlushPolicy::Os, &rounds);
     }
 }

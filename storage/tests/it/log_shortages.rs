@@ -8,7 +8,7 @@ use std::time::Duration;
 use storage::disk::FaultyDisk;
 use storage::{DiskState, EngineKind, Fault, GroupId, Index, Log, Marker, SpaceOptions, Store};
 
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const GROUP: GroupId = GroupId::new(1);
 const MIB: u64 = 1 << 20;
 
@@ -16,16 +16,16 @@ fn start(dir: &Path, disk: &FaultyDisk) -> Store {
     Store::open(options(dir, EngineKind::Segment, Arc::new(disk.clone()))).unwrap()
 }
 
-fn put(log: &Log, index: u64) -> mpsc::Receiver<std::io::Result<()>> {
-    let (done, told) = done();
+fn start_append(log: &Log, index: u64) -> mpsc::Receiver<std::io::Result<()>> {
+    let (done, completion) = done();
     log.append(vec![data(1, index, batch(1, 100, index))], done).unwrap();
-    told
+    completion
 }
 
 /// Appends until an append fails. Returns the error and the index of the last successful append.
-fn fill(log: &Log, from: u64) -> (std::io::Error, u64) {
+fn append_until_error(log: &Log, from: u64) -> (std::io::Error, u64) {
     for index in from..from + 10_000 {
-        if let Err(error) = put(log, index).recv_timeout(DEADLINE).unwrap() {
+        if let Err(error) = start_append(log, index).recv_timeout(TIMEOUT).unwrap() {
             return (error, index - 1);
         }
     }
@@ -33,8 +33,8 @@ fn fill(log: &Log, from: u64) -> (std::io::Error, u64) {
 }
 
 fn fault_count(store: &Store, fault: Fault) -> u64 {
-    let at = Fault::ALL.iter().position(|of| *of == fault).unwrap();
-    store.counters().faults[at]
+    let index = Fault::ALL.iter().position(|kind| *kind == fault).unwrap();
+    store.counters().faults[index]
 }
 
 #[test]
@@ -45,21 +45,21 @@ fn a_log_stopped_by_a_full_disk_resumes_when_space_is_freed() {
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     append(&other, vec![data(1, 0, batch(1, 100, 0))]);
     disk.limit_space(Some(300));
-    let (error, last) = fill(&log, 1);
+    let (error, last) = append_until_error(&log, 1);
     assert_eq!((Fault::of(&error), log.fault()), (Fault::NoSpace, Some(Fault::NoSpace)));
     assert_eq!(fault_count(&store, Fault::NoSpace), 1);
 
     disk.limit_space(None);
-    let again = store.log(GROUP).unwrap();
+    let reopened = store.log(GROUP).unwrap();
     assert!(log.failure().is_some(), "the old handle still reports the failure");
     assert_eq!(
-        again.state().last.unwrap().index,
+        reopened.state().last.unwrap().index,
         Index::new(last),
         "no acknowledged entry is lost"
     );
-    append(&again, vec![data(1, last + 1, batch(1, 100, 9))]);
+    append(&reopened, vec![data(1, last + 1, batch(1, 100, 9))]);
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
-    drop((log, again, other, store));
+    drop((log, reopened, other, store));
 
     let store = start(dir.path(), &disk.power_cut());
     assert_eq!(store.log(GROUP).unwrap().state().last.unwrap().index, Index::new(last + 1));
@@ -73,13 +73,13 @@ fn a_log_out_of_file_descriptors_resumes_when_some_are_freed() {
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.limit_open_files(Some(0));
     // Some spare files are already open, so the first few logs may still succeed.
-    let begin = |group: &GroupId| {
+    let first_append_error = |group: &GroupId| {
         let log = store.log(*group).unwrap();
-        put(&log, 0).recv_timeout(DEADLINE).unwrap().err()
+        start_append(&log, 0).recv_timeout(TIMEOUT).unwrap().err()
     };
     let groups = (2..20).map(GroupId::new);
-    let found = groups.into_iter().find_map(|group| Some((group, begin(&group)?)));
-    let (group, error) = found.expect("the spare files run out");
+    let failed = groups.into_iter().find_map(|group| Some((group, first_append_error(&group)?)));
+    let (group, error) = failed.expect("the spare files run out");
     assert_eq!(Fault::of(&error), Fault::NoDescriptors);
     append(&log, vec![data(1, 1, batch(1, 100, 1))]);
 
@@ -110,15 +110,15 @@ fn idle_segments_are_closed_to_free_file_descriptors() {
 fn a_broken_log_can_be_removed() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(4));
     let store = start(dir.path(), &disk);
-    for (group, break_it) in [
+    for (group, inject_fault) in [
         (1, Box::new(|disk: &FaultyDisk| disk.fail_syncs(1)) as Box<dyn Fn(&FaultyDisk)>),
         (2, Box::new(|disk: &FaultyDisk| disk.limit_space(Some(0)))),
     ] {
         let group = GroupId::new(group);
         let log = store.log(group).unwrap();
         append(&log, vec![data(1, 0, batch(1, 100, 0))]);
-        break_it(&disk);
-        put(&log, 1).recv_timeout(DEADLINE).unwrap().unwrap_err();
+        inject_fault(&disk);
+        start_append(&log, 1).recv_timeout(TIMEOUT).unwrap().unwrap_err();
         store.remove(group).unwrap();
         assert!(!store.groups().unwrap().contains(&group));
         disk.limit_space(None);
@@ -141,7 +141,7 @@ fn the_reserve_keeps_a_log_alive_when_others_fill_the_disk() {
     assert!(log.failure().is_none());
     let space = store.survey().unwrap();
     assert_eq!((space.reserve, space.state), (0, DiskState::Full));
-    assert!(!log.takes_records(), "the remaining space is kept for trims and votes");
+    assert!(!log.accepts_records(), "the remaining space is kept for trims and votes");
 
     disk.limit_space(Some(64 * MIB));
     assert_eq!(store.survey().unwrap().reserve, 4 * MIB);
@@ -149,7 +149,7 @@ fn the_reserve_keeps_a_log_alive_when_others_fill_the_disk() {
 }
 
 /// Fills several segments, and corrupts one payload byte in the first segment.
-fn damaged(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
+fn damaged_log(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
     let store = start(dir, disk);
     let log = store.log(GROUP).unwrap();
     for index in 0..100 {
@@ -167,21 +167,21 @@ fn damaged(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
 #[test]
 fn a_damaged_segment_is_reported_until_purged_and_the_rest_is_served() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(6));
-    let (store, log) = damaged(&disk, dir.path());
-    assert_eq!(log.damage(), None, "the segment has not been read yet");
+    let (store, log) = damaged_log(&disk, dir.path());
+    assert_eq!(log.corruption(), None, "the segment has not been read yet");
     let error = log.entries(Index::new(0)..Index::new(1), 1).unwrap_err();
     assert_eq!(Fault::of(&error), Fault::Damaged);
-    let told = log.damage().unwrap();
-    assert!(told.contains("00000000000000000000.log: frame at byte 4096: crc"), "{told}");
+    let message = log.corruption().unwrap();
+    assert!(message.contains("00000000000000000000.log: frame at byte 4096: crc"), "{message}");
     assert_eq!(fault_count(&store, Fault::Damaged), 1);
 
     assert_eq!(log.entries(Index::new(99)..Index::new(100), 1).unwrap().len(), 1);
     append(&log, vec![data(1, 100, batch(1, 100, 0))]);
-    assert!(log.failure().is_none() && log.damage().is_some());
+    assert!(log.failure().is_none() && log.corruption().is_some());
 
     let end: Marker = log.sealed_ends()[0].marker;
     log.purge(end).unwrap();
-    assert_eq!(log.damage(), None);
+    assert_eq!(log.corruption(), None);
 }
 
 #[test]
@@ -195,6 +195,6 @@ fn a_failed_read_is_reported_as_a_device_fault() {
     disk.fail_reads(1);
     let error = log.entries(Index::new(0)..Index::new(1), 1).unwrap_err();
     assert_eq!(Fault::of(&error), Fault::Device);
-    assert!(log.damage().is_some());
+    assert!(log.corruption().is_some());
     assert_eq!(fault_count(&store, Fault::Device), 1);
 }

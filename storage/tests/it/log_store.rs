@@ -25,9 +25,9 @@ fn fill(log: &Log, entries: u64) {
 fn a_directory_of_another_engine_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), EngineKind::Sled));
-    let wrong = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk)));
-    let refused = wrong.err().unwrap().to_string();
-    assert!(refused.contains("engine sled, not segment"), "{refused}");
+    let result = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk)));
+    let error = result.err().unwrap().to_string();
+    assert!(error.contains("engine sled, not segment"), "{error}");
     drop(open(dir.path(), EngineKind::Sled));
 }
 
@@ -36,8 +36,8 @@ fn a_directory_in_use_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), EngineKind::Segment);
     let second = Store::open(options(dir.path(), EngineKind::Segment, Arc::new(RealDisk)));
-    let refused = second.err().unwrap().to_string();
-    assert!(refused.contains("in use") && refused.contains(&dir.path().display().to_string()));
+    let error = second.err().unwrap().to_string();
+    assert!(error.contains("in use") && error.contains(&dir.path().display().to_string()));
     drop(store);
     drop(open(dir.path(), EngineKind::Segment));
 }
@@ -53,8 +53,8 @@ fn a_removed_group_is_gone_and_its_id_is_free() {
         log.save_committed(log.state().last).unwrap();
         log.purge(marker(&log, 6)).unwrap();
         assert_eq!(store.groups().unwrap(), [GROUP]);
-        let full = log.disk_bytes().unwrap();
-        assert!(full > 0);
+        let full_bytes = log.disk_bytes().unwrap();
+        assert!(full_bytes > 0);
 
         store.remove(GROUP).unwrap();
         assert_eq!(store.groups().unwrap(), []);
@@ -71,7 +71,7 @@ fn a_removed_group_is_gone_and_its_id_is_free() {
         assert_eq!(log.checkpoints().unwrap(), []);
         assert_eq!(log.committed().unwrap(), None);
         fill(&log, 1);
-        assert!(log.disk_bytes().unwrap() < full);
+        assert!(log.disk_bytes().unwrap() < full_bytes);
         drop((log, store));
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
@@ -108,12 +108,12 @@ fn a_purge_at_a_sealed_segment_boundary_frees_disk_space() {
         let log = store.log(GROUP).unwrap();
         fill(&log, 40);
         log.sync().unwrap();
-        let full = log.disk_bytes().unwrap();
+        let full_bytes = log.disk_bytes().unwrap();
         let ends = log.sealed_ends();
         assert!(ends.len() >= 5, "{}", ends.len());
         log.purge(ends[ends.len() - 2].marker).unwrap();
         assert_eq!(log.sealed_ends().len(), 1);
-        assert!(log.disk_bytes().unwrap() < full / 2, "{full}");
+        assert!(log.disk_bytes().unwrap() < full_bytes / 2, "{full_bytes}");
         log.purge(ends[0].marker).unwrap();
         assert_eq!(
             log.state().purged,
@@ -132,13 +132,13 @@ fn hard_linked_segments_are_not_recycled() {
     let log = store.log(GROUP).unwrap();
     fill(&log, 12);
     log.sync().unwrap();
-    let (first, kept) = (format!("segments/{GROUP}/{:020}.log", 0), dir.path().join("kept"));
-    std::fs::hard_link(dir.path().join(first), &kept).unwrap();
-    let before = std::fs::read(&kept).unwrap();
+    let (first, link) = (format!("segments/{GROUP}/{:020}.log", 0), dir.path().join("kept"));
+    std::fs::hard_link(dir.path().join(first), &link).unwrap();
+    let before = std::fs::read(&link).unwrap();
     log.purge(log.sealed_ends()[0].marker).unwrap();
     fill(&log, 40);
     log.sync().unwrap();
-    assert!(std::fs::read(&kept).unwrap() == before, "the linked file was overwritten");
+    assert!(std::fs::read(&link).unwrap() == before, "the linked file was overwritten");
 }
 
 #[test]
@@ -174,13 +174,14 @@ fn a_log_with_a_missing_segment_fails_to_open() {
     fill(&log, 12);
     store.close().unwrap();
     drop((log, store));
-    let group = dir.path().join("segments").join(GROUP.to_string());
-    let mut files: Vec<_> = std::fs::read_dir(group).unwrap().map(|f| f.unwrap().path()).collect();
+    let group_dir = dir.path().join("segments").join(GROUP.to_string());
+    let mut files: Vec<_> =
+        std::fs::read_dir(group_dir).unwrap().map(|f| f.unwrap().path()).collect();
     files.sort();
     std::fs::remove_file(&files[1]).unwrap();
-    let refused = open(dir.path(), EngineKind::Segment).log(GROUP).err().unwrap();
-    assert_eq!(refused.kind(), std::io::ErrorKind::InvalidData);
-    assert!(refused.to_string().contains("group 5"), "{refused}");
+    let error = open(dir.path(), EngineKind::Segment).log(GROUP).err().unwrap();
+    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
+    assert!(error.to_string().contains("group 5"), "{error}");
 }
 
 #[test]
@@ -196,8 +197,8 @@ fn a_log_shorter_than_at_clean_shutdown_fails_to_open() {
     store.state().put(Table::Node, &key, &storage::codec::encode(&Index::new(9))).unwrap();
     store.state().durable_flush().unwrap();
     drop(store);
-    let refused = open(dir.path(), EngineKind::Sled).log(GROUP).err().unwrap().to_string();
-    assert!(refused.contains("durable"), "{refused}");
+    let error = open(dir.path(), EngineKind::Sled).log(GROUP).err().unwrap().to_string();
+    assert!(error.contains("durable"), "{error}");
 }
 
 #[test]
@@ -228,8 +229,8 @@ fn checkpoints_are_restored_whole_or_not_at_all() {
         assert_eq!(log.checkpoints().unwrap(), all[2..], "a piece of the large one is missing");
 
         let too_large = vec![0; (16 << 20) + 1];
-        let refused = log.put_checkpoint(position(1, 5), &too_large).unwrap_err().to_string();
-        assert!(refused.contains("16777217"), "{refused}");
+        let error = log.put_checkpoint(position(1, 5), &too_large).unwrap_err().to_string();
+        assert!(error.contains("16777217"), "{error}");
     }
 }
 
@@ -274,13 +275,13 @@ fn an_invalid_batch_is_rejected_before_the_log_changes() {
     let store = open(dir.path(), EngineKind::Segment);
     let log = store.log(GROUP).unwrap();
     let entries = vec![data(1, 0, batch(1, 10, 0)), data(1, 1, Bytes::from_static(b"no"))];
-    let refused = log.append(entries, Box::new(drop)).unwrap_err().to_string();
-    assert!(refused.contains("entry 1"), "{refused}");
+    let error = log.append(entries, Box::new(drop)).unwrap_err().to_string();
+    assert!(error.contains("entry 1"), "{error}");
     assert_eq!(log.state().last, None);
 }
 
 #[test]
-fn the_tail_cache_keeps_to_its_budget() {
+fn the_tail_cache_stays_within_its_budget() {
     let dir = tempfile::tempdir().unwrap();
     let budget = 64 << 10;
     let options = options(dir.path(), EngineKind::Segment, Arc::new(RealDisk));
@@ -318,12 +319,12 @@ fn consumers_read_from_the_middle_of_a_batch() {
 }
 
 /// Returns the number of entries in each segment, including the active one.
-fn segments(log: &Log) -> Vec<u64> {
+fn segment_lengths(log: &Log) -> Vec<u64> {
     let (sealed, active) = log.segment_ends();
     let ends: Vec<u64> =
         sealed.iter().chain(&active).map(|end| end.marker.position.index.get() + 1).collect();
-    let begins = std::iter::once(0).chain(ends.iter().copied());
-    ends.iter().zip(begins).map(|(end, begin)| end - begin).collect()
+    let starts = std::iter::once(0).chain(ends.iter().copied());
+    ends.iter().zip(starts).map(|(end, start)| end - start).collect()
 }
 
 /// Builds a batch of one keyed record with the given timestamp.
@@ -339,13 +340,13 @@ fn a_segment_rolls_at_the_per_log_size_limit() {
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         fill(&log, 6);
-        assert_eq!(segments(&log), [2, 2, 2], "the store's segment size applies");
+        assert_eq!(segment_lengths(&log), [2, 2, 2], "the store's segment size applies");
         log.set_roll(Roll { bytes: Some(30 << 10), ms: None });
         fill(&log, 5);
-        assert_eq!(segments(&log), [2, 2, 6, 1], "the log's own segment size applies");
+        assert_eq!(segment_lengths(&log), [2, 2, 6, 1], "the log's own segment size applies");
         log.set_roll(Roll { bytes: Some(10 << 10), ms: None });
         fill(&log, 3);
-        assert_eq!(segments(&log), [2, 2, 6, 1, 1, 1, 1]);
+        assert_eq!(segment_lengths(&log), [2, 2, 6, 1, 1, 1, 1]);
     }
 }
 
@@ -364,14 +365,14 @@ fn a_segment_rolls_by_record_timestamp() {
         let command =
             Entry { position: position(1, 9), kind: EntryKind::Command, payload: Bytes::new() };
         append(&log, vec![command]);
-        assert_eq!(segments(&log), [3, 3, 1, 3]);
+        assert_eq!(segment_lengths(&log), [3, 3, 1, 3]);
         drop((log, store));
         // Reopening recovers the timestamp of the segment's first record.
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         log.set_roll(Roll { bytes: None, ms: Some(100) });
         append(&log, vec![data(1, 10, record_at(1204))]);
-        assert_eq!(segments(&log), [3, 3, 1, 4]);
+        assert_eq!(segment_lengths(&log), [3, 3, 1, 4]);
     }
 }
 
@@ -382,20 +383,20 @@ fn a_sealed_log_rolls_a_new_segment_on_the_next_append() {
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         log.seal().unwrap();
-        assert_eq!(segments(&log), [0; 0], "an empty log has nothing to seal");
+        assert_eq!(segment_lengths(&log), [0; 0], "an empty log has nothing to seal");
         fill(&log, 2);
         log.seal().unwrap();
         log.seal().unwrap();
         assert_eq!(log.sealed_ends().len(), 1);
         fill(&log, 1);
-        assert_eq!(segments(&log), [2, 1]);
+        assert_eq!(segment_lengths(&log), [2, 1]);
         log.seal().unwrap();
         drop((log, store));
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         assert_eq!(log.sealed_ends().len(), 2, "the segment stays sealed");
         fill(&log, 1);
-        assert_eq!(segments(&log), [2, 1, 1]);
+        assert_eq!(segment_lengths(&log), [2, 1, 1]);
     }
 }
 
@@ -423,7 +424,7 @@ fn a_read_skips_empty_batches_and_reports_its_end_position() {
             batches.map(|batch| (batch.base_offset(), batch.record_count())).collect()
         };
         // Three records each: entry 2 has offsets 6..9.
-        assert_eq!(segments(&log), [2, 2, 2, 2, 1]);
+        assert_eq!(segment_lengths(&log), [2, 2, 2, 2, 1]);
         assert_eq!(read(0, 27, 1), [(6, 3)], "the first non-empty batch");
         assert_eq!(read(0, 18, 1 << 20), [(6, 3), (9, 3), (15, 0)], "an empty batch marks the end");
         assert_eq!(read(12, 18, 1 << 20), [(15, 0)], "only the last empty batch");
@@ -462,22 +463,22 @@ fn compacted_entries_keep_their_offsets_when_copied_to_another_log() {
             let batch = RecordBatch::stored(entry.payload.clone()).unwrap();
             let keep = entry.header.position.index.get() % 4;
             let base = batch.base_offset();
-            let left = batch.retain(1 << 20, |r| r.offset < base + keep as i64);
-            Ok(left.unwrap().map(RecordBatch::into_bytes))
+            let retained = batch.retain(1 << 20, |r| r.offset < base + keep as i64);
+            Ok(retained.unwrap().map(RecordBatch::into_bytes))
         })
         .unwrap();
     }
     let follower = stores[1].log(GROUP).unwrap();
     let all = Index::ZERO..Index::new(7);
     let entries = log.entries(all.clone(), usize::MAX).unwrap();
-    let same = entries.iter().map(|stored| Entry {
+    let copies = entries.iter().map(|stored| Entry {
         position: stored.header.position,
         kind: stored.header.kind,
         payload: stored.payload.clone(),
     });
-    let (tell, told) = done();
-    let headers = follower.append(same.collect(), tell).unwrap();
-    told.recv().unwrap().unwrap();
+    let (callback, completion) = done();
+    let headers = follower.append(copies.collect(), callback).unwrap();
+    completion.recv().unwrap().unwrap();
     assert!(headers.iter().eq(entries.iter().map(|stored| &stored.header)));
     assert_eq!(follower.state().next_offset, log.state().next_offset);
 }

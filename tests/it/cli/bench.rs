@@ -10,7 +10,7 @@ use std::process::{Command, Output, Stdio};
 use tokio::task::block_in_place;
 
 /// Serializes the runs, because a two-second run that competes with four other clusters may complete no requests.
-static ONE: Mutex<()> = Mutex::new(());
+static RUN_LOCK: Mutex<()> = Mutex::new(());
 
 fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -20,19 +20,19 @@ fn command(line: &str) -> Command {
 }
 
 fn ottla(line: &str) -> Output {
-    let _one = ONE.lock();
+    let _guard = RUN_LOCK.lock();
     command(line).output().unwrap()
 }
 
-/// Starts a run, sends it `signal` once its standard error contains `said`, and returns its exit code.
-fn ottla_until(said: &str, line: &str, signal: Signal) -> Option<i32> {
-    let _one = ONE.lock();
+/// Starts a run, sends it `signal` once its standard error contains `marker`, and returns its exit code.
+fn signal_after(marker: &str, line: &str, signal: Signal) -> Option<i32> {
+    let _guard = RUN_LOCK.lock();
     let mut child = command(line).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stderr.take().unwrap()).lines();
-    let mut told = lines.map(Result::unwrap).inspect(|line| eprintln!("{line}"));
-    assert!(told.any(|line| line.contains(said)), "the command never printed {said:?}");
+    let mut stderr = lines.map(Result::unwrap).inspect(|line| eprintln!("{line}"));
+    assert!(stderr.any(|line| line.contains(marker)), "the command never printed {marker:?}");
     kill_process(Pid::from_child(&child), signal).unwrap();
-    assert_eq!(told.find(|line| line.contains("left behind")), None);
+    assert_eq!(stderr.find(|line| line.contains("was not deleted")), None);
     child.wait().unwrap().code()
 }
 
@@ -44,7 +44,7 @@ fn report(line: &str) -> Value {
 }
 
 /// Asserts that the report's consumed records match its acknowledged records.
-fn assert_compared(report: &Value) {
+fn assert_consumed_matches_acked(report: &Value) {
     let comparison = &report["comparison"];
     assert_eq!(comparison["equal"], true, "{comparison}");
     assert_eq!(comparison["acknowledged"], comparison["consumed"], "{comparison}");
@@ -66,7 +66,7 @@ fn assert_flow(flow: &Value) {
 }
 
 /// Writes the result of an earlier run to a temporary file.
-fn earlier(result: &Value) -> tempfile::NamedTempFile {
+fn previous_result_file(result: &Value) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), result.to_string()).unwrap();
     file
@@ -74,13 +74,13 @@ fn earlier(result: &Value) -> tempfile::NamedTempFile {
 
 #[test]
 fn bench_produce_reports_throughput_and_resource_usage() {
-    let before = earlier(&json!({
+    let previous = previous_result_file(&json!({
         "bench": "produce", "version": "0.0.9", "engine": "segment",
         "load": {"partitions": 1}, "written": {"records_per_second": 100},
     }));
     let line = "bench produce --demo --duration 2s --warm-up 500ms --partitions 4 --producers 4 \
                 --batch 10 --compare";
-    let report = report(&format!("{line} {}", before.path().display()));
+    let report = report(&format!("{line} {}", previous.path().display()));
     let compared = &report["compared"];
     let settings = compared["different_settings"].as_array().unwrap();
     let partitions = json!({"name": "load.partitions", "before": 1, "after": 4});
@@ -92,7 +92,7 @@ fn bench_produce_reports_throughput_and_resource_usage() {
         (&"written.records_per_second".into(), &100.0.into())
     );
     assert_eq!(rate["after"], report["written"]["records_per_second"], "{rate}");
-    assert_compared(&report);
+    assert_consumed_matches_acked(&report);
     assert_flow(&report["written"]);
     let (acknowledged, written) = (&report["comparison"]["acknowledged"], &report["written"]);
     assert!(written["records"].as_u64() <= acknowledged["records"].as_u64(), "{report}");
@@ -124,7 +124,7 @@ fn bench_produce_reports_throughput_and_resource_usage() {
 
 #[test]
 fn an_out_of_range_bench_option_is_reported_with_its_bounds_before_the_run() {
-    for (line, told) in [
+    for (line, expected) in [
         ("bench produce --demo --record-size 8", "--record-size 8: must be 32 to 1048576"),
         ("bench produce --demo --batch 5MiB", "at most 4194304"),
         ("bench produce --demo --duration 0s", "--duration"),
@@ -141,14 +141,14 @@ fn an_out_of_range_bench_option_is_reported_with_its_bounds_before_the_run() {
         let output = ottla(line);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{line}: {stderr}");
-        assert!(stderr.contains(told), "{line}: {stderr}");
+        assert!(stderr.contains(expected), "{line}: {stderr}");
     }
 }
 
 #[test]
-fn every_kind_of_run_compares_what_was_read_with_what_was_acknowledged() {
+fn every_scenario_compares_consumed_with_acknowledged_records() {
     let common = "--demo --duration 1s --warm-up 0s --partitions 3 --producers 3 --no-baseline";
-    for (kind, flows) in [
+    for (scenario, flows) in [
         ("consume --records 5000 --consumers 2", &["read"][..]),
         ("e2e --path json --rate 2000 --batch 10 --consumers 2", &["written", "read"]),
         ("e2e --path single --rate 200 --subscribers 5", &["written", "read"]),
@@ -158,33 +158,33 @@ fn every_kind_of_run_compares_what_was_read_with_what_was_acknowledged() {
         ("produce --secure", &["written"]),
         ("e2e --secure --path kafka --consumers 2", &["written", "read"]),
     ] {
-        let report = report(&format!("bench {kind} {common}"));
-        assert_compared(&report);
+        let report = report(&format!("bench {scenario} {common}"));
+        assert_consumed_matches_acked(&report);
         for flow in flows {
             assert_flow(&report[flow]);
         }
         if flows.contains(&"read") {
             let delivered = &report["delivered"];
-            assert_eq!(delivered["equal"], true, "{kind}: {delivered}");
-            assert!(delivered["records"].as_u64().unwrap() > 0, "{kind}: {delivered}");
+            assert_eq!(delivered["equal"], true, "{scenario}: {delivered}");
+            assert!(delivered["records"].as_u64().unwrap() > 0, "{scenario}: {delivered}");
         }
-        assert!(report["baseline"].is_null(), "{kind}: {report}");
+        assert!(report["baseline"].is_null(), "{scenario}: {report}");
     }
 }
 
 #[test]
 fn bench_prints_one_line_per_run_and_compares_with_earlier_runs() {
-    let before = earlier(&json!({
+    let previous = previous_result_file(&json!({
         "bench": "produce", "version": "0.0.9",
         "runs": [{"name": "2 partitions", "engine": "sled", "written": {"records_per_second": 1}}],
     }));
     let line = "bench produce --demo --path single --producers 4 -p 1,2 --rate 50% --duration 2s \
                 --warm-up 0s --no-baseline --compare";
-    let output = ottla(&format!("{line} {}", before.path().display()));
-    let (said, notes) =
+    let output = ottla(&format!("{line} {}", previous.path().display()));
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(0), "{said}{notes}");
-    for told in [
+    assert_eq!(output.status.code(), Some(0), "{stdout}{stderr}");
+    for expected in [
         "\n1 partition  ",
         "\n1 partition, at 50 %  ",
         "\n2 partitions  ",
@@ -193,7 +193,7 @@ fn bench_prints_one_line_per_run_and_compares_with_earlier_runs() {
         r#"runs[2 partitions].engine was "sled", and is now "segment""#,
         "\nruns[2 partitions].written.records_per_second  ",
     ] {
-        assert!(said.contains(told), "{told:?} is not in {said}");
+        assert!(stdout.contains(expected), "{expected:?} is not in {stdout}");
     }
 }
 
@@ -205,7 +205,7 @@ fn bench_failover_loses_no_records() {
     assert_eq!((&report["lost"], &report["duplicated"]), (&0.into(), &0.into()), "{report}");
     assert!(report["acknowledged"].as_u64().unwrap() > 0, "{report}");
     let faults = report["faults"].as_array().unwrap();
-    let name = |at: usize| faults[at]["fault"].as_str().unwrap();
+    let name = |index: usize| faults[index]["fault"].as_str().unwrap();
     assert_eq!([name(0), name(1), name(2)], ["kill", "terminate", "pause"], "{report}");
     for fault in faults {
         let gaps = fault["gaps_ms"].as_array().unwrap();
@@ -236,7 +236,7 @@ fn bench_churn_reports_topic_counts_and_memory() {
 #[test]
 fn bench_decommission_preserves_the_removed_nodes_data() {
     let report = report("bench decommission --demo --size 8MiB --rate 50 --duration 1s");
-    assert_compared(&report);
+    assert_consumed_matches_acked(&report);
     assert!(report["megabytes_per_second"].as_f64().unwrap() > 0.0, "{report}");
     assert!(report["bytes"].as_u64().unwrap() >= 8 << 20, "{report}");
 }
@@ -247,8 +247,12 @@ fn bench_connections_measures_writes_with_new_and_idle_connections() {
     assert_eq!((&report["encrypted"], &report["idle_connections"]), (&true.into(), &50.into()));
     assert!(report["resident_bytes"][0].as_u64() > Some(0), "{report}");
     let rounds = report["rounds"].as_array().unwrap();
-    let alone = |round: &Value| round["connections_per_second"] == 0.0;
-    assert_eq!(rounds.iter().map(alone).collect::<Vec<_>>(), [true, false].repeat(3), "{report}");
+    let has_no_new_connections = |round: &Value| round["connections_per_second"] == 0.0;
+    assert_eq!(
+        rounds.iter().map(has_no_new_connections).collect::<Vec<_>>(),
+        [true, false].repeat(3),
+        "{report}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -261,21 +265,21 @@ async fn bench_leaves_an_existing_cluster_unchanged() {
         "bench produce --server {} -p 2 --producers 2 --batch 10 --warm-up 0s --no-baseline",
         cluster.nodes[0].http
     );
-    let done = block_in_place(|| report(&format!("{run} --duration 1s")));
-    assert_compared(&done);
-    assert!(done["engine"].is_null(), "the engine of an existing cluster is unknown: {done}");
+    let result = block_in_place(|| report(&format!("{run} --duration 1s")));
+    assert_consumed_matches_acked(&result);
+    assert!(result["engine"].is_null(), "the engine of an existing cluster is unknown: {result}");
     assert_eq!(topics().await, before, "after a run");
-    for (said, signal) in [
+    for (marker, signal) in [
         ("records/s", Signal::INT),
         ("records/s", Signal::HUP),
         // This signal arrives just before or just after the topic is created.
         ("deleted afterwards", Signal::TERM),
     ] {
-        let code = block_in_place(|| ottla_until(said, &format!("{run} --duration 1m"), signal));
+        let code = block_in_place(|| signal_after(marker, &format!("{run} --duration 1m"), signal));
         assert_eq!(code, Some(130), "{signal:?}");
         assert_eq!(topics().await, before, "after {signal:?}");
     }
-    let refused = block_in_place(|| ottla(&format!("{run} --replication-factor 5")));
-    assert!(!refused.status.success());
+    let rejected = block_in_place(|| ottla(&format!("{run} --replication-factor 5")));
+    assert!(!rejected.status.success());
     assert_eq!(topics().await, before, "after a rejected run");
 }

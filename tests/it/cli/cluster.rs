@@ -28,15 +28,15 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     assert_eq!(again["created"], false);
 
     assert_eq!(demo.json(&["topic", "list"])[0]["name"], "orders");
-    let table = demo.said(&["topic", "list"]);
+    let table = demo.stdout_of(&["topic", "list"]);
     assert!(
         table.starts_with("TOPIC   PARTITIONS  REPLICAS\norders           6         3"),
         "{table}"
     );
 
-    let view = demo.json(&["topic", "describe", "orders"]);
-    assert_eq!(view["partitions"].as_array().unwrap().len(), 6);
-    let text = demo.said(&["topic", "describe", "orders"]);
+    let description = demo.json(&["topic", "describe", "orders"]);
+    assert_eq!(description["partitions"].as_array().unwrap().len(), 6);
+    let text = demo.stdout_of(&["topic", "describe", "orders"]);
     assert!(text.contains("PARTITION") && text.contains("max.message.bytes"), "{text}");
 
     let altered = demo.json(&["topic", "alter", "orders", "--set", "max.message.bytes=60000"]);
@@ -47,8 +47,8 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     let altered = demo.json(&["topic", "alter", "orders", "--delete", "max.message.bytes"]);
     assert_eq!(altered[0]["is_default"], true);
 
-    let grown = demo.json(&["topic", "add-partitions", "orders", "--count", "8"]);
-    assert_eq!(grown["partitions"], 8);
+    let expanded = demo.json(&["topic", "add-partitions", "orders", "--count", "8"]);
+    assert_eq!(expanded["partitions"], 8);
 
     assert_eq!(demo.json(&["topic", "delete", "orders", "--yes"])["deleted"][0], "orders");
     assert_eq!(demo.ottla(&["topic", "describe", "orders"]).status.code(), Some(3));
@@ -58,7 +58,7 @@ fn topics_are_created_listed_described_altered_and_deleted() {
 #[test]
 fn produced_records_are_consumed_in_order_per_key() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "events", "-p", "6"]);
+    demo.stdout_of(&["topic", "create", "events", "-p", "6"]);
     for (codec, count) in [("none", 1000), ("gzip", 10), ("snappy", 10), ("lz4", 10), ("zstd", 10)]
     {
         let args =
@@ -68,16 +68,16 @@ fn produced_records_are_consumed_in_order_per_key() {
         let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(summary["records"], count, "{codec}");
     }
-    let records = demo.said(&["consume", "events", "--no-follow", "--format", "json"]);
-    let mut keys: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let records = demo.stdout_of(&["consume", "events", "--no-follow", "--format", "json"]);
+    let mut values_by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for record in records.lines() {
         let record: Value = serde_json::from_str(record).unwrap();
         assert_eq!(record["headers"][0]["value"], "test");
         let key = record["key"].as_str().unwrap().to_owned();
-        keys.entry(key).or_default().push(record["value"].as_str().unwrap().to_owned());
+        values_by_key.entry(key).or_default().push(record["value"].as_str().unwrap().to_owned());
     }
-    assert_eq!(keys.len(), 10);
-    for (key, values) in keys {
+    assert_eq!(values_by_key.len(), 10);
+    for (key, values) in values_by_key {
         let n: usize = key.strip_prefix("key-").unwrap().parse().unwrap();
         let first: Vec<String> = (0..100).map(|i| format!("value-{}", i * 10 + n)).collect();
         assert_eq!(values[..100], first, "{key}");
@@ -88,10 +88,11 @@ fn produced_records_are_consumed_in_order_per_key() {
 #[test]
 fn consume_starts_and_stops_at_the_requested_positions() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "one"]);
+    demo.stdout_of(&["topic", "create", "one"]);
     let output = demo.produce(&["one", "-k", "k"], "a\nb\nc\nd");
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let consume = |args: &[&str]| demo.said(&[&["consume", "one", "-f", "%o%v "], args].concat());
+    let consume =
+        |args: &[&str]| demo.stdout_of(&[&["consume", "one", "-f", "%o%v "], args].concat());
     assert_eq!(consume(&["--no-follow"]), "0a 1b 2c 3d ");
     assert_eq!(consume(&["--no-follow", "-o", "-2"]), "2c 3d ");
     assert_eq!(consume(&["--no-follow", "-o", "1"]), "1b 2c 3d ");
@@ -100,18 +101,18 @@ fn consume_starts_and_stops_at_the_requested_positions() {
     assert_eq!(consume(&["-n", "2"]), "0a 1b ", "-n ends the command without --no-follow");
     assert_eq!(demo.ottla(&["consume", "one", "-p", "7"]).status.code(), Some(3));
     assert_eq!(demo.ottla(&["consume", "none-such"]).status.code(), Some(3));
-    let beyond = demo.ottla(&["consume", "one", "--no-follow", "-o", "99"]);
-    assert_eq!(beyond.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&beyond.stderr).contains("0..4"), "{beyond:?}");
+    let out_of_range = demo.ottla(&["consume", "one", "--no-follow", "-o", "99"]);
+    assert_eq!(out_of_range.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&out_of_range.stderr).contains("0..4"), "{out_of_range:?}");
 
-    demo.said(&["topic", "trim", "one", "-p", "0", "--before", "2"]);
+    demo.stdout_of(&["topic", "trim", "one", "-p", "0", "--before", "2"]);
     assert_eq!(consume(&["--no-follow"]), "2c 3d ");
 }
 
 #[test]
 fn consume_exits_quietly_on_a_broken_pipe() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "pipe"]);
+    demo.stdout_of(&["topic", "create", "pipe"]);
     let output = demo.produce(&["pipe"], &lines(50_000));
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let mut consumer = demo
@@ -128,9 +129,9 @@ fn consume_exits_quietly_on_a_broken_pipe() {
 }
 
 #[test]
-fn interrupted_commands_end_with_130() {
+fn an_interrupted_consume_exits_with_code_130() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "wait"]);
+    demo.stdout_of(&["topic", "create", "wait"]);
     let output = demo.produce(&["wait"], "here\n");
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let mut consumer = demo.command(&["consume", "wait"]).stdout(Stdio::piped()).spawn().unwrap();
@@ -144,7 +145,7 @@ fn interrupted_commands_end_with_130() {
 #[test]
 fn a_consumer_and_a_producer_continue_when_a_node_is_killed() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "kill", "-p", "3", "-r", "3"]);
+    demo.stdout_of(&["topic", "create", "kill", "-p", "3", "-r", "3"]);
     let mut consumer = demo
         .command(&["consume", "kill", "-n", "2000", "-f", "%v\n"])
         .stdout(Stdio::piped())
@@ -156,13 +157,13 @@ fn a_consumer_and_a_producer_continue_when_a_node_is_killed() {
     demo.kill_node(leader.unwrap());
     let output = demo.produce(&["kill", "--key-separator", ":"], &lines(1000));
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let mut came = String::new();
-    consumer.stdout.take().unwrap().read_to_string(&mut came).unwrap();
+    let mut values = String::new();
+    consumer.stdout.take().unwrap().read_to_string(&mut values).unwrap();
     assert_eq!(consumer.wait().unwrap().code(), Some(0));
-    let mut values: BTreeMap<&str, usize> = BTreeMap::new();
-    came.lines().for_each(|value| *values.entry(value).or_default() += 1);
-    assert_eq!(values.len(), 1000);
-    assert!(values.values().all(|&times| times == 2), "{values:?}");
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    values.lines().for_each(|value| *counts.entry(value).or_default() += 1);
+    assert_eq!(counts.len(), 1000);
+    assert!(counts.values().all(|&times| times == 2), "{counts:?}");
     assert_eq!(demo.ottla(&["cluster", "health"]).status.code(), Some(7));
 }
 
@@ -171,14 +172,14 @@ fn a_restarted_demo_keeps_its_data() {
     let demo = Demo::start();
     assert_eq!(demo.json(&["cluster", "health"])["healthy"], true);
     let cluster = demo.json(&["cluster", "info"]);
-    demo.said(&["topic", "create", "kept"]);
+    demo.stdout_of(&["topic", "create", "kept"]);
     let output = demo.produce(&["kept"], "still here\n");
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let servers = demo.servers.clone();
     let demo = Demo::start_in(demo.stop());
     assert_eq!(demo.servers, servers);
     assert_eq!(demo.json(&["cluster", "info"])["cluster_id"], cluster["cluster_id"]);
-    assert_eq!(demo.said(&["consume", "kept", "--no-follow"]), "still here\n");
+    assert_eq!(demo.stdout_of(&["consume", "kept", "--no-follow"]), "still here\n");
 }
 
 #[test]
@@ -190,9 +191,9 @@ fn the_error_for_a_port_in_use_names_the_port() {
         .output()
         .unwrap();
     assert_eq!(second.status.code(), Some(5), "{second:?}");
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(said.contains(demo.nodes[0]["http"].as_str().unwrap()), "{said}");
-    assert!(said.contains("--any-port"), "{said}");
+    let stderr = String::from_utf8_lossy(&second.stderr);
+    assert!(stderr.contains(demo.nodes[0]["http"].as_str().unwrap()), "{stderr}");
+    assert!(stderr.contains("--any-port"), "{stderr}");
 }
 
 #[test]
@@ -202,16 +203,16 @@ fn nodes_die_with_a_demo_that_is_killed() {
     demo.process.wait().unwrap();
     for node in &demo.nodes {
         // The port closes when the node exits. A deadline bounds the wait.
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         while std::net::TcpStream::connect(node["http"].as_str().unwrap()).is_ok() {
-            assert!(begun.elapsed() < DEADLINE, "node {} is still running", node["id"]);
+            assert!(started.elapsed() < DEADLINE, "node {} is still running", node["id"]);
             std::thread::yield_now();
         }
     }
 }
 
 /// Runs a command, and returns its exit code and standard error.
-fn refused(demo: &Demo, args: &[&str]) -> (i32, String) {
+fn code_and_stderr(demo: &Demo, args: &[&str]) -> (i32, String) {
     let output = demo.ottla(args);
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
@@ -219,7 +220,7 @@ fn refused(demo: &Demo, args: &[&str]) -> (i32, String) {
 #[test]
 fn errors_for_misspelled_names_include_suggestions() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "orders", "-p", "3", "-r", "3"]);
+    demo.stdout_of(&["topic", "create", "orders", "-p", "3", "-r", "3"]);
     for args in [
         &["topic", "describe", "ordrs"][..],
         &["topic", "delete", "ordrs"],
@@ -229,8 +230,8 @@ fn errors_for_misspelled_names_include_suggestions() {
         &["produce", "ordrs", "/dev/null"],
         &["partition", "move-leader", "ordrs-0"],
     ] {
-        let (code, told) = refused(&demo, args);
-        assert!(code == 3 && told.contains("did you mean orders?"), "{args:?}: {code} {told}");
+        let (code, stderr) = code_and_stderr(&demo, args);
+        assert!(code == 3 && stderr.contains("did you mean orders?"), "{args:?}: {code} {stderr}");
     }
     for args in [
         &["broker", "drain", "9"][..],
@@ -240,42 +241,46 @@ fn errors_for_misspelled_names_include_suggestions() {
         &["partition", "move", "orders-0", "--to", "1,2,9"],
         &["partition", "move-leader", "orders-0", "--to", "9"],
     ] {
-        let (code, told) = refused(&demo, args);
-        assert!(code == 3 && told.contains("there is no broker 9"), "{args:?}: {code} {told}");
+        let (code, stderr) = code_and_stderr(&demo, args);
+        assert!(code == 3 && stderr.contains("there is no broker 9"), "{args:?}: {code} {stderr}");
     }
-    let plan = refused(&demo, &["partition", "move", "--plan", "/nonexistent/plan"]);
+    let plan = code_and_stderr(&demo, &["partition", "move", "--plan", "/nonexistent/plan"]);
     assert!(plan.0 == 3 && plan.1.contains("/nonexistent/plan"), "{plan:?}");
-    assert_eq!(refused(&demo, &["quota", "remove", "--user", "nobody"]).0, 3);
+    assert_eq!(code_and_stderr(&demo, &["quota", "remove", "--user", "nobody"]).0, 3);
     let kafka = demo.nodes[0]["kafka"].as_str().unwrap();
-    let (code, told) = refused(&demo, &["topic", "list", "--server", kafka]);
-    assert!(code == 6 && told.contains("the broker's HTTP port"), "{code} {told}");
+    let (code, stderr) = code_and_stderr(&demo, &["topic", "list", "--server", kafka]);
+    assert!(code == 6 && stderr.contains("the broker's HTTP port"), "{code} {stderr}");
 
-    let wanted = ["topic", "create", "orders", "-p", "6", "--if-not-exists"];
-    let (code, told) = refused(&demo, &wanted);
-    assert!(code == 0 && told.contains("partitions 3 instead of 6"), "{code} {told}");
-    assert_eq!(demo.json(&wanted)["differences"][0], "partitions 3 instead of 6");
-    let explained = demo.said(&["config", "explain", "segment.ms"]);
-    assert!(explained.contains("topic alter") && explained.contains("default"), "{explained}");
+    let create_args = ["topic", "create", "orders", "-p", "6", "--if-not-exists"];
+    let (code, stderr) = code_and_stderr(&demo, &create_args);
+    assert!(code == 0 && stderr.contains("partitions 3 instead of 6"), "{code} {stderr}");
+    assert_eq!(demo.json(&create_args)["differences"][0], "partitions 3 instead of 6");
+    let explanation = demo.stdout_of(&["config", "explain", "segment.ms"]);
+    assert!(
+        explanation.contains("topic alter") && explanation.contains("default"),
+        "{explanation}"
+    );
 }
 
 #[test]
 fn commands_report_replica_and_leader_changes() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "t", "-r", "3"]);
-    let had = demo.json(&["topic", "describe", "t"])["partitions"][0]["replicas"].clone();
-    let (before, next) = (had[0].as_u64().unwrap(), had[1].as_u64().unwrap());
-    let told = demo.said(&["partition", "move-leader", "t-0"]);
+    demo.stdout_of(&["topic", "create", "t", "-r", "3"]);
+    let replicas = demo.json(&["topic", "describe", "t"])["partitions"][0]["replicas"].clone();
+    let (previous, next) = (replicas[0].as_u64().unwrap(), replicas[1].as_u64().unwrap());
+    let stdout = demo.stdout_of(&["partition", "move-leader", "t-0"]);
     let expected =
-        format!("broker {next} is now the preferred leader of t-0, instead of broker {before}\n");
-    assert_eq!(told, expected);
-    let told = demo.said(&["topic", "alter", "t", "--replication-factor", "1", "--wait"]);
-    assert_eq!(told, "t has 1 replica of each partition\n");
+        format!("broker {next} is now the preferred leader of t-0, instead of broker {previous}\n");
+    assert_eq!(stdout, expected);
+    let stdout = demo.stdout_of(&["topic", "alter", "t", "--replication-factor", "1", "--wait"]);
+    assert_eq!(stdout, "t has 1 replica of each partition\n");
 
     demo.kill_node(3);
-    let begun = std::time::Instant::now();
-    while !demo.said(&["top", "--once", "-i", "10ms"]).contains("broker 3 does not respond") {
-        assert!(begun.elapsed() < DEADLINE, "top does not report that broker 3 is down");
+    let started = std::time::Instant::now();
+    while !demo.stdout_of(&["top", "--once", "-i", "10ms"]).contains("broker 3 does not respond") {
+        assert!(started.elapsed() < DEADLINE, "top does not report that broker 3 is down");
     }
-    let (code, told) = refused(&demo, &["topic", "create", "u", "-r", "3", "--timeout", "10s"]);
-    assert!(code == 6 && told.contains("broker 3 does not respond"), "{code} {told}");
+    let (code, stdout) =
+        code_and_stderr(&demo, &["topic", "create", "u", "-r", "3", "--timeout", "10s"]);
+    assert!(code == 6 && stdout.contains("broker 3 does not respond"), "{code} {stdout}");
 }

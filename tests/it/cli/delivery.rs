@@ -28,12 +28,12 @@ fn spawn(demo: &Demo, args: &[&str]) -> Child {
 fn the_batching_flags_decide_the_batches_at_every_acks_level() {
     let demo = Demo::start();
     for acks in ["quorum", "leader", "none"] {
-        demo.said(&["topic", "create", acks, "-p", "3"]);
+        demo.stdout_of(&["topic", "create", acks, "-p", "3"]);
         let args = [acks, "--acks", acks, "--batch-records", "2", "--linger-ms", "0"];
         let output = demo.produce(&[&args[..], &["--format", "json"]].concat(), "a\nb\nc\nd\ne\n");
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         assert_eq!(counts(&output), json!([5, 3, 0]), "{acks}");
-        let read = demo.said(&["consume", acks, "-n", "5", "-f", "%o%v "]);
+        let read = demo.stdout_of(&["consume", acks, "-n", "5", "-f", "%o%v "]);
         let mut records: Vec<&str> = read.split_whitespace().collect();
         records.sort_unstable();
         assert_eq!(
@@ -47,7 +47,7 @@ fn the_batching_flags_decide_the_batches_at_every_acks_level() {
 #[test]
 fn a_rejected_batch_names_its_lines_and_ends_its_partition() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "t", "-c", "max.message.bytes=2000"]);
+    demo.stdout_of(&["topic", "create", "t", "-c", "max.message.bytes=2000"]);
     let lines = format!("a\nb\nc\n{}\ne\nf\ng\n", "x".repeat(3000));
     let output = demo.produce(&["t", "--batch-records", "2", "--format", "json"], &lines);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -56,30 +56,30 @@ fn a_rejected_batch_names_its_lines_and_ends_its_partition() {
     let expected = "2 records of lines 3 to 4 for partition 0 were not appended: ";
     assert!(error["message"].as_str().unwrap().starts_with(expected), "{error}");
     assert_eq!(error["outcome"], "not_appended");
-    assert_eq!(demo.said(&["consume", "t", "--no-follow"]), "a\nb\n");
+    assert_eq!(demo.stdout_of(&["consume", "t", "--no-follow"]), "a\nb\n");
 }
 
 #[test]
 fn ctrl_c_sends_the_lines_that_are_still_lingering() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "t"]);
+    demo.stdout_of(&["topic", "create", "t"]);
     let args =
         ["produce", "t", "--batch-records", "2", "--linger-ms", NEVER_MS, "--format", "json"];
     let mut producer = spawn(&demo, &args);
     let mut input = producer.stdin.take().unwrap();
     input.write_all(b"a\nb\nc\n").unwrap();
-    assert_eq!(demo.said(&["consume", "t", "-n", "2"]), "a\nb\n");
+    assert_eq!(demo.stdout_of(&["consume", "t", "-n", "2"]), "a\nb\n");
     kill_process(Pid::from_child(&producer), Signal::INT).unwrap();
     let output = producer.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{output:?}");
     assert_eq!(counts(&output), json!([3, 2, 0]));
-    assert_eq!(demo.said(&["consume", "t", "--no-follow"]), "a\nb\nc\n");
+    assert_eq!(demo.stdout_of(&["consume", "t", "--no-follow"]), "a\nb\nc\n");
 }
 
 #[test]
 fn both_commands_give_up_after_the_timeout_when_the_cluster_is_gone() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "t"]);
+    demo.stdout_of(&["topic", "create", "t"]);
     let mut producer = spawn(&demo, &["produce", "t", "--timeout", "10s", "--format", "json"]);
     let mut input = producer.stdin.take().unwrap();
     input.write_all(b"a\n").unwrap();
@@ -102,13 +102,13 @@ fn both_commands_give_up_after_the_timeout_when_the_cluster_is_gone() {
 #[test]
 fn consume_skips_trimmed_records_unless_their_offset_was_requested() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "t"]);
+    demo.stdout_of(&["topic", "create", "t"]);
     // The topic is much larger than what the command prefetches while its output is not read.
     let output = demo.produce(&["t"], &format!("{}\n", "x".repeat(100_000)).repeat(200));
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let mut consumer = spawn(&demo, &["consume", "t", "--no-follow", "-f", "%v %o\n"]);
     consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    demo.said(&["topic", "trim", "t", "-p", "0", "--before", "199"]);
+    demo.stdout_of(&["topic", "trim", "t", "-p", "0", "--before", "199"]);
     let output = consumer.wait_with_output().unwrap();
     let notes = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(0), "{notes}");

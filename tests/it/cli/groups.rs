@@ -25,7 +25,7 @@ async fn ottla(cluster: &Cluster, args: &[&str]) -> Output {
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-async fn said(cluster: &Cluster, args: &[&str]) -> String {
+async fn stdout_of(cluster: &Cluster, args: &[&str]) -> String {
     let output = ottla(cluster, args).await;
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}");
@@ -33,8 +33,8 @@ async fn said(cluster: &Cluster, args: &[&str]) -> String {
 }
 
 async fn json_of(cluster: &Cluster, args: &[&str]) -> Value {
-    let said = said(cluster, &[args, &["--format", "json"]].concat()).await;
-    serde_json::from_str(&said).unwrap_or_else(|error| panic!("{args:?}: {said}: {error}"))
+    let stdout = stdout_of(cluster, &[args, &["--format", "json"]].concat()).await;
+    serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{args:?}: {stdout}: {error}"))
 }
 
 /// A running `ottla consume` process.
@@ -51,7 +51,7 @@ impl Consumer {
         Self { process, lines }
     }
 
-    async fn line(&mut self) -> String {
+    async fn next_line(&mut self) -> String {
         let line = timeout(DEADLINE, self.lines.next_line()).await.expect("a record arrives");
         line.unwrap().expect("the consumer is still running")
     }
@@ -65,20 +65,20 @@ impl Consumer {
     }
 }
 
-async fn produce(cluster: &Cluster, at: usize, topic: &str, values: std::ops::Range<u32>) {
+async fn produce(cluster: &Cluster, node: usize, topic: &str, values: std::ops::Range<u32>) {
     let records: Vec<Value> =
         values.map(|value| json!({ "partition": value % 4, "value": value.to_string() })).collect();
     let body = json!({ "records": records });
-    let url = cluster.url(at, &format!("/v1/topics/{topic}/records"));
+    let url = cluster.url(node, &format!("/v1/topics/{topic}/records"));
     eventually("the records are accepted", async || {
-        let answer = cluster.client.post(&url).json(&body).send().await.ok()?;
-        (answer.status() == 200).then_some(())
+        let response = cluster.client.post(&url).json(&body).send().await.ok()?;
+        (response.status() == 200).then_some(())
     })
     .await;
 }
 
-async fn members(cluster: &Cluster, at: usize) -> usize {
-    let group = cluster.get(at, "/v1/groups/g").await;
+async fn member_count(cluster: &Cluster, node: usize) -> usize {
+    let group = cluster.get(node, "/v1/groups/g").await;
     group.map_or(usize::MAX, |group| group["members"].as_array().unwrap().len())
 }
 
@@ -87,54 +87,57 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 4, json!({})).await;
     produce(&cluster, 0, "t", 0..100).await;
-    assert!(said(&cluster, &["group", "list"]).await.is_empty());
+    assert!(stdout_of(&cluster, &["group", "list"]).await.is_empty());
 
     // The second run resumes where the first stopped, so together they print each record once.
-    let first = said(&cluster, &["consume", "t", "-g", "g", "-n", "60"]).await;
-    let second = said(&cluster, &["consume", "t", "-g", "g", "-n", "40"]).await;
+    let first = stdout_of(&cluster, &["consume", "t", "-g", "g", "-n", "60"]).await;
+    let second = stdout_of(&cluster, &["consume", "t", "-g", "g", "-n", "40"]).await;
     assert_eq!((first.lines().count(), second.lines().count()), (60, 40));
     let all: BTreeSet<&str> = first.lines().chain(second.lines()).collect();
     assert_eq!(all.len(), 100);
 
     let group = json_of(&cluster, &["group", "describe", "g"]).await;
     assert_eq!((&group["state"], &group["lag"]), (&json!("empty"), &json!(0)), "{group}");
-    let text = said(&cluster, &["group", "describe", "g"]).await;
+    let text = stdout_of(&cluster, &["group", "describe", "g"]).await;
     assert!(text.contains("group        g\nstate        empty"), "{text}");
     assert!(text.contains("TOPIC  PARTITION  COMMITTED  START  END  LAG  MEMBER"), "{text}");
-    let list = said(&cluster, &["group", "list"]).await;
+    let list = stdout_of(&cluster, &["group", "list"]).await;
     assert!(list.lines().nth(1).unwrap().starts_with("g      empty"), "{list}");
 
     // Without `--execute`, a reset is only previewed.
     let plan = ottla(&cluster, &["group", "reset", "g", "--to", "earliest"]).await;
-    let (shown, note) = (plan.stdout, String::from_utf8(plan.stderr).unwrap());
-    assert_eq!(String::from_utf8(shown).unwrap().lines().count(), 5, "one row per partition");
-    assert!(note.contains("--execute"), "{note}");
+    let (stdout, stderr) = (plan.stdout, String::from_utf8(plan.stderr).unwrap());
+    assert_eq!(String::from_utf8(stdout).unwrap().lines().count(), 5, "one row per partition");
+    assert!(stderr.contains("--execute"), "{stderr}");
     assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 0, "nothing changed");
-    let done = json_of(&cluster, &["group", "reset", "g", "--by", "-5", "--execute"]).await;
-    assert_eq!(done["dry_run"], false);
-    assert_eq!(done["offsets"][0], json!({ "topic": "t", "partition": 0, "from": 25, "to": 20 }));
+    let executed = json_of(&cluster, &["group", "reset", "g", "--by", "-5", "--execute"]).await;
+    assert_eq!(executed["dry_run"], false);
+    assert_eq!(
+        executed["offsets"][0],
+        json!({ "topic": "t", "partition": 0, "from": 25, "to": 20 })
+    );
     assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 20);
 
     // `--to` accepts relative and absolute offsets. An out-of-range offset is clamped and reported.
-    let back = json_of(&cluster, &["group", "reset", "g", "--to", "-2"]).await;
-    assert_eq!(back["offsets"][0]["to"], 23);
-    let beyond = ottla(&cluster, &["group", "reset", "g", "--to", "99"]).await;
-    assert_eq!(beyond.status.code(), Some(0));
-    let note = String::from_utf8(beyond.stderr).unwrap();
+    let relative = json_of(&cluster, &["group", "reset", "g", "--to", "-2"]).await;
+    assert_eq!(relative["offsets"][0]["to"], 23);
+    let out_of_range = ottla(&cluster, &["group", "reset", "g", "--to", "99"]).await;
+    assert_eq!(out_of_range.status.code(), Some(0));
+    let stderr = String::from_utf8(out_of_range.stderr).unwrap();
     assert!(
-        note.contains("t partition 0 has no offset 99: the nearest valid offset is 25"),
-        "{note}"
+        stderr.contains("t partition 0 has no offset 99: the nearest valid offset is 25"),
+        "{stderr}"
     );
-    let nobody = ottla(&cluster, &["group", "reset", "nobody", "--to", "earliest"]).await;
-    assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
+    let unknown_group = ottla(&cluster, &["group", "reset", "nobody", "--to", "earliest"]).await;
+    assert_eq!(unknown_group.status.code(), Some(3), "{unknown_group:?}");
 
     // A group with a member cannot be reset or deleted. The member leaves immediately on SIGTERM.
     let mut consumer = Consumer::start(&cluster, &["t", "-g", "g"]);
     for _ in 0..20 {
-        consumer.line().await;
+        consumer.next_line().await;
     }
-    let refused = ottla(&cluster, &["group", "reset", "g", "--to", "latest", "--execute"]).await;
-    assert_eq!(refused.status.code(), Some(5));
+    let rejected = ottla(&cluster, &["group", "reset", "g", "--to", "latest", "--execute"]).await;
+    assert_eq!(rejected.status.code(), Some(5));
     assert_eq!(ottla(&cluster, &["group", "delete", "g"]).await.status.code(), Some(5));
     assert_eq!(consumer.stop(Signal::TERM).await, Some(130));
     let group = json_of(&cluster, &["group", "describe", "g"]).await;
@@ -142,13 +145,13 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     assert_eq!(json_of(&cluster, &["group", "delete", "g"]).await, json!({ "deleted": ["g"] }));
     assert_eq!(ottla(&cluster, &["group", "describe", "g"]).await.status.code(), Some(3));
 
-    for wrong in [
+    for invalid_args in [
         &["consume", "t", "-g", "g", "-o", "17"][..],
         &["consume", "t", "--topic-pattern", "t.*"],
         &["consume"],
         &["group", "reset", "g"],
     ] {
-        assert_eq!(ottla(&cluster, wrong).await.status.code(), Some(2), "{wrong:?}");
+        assert_eq!(ottla(&cluster, invalid_args).await.status.code(), Some(2), "{invalid_args:?}");
     }
 }
 
@@ -157,17 +160,17 @@ async fn a_command_drains_a_group_and_exits() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 4, json!({})).await;
     let drain = ["consume", "t", "-g", "g", "--no-follow"];
-    assert_eq!(said(&cluster, &drain).await, "", "the topic is empty");
+    assert_eq!(stdout_of(&cluster, &drain).await, "", "the topic is empty");
     for round in 0..3 {
         produce(&cluster, 0, "t", round * 700..(round + 1) * 700).await;
-        let read = said(&cluster, &drain).await;
-        let values: BTreeSet<u32> = read.lines().map(|line| line.parse().unwrap()).collect();
-        assert_eq!((read.lines().count(), values.len()), (700, 700));
+        let stdout = stdout_of(&cluster, &drain).await;
+        let values: BTreeSet<u32> = stdout.lines().map(|line| line.parse().unwrap()).collect();
+        assert_eq!((stdout.lines().count(), values.len()), (700, 700));
         assert!(values.into_iter().eq(round * 700..(round + 1) * 700));
         assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 0);
     }
-    let nowhere = ottla(&cluster, &["consume", "none-such", "-g", "g", "--no-follow"]).await;
-    assert_eq!(nowhere.status.code(), Some(3), "{nowhere:?}");
+    let unknown_topic = ottla(&cluster, &["consume", "none-such", "-g", "g", "--no-follow"]).await;
+    assert_eq!(unknown_topic.status.code(), Some(3), "{unknown_topic:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,9 +181,9 @@ async fn a_command_that_drains_a_group_gives_up_without_a_quorum() {
     cluster.kill(2);
     let drain = ["consume", "t", "-g", "g", "--no-follow", "--timeout", "3s"];
     let output = ottla(&cluster, &drain).await;
-    let told = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(6), "{told}");
-    assert!(told.contains("error: ") && !told.contains("ottla demo"), "{told}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(6), "{stderr}");
+    assert!(stderr.contains("error: ") && !stderr.contains("ottla demo"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,34 +192,35 @@ async fn group_members_survive_a_broker_kill_and_take_over_from_each_other() {
     cluster.create_topic("a", 4, json!({})).await;
     cluster.create_topic("b", 4, json!({})).await;
     let pattern = ["-g", "g", "--topic-pattern", "[ab]"];
-    let mut one = Consumer::start(&cluster, &pattern);
-    let two = Consumer::start(&cluster, &pattern);
+    let mut first = Consumer::start(&cluster, &pattern);
+    let second = Consumer::start(&cluster, &pattern);
     eventually("both members have half of the partitions", async || {
         let group = cluster.get(0, "/v1/groups/g").await?;
         let members = group["members"].as_array()?;
-        let halves = members.iter().all(|each| each["assigned"].as_array().unwrap().len() == 4);
-        (members.len() == 2 && halves).then_some(())
+        let is_balanced =
+            members.iter().all(|member| member["assigned"].as_array().unwrap().len() == 4);
+        (members.len() == 2 && is_balanced).then_some(())
     })
     .await;
-    assert_eq!(two.stop(Signal::INT).await, Some(130));
+    assert_eq!(second.stop(Signal::INT).await, Some(130));
     eventually("the stopped member has left", async || {
-        (members(&cluster, 0).await == 1).then_some(())
+        (member_count(&cluster, 0).await == 1).then_some(())
     })
     .await;
 
     produce(&cluster, 0, "a", 0..8).await;
     let mut seen = BTreeSet::new();
     while seen.len() < 8 {
-        seen.insert(one.line().await);
+        seen.insert(first.next_line().await);
     }
     cluster.kill(0);
     produce(&cluster, 1, "a", 8..16).await;
     produce(&cluster, 1, "b", 0..8).await;
     while seen.len() < 24 {
-        seen.insert(one.line().await);
+        seen.insert(first.next_line().await);
     }
     assert!(seen.contains("a 15") && seen.contains("b 7"), "{seen:?}");
-    assert_eq!(one.stop(Signal::TERM).await, Some(130));
+    assert_eq!(first.stop(Signal::TERM).await, Some(130));
     eventually("the member has left and committed the printed records", async || {
         let group = cluster.get(1, "/v1/groups/g").await?;
         (group["state"] == "empty" && group["lag"] == 0).then_some(())

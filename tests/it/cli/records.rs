@@ -6,16 +6,16 @@ use std::fmt::Write as _;
 
 /// Returns the values of a single-partition topic, in order.
 fn values(demo: &Demo, topic: &str) -> Vec<String> {
-    let read = demo.said(&["consume", topic, "--no-follow"]);
-    read.lines().map(str::to_owned).collect()
+    let stdout = demo.stdout_of(&["consume", topic, "--no-follow"]);
+    stdout.lines().map(str::to_owned).collect()
 }
 
 /// Returns the records of a topic, sorted by partition and offset. The topic name is removed so that copies compare
 /// equal.
 fn records(demo: &Demo, topic: &str) -> Vec<Value> {
-    let read = demo.said(&["consume", topic, "--no-follow", "--format", "json"]);
+    let stdout = demo.stdout_of(&["consume", topic, "--no-follow", "--format", "json"]);
     let mut records: Vec<Value> =
-        read.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     records.sort_by_key(|record| (record["partition"].as_u64(), record["offset"].as_u64()));
     for record in &mut records {
         assert_eq!(record["topic"], topic);
@@ -35,19 +35,19 @@ fn produce_reads_the_same_lines_from_any_editors_file_format() {
         ["é\nb\n", "é\nb", "\u{feff}é\nb\n", "é\r\nb\r\n", "\u{feff}é\r\nb"].into_iter().enumerate()
     {
         let topic = format!("t{number}");
-        demo.said(&["topic", "create", &topic]);
+        demo.stdout_of(&["topic", "create", &topic]);
         let output = demo.produce(&[&topic, "-"], file);
         assert_eq!(output.status.code(), Some(0), "{file:?}: {output:?}");
         assert_eq!(values(&demo, &topic), ["é", "b"], "{file:?}");
     }
-    demo.said(&["topic", "create", "wide"]);
+    demo.stdout_of(&["topic", "create", "wide"]);
     let file = demo.data.path().join("utf16.txt");
     for text in [utf16("\u{feff}ab\ncd\n"), utf16("ab\ncd\n")] {
         std::fs::write(&file, text).unwrap();
         let output = demo.ottla(&["produce", "wide", file.to_str().unwrap()]);
-        let why = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{why}");
-        assert!(why.contains("line 1 is UTF-16"), "{why}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains("line 1 is UTF-16"), "{stderr}");
     }
     assert!(values(&demo, "wide").is_empty());
 }
@@ -73,7 +73,7 @@ fn consumed_output_can_be_produced_again() {
         .as_str();
     lines += "\n\n";
     for topic in ["first", "second", "third"] {
-        demo.said(&["topic", "create", topic, "-p", "3"]);
+        demo.stdout_of(&["topic", "create", topic, "-p", "3"]);
     }
     let output = demo.produce(&["first", "--input", "json"], &lines);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
@@ -84,21 +84,21 @@ fn consumed_output_can_be_produced_again() {
     assert_eq!(binary["headers"][0], json!({ "name": "h", "value": null }));
     assert!(sent.iter().any(|record| record["value"].is_null() && record["key"] == "a"));
 
-    let read = demo.said(&["consume", "first", "--no-follow", "--format", "json"]);
-    let output = demo.produce(&["second", "--input", "json"], &read);
+    let consumed = demo.stdout_of(&["consume", "first", "--no-follow", "--format", "json"]);
+    let output = demo.produce(&["second", "--input", "json"], &consumed);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!(records(&demo, "second"), sent);
 
     // Without `--input json`, the lines are sent as plain values and the command prints a note.
-    let output = demo.produce(&["third"], &read);
-    let note = String::from_utf8(output.stderr).unwrap();
-    assert!(note.contains("--input json"), "{note}");
+    let output = demo.produce(&["third"], &consumed);
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("--input json"), "{stderr}");
 }
 
 #[test]
 fn keys_are_taken_verbatim_from_input_lines() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "keys"]);
+    demo.stdout_of(&["topic", "create", "keys"]);
     for (args, line) in [
         (&["--key-separator", r"\t"][..], "tab\tx"),
         (&["--key-field", "k"], r#"{"k":100000000000000000000001}"#),
@@ -120,7 +120,7 @@ fn keys_are_taken_verbatim_from_input_lines() {
 #[test]
 fn lines_before_a_bad_one_are_kept() {
     let demo = Demo::start();
-    demo.said(&["topic", "create", "lines"]);
+    demo.stdout_of(&["topic", "create", "lines"]);
     let lines = "a:1\nb:2\nbad\nc:3\n";
     let output = demo.produce(&["lines", "--key-separator", ":", "--format", "json"], lines);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -134,18 +134,18 @@ fn lines_before_a_bad_one_are_kept() {
 #[test]
 fn quiet_commands_print_only_the_requested_output() {
     let demo = Demo::start();
-    assert_eq!(demo.said(&["-q", "topic", "create", "quiet", "-c", "retention.ms=-1"]), "");
+    assert_eq!(demo.stdout_of(&["-q", "topic", "create", "quiet", "-c", "retention.ms=-1"]), "");
     let output = demo.produce(&["quiet", "-q"], "x\ny\nz\n");
     assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 0), "{output:?}");
     assert!(output.stderr.is_empty(), "{output:?}");
-    assert_eq!(demo.said(&["-q", "consume", "quiet", "--no-follow"]), "x\ny\nz\n");
-    assert!(demo.said(&["-q", "topic", "list"]).contains("quiet"));
+    assert_eq!(demo.stdout_of(&["-q", "consume", "quiet", "--no-follow"]), "x\ny\nz\n");
+    assert!(demo.stdout_of(&["-q", "topic", "list"]).contains("quiet"));
     let altered = demo.json(&["-q", "topic", "alter", "quiet", "-c", "retention.ms=5"]);
     assert_eq!(altered[0]["value"], "5", "-q does not suppress JSON output");
 
     // All commands accept the same syntax for positions.
-    assert_eq!(demo.said(&["-q", "topic", "trim", "quiet", "-p", "0", "--before", "-2"]), "");
-    assert_eq!(demo.said(&["consume", "quiet", "--no-follow", "-p", "-1"]), "y\nz\n");
-    assert_eq!(demo.said(&["consume", "quiet", "--no-follow", "-o", "@2020-01-01"]), "y\nz\n");
-    assert_eq!(demo.said(&["-q", "topic", "add-partitions", "quiet", "-p", "2"]), "");
+    assert_eq!(demo.stdout_of(&["-q", "topic", "trim", "quiet", "-p", "0", "--before", "-2"]), "");
+    assert_eq!(demo.stdout_of(&["consume", "quiet", "--no-follow", "-p", "-1"]), "y\nz\n");
+    assert_eq!(demo.stdout_of(&["consume", "quiet", "--no-follow", "-o", "@2020-01-01"]), "y\nz\n");
+    assert_eq!(demo.stdout_of(&["-q", "topic", "add-partitions", "quiet", "-p", "2"]), "");
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::process::{Command, Output};
 
 /// An address on which nothing listens.
-const NOBODY: &str = "127.0.0.1:1";
+const UNREACHABLE: &str = "127.0.0.1:1";
 
 fn ottla(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -20,9 +20,10 @@ fn help_lists_every_subcommand_and_exit_code() {
     let output = ottla(&["--help"]);
     assert_eq!(output.status.code(), Some(0));
     let help = text(&output.stdout);
-    for verb in ["tour", "demo", "server", "topic", "produce", "consume", "cluster", "completions"]
+    for subcommand in
+        ["tour", "demo", "server", "topic", "produce", "consume", "cluster", "completions"]
     {
-        assert!(help.contains(verb), "{verb}: {help}");
+        assert!(help.contains(subcommand), "{subcommand}: {help}");
     }
     for line in ["0  done", "3  no such topic", "6  no broker", "7  the cluster", "130  Ctrl-C"] {
         assert!(help.contains(line), "{line}: {help}");
@@ -69,16 +70,16 @@ fn an_unreachable_server_causes_exit_code_6_with_a_hint() {
         &["consume", "t", "-g", "g"],
         &["produce", "t", "/dev/null"],
     ] {
-        let output = ottla(&[args, &["--server", NOBODY]].concat());
+        let output = ottla(&[args, &["--server", UNREACHABLE]].concat());
         assert_eq!(output.status.code(), Some(6), "{args:?}");
-        let said = text(&output.stderr);
+        let stderr = text(&output.stderr);
         assert!(
-            said.starts_with("error: no broker is reachable at 127.0.0.1:1 "),
-            "{args:?}: {said}"
+            stderr.starts_with("error: no broker is reachable at 127.0.0.1:1 "),
+            "{args:?}: {stderr}"
         );
         assert!(
-            said.contains("hint: start a cluster with `") && said.contains("ottla demo`"),
-            "{args:?}: {said}"
+            stderr.contains("hint: start a cluster with `") && stderr.contains("ottla demo`"),
+            "{args:?}: {stderr}"
         );
     }
 }
@@ -90,19 +91,19 @@ fn a_password_is_not_sent_over_plain_http_by_mistake() {
     let credentials = file.path().to_str().unwrap();
     let output =
         ottla(&["topic", "list", "--server", "a.invalid:8080", "--credentials", credentials]);
-    let said = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("the password would be sent to a.invalid:8080"), "{said}");
-    assert!(said.contains("hint: prefix the broker address with https://"), "{said}");
+    let stderr = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{stderr}");
+    assert!(stderr.contains("the password would be sent to a.invalid:8080"), "{stderr}");
+    assert!(stderr.contains("hint: prefix the broker address with https://"), "{stderr}");
 }
 
 #[test]
-fn errors_are_json_if_asked_for() {
-    let output = ottla(&["topic", "list", "--server", NOBODY, "--format", "json"]);
+fn errors_are_json_when_requested() {
+    let output = ottla(&["topic", "list", "--server", UNREACHABLE, "--format", "json"]);
     assert_eq!(output.status.code(), Some(6));
     let error: Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!(error["exit_code"], 6);
-    assert!(error["error"]["message"].as_str().unwrap().contains(NOBODY));
+    assert!(error["error"]["message"].as_str().unwrap().contains(UNREACHABLE));
 }
 
 #[test]
@@ -118,42 +119,46 @@ fn usage_errors_are_json_when_requested() {
         let output = ottla(&[args, &["--format", "json"]].concat());
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         assert!(output.stdout.is_empty(), "{args:?}");
-        let said = text(&output.stderr);
+        let stderr = text(&output.stderr);
         let error: Value =
-            serde_json::from_str(&said).unwrap_or_else(|why| panic!("{said}: {why}"));
+            serde_json::from_str(&stderr).unwrap_or_else(|error| panic!("{stderr}: {error}"));
         assert_eq!(error["exit_code"], 2, "{args:?}");
-        assert!(error["error"]["message"].as_str().unwrap().contains(message), "{args:?}: {said}");
-        let told = error["error"]["hint"].as_str().unwrap_or_default();
-        assert!(told.contains(hint), "{args:?}: {said}");
+        assert!(
+            error["error"]["message"].as_str().unwrap().contains(message),
+            "{args:?}: {stderr}"
+        );
+        let actual_hint = error["error"]["hint"].as_str().unwrap_or_default();
+        assert!(actual_hint.contains(hint), "{args:?}: {stderr}");
     }
 }
 
 #[test]
 fn the_usage_line_names_only_required_arguments() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    let command = command.args(["topic", "create"]).env("OTTLA_SERVER", NOBODY);
-    let said = text(&command.output().unwrap().stderr);
-    assert!(said.contains("Usage: ottla topic create [OPTIONS] <NAME>\n"), "{said}");
-    assert!(!said.contains("--server"), "{said}");
+    let command = command.args(["topic", "create"]).env("OTTLA_SERVER", UNREACHABLE);
+    let stderr = text(&command.output().unwrap().stderr);
+    assert!(stderr.contains("Usage: ottla topic create [OPTIONS] <NAME>\n"), "{stderr}");
+    assert!(!stderr.contains("--server"), "{stderr}");
 }
 
 #[test]
 fn a_missing_file_causes_exit_code_3() {
-    let output = ottla(&["produce", "t", "/nonexistent/lines", "--server", NOBODY]);
+    let output = ottla(&["produce", "t", "/nonexistent/lines", "--server", UNREACHABLE]);
     assert_eq!(output.status.code(), Some(3));
     assert!(text(&output.stderr).contains("/nonexistent/lines"));
 }
 
 #[test]
 fn every_shell_gets_completions() {
-    for (shell, mark) in [("bash", "_ottla()"), ("zsh", "#compdef ottla"), ("fish", "complete -c")]
+    for (shell, marker) in
+        [("bash", "_ottla()"), ("zsh", "#compdef ottla"), ("fish", "complete -c")]
     {
         let output = ottla(&["completions", shell]);
         assert_eq!(output.status.code(), Some(0), "{shell}");
-        assert!(text(&output.stdout).contains(mark), "{shell}");
+        assert!(text(&output.stdout).contains(marker), "{shell}");
         let output = ottla(&["completions", shell, "--format", "json"]);
         let json: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert!(json["script"].as_str().unwrap().contains(mark), "{shell}");
+        assert!(json["script"].as_str().unwrap().contains(marker), "{shell}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Consumer group membership in the client library, against in-process clusters.
 
 use crate::http::cluster::{Cluster, DEADLINE};
-use client::consumer::{Begin, Commits, ConsumerBuilder, OnRebalance, Rebalance, Record};
+use client::consumer::{AutoOffsetReset, Commits, ConsumerBuilder, OnRebalance, Rebalance, Record};
 use client::{Commit, Consumer, Producer};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -14,31 +14,31 @@ use tokio::time::timeout;
 
 const PARTITIONS: u32 = 4;
 /// A short poll timeout. Reading all available records may take several polls.
-const SHORT: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The rebalance events that a consumer's listener has received.
-type Told = Arc<Mutex<Vec<Rebalance>>>;
+type RebalanceEvents = Arc<Mutex<Vec<Rebalance>>>;
 
-fn at(partition: u32) -> TopicPartition {
+fn topic_partition(partition: u32) -> TopicPartition {
     TopicPartition::new(TopicName::new("t").unwrap(), PartitionId(partition))
 }
 
 async fn cluster() -> Cluster {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": PARTITIONS })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": PARTITIONS })).await;
     cluster
 }
 
 fn builder(cluster: &Cluster) -> ConsumerBuilder {
     let builder = Consumer::builder([cluster.address(0).to_string()]);
-    builder.group("g").topics(["t"]).begin(Begin::Earliest)
+    builder.group("g").topics(["t"]).begin(AutoOffsetReset::Earliest)
 }
 
-fn with_told(builder: ConsumerBuilder) -> (Consumer, Told) {
-    let told = Told::default();
-    let to = Arc::clone(&told);
-    let listener = move |event: &Rebalance| to.lock().unwrap().push(event.clone());
-    (builder.on_rebalance(listener).build().unwrap(), told)
+fn build_with_listener(builder: ConsumerBuilder) -> (Consumer, RebalanceEvents) {
+    let events = RebalanceEvents::default();
+    let sink = Arc::clone(&events);
+    let listener = move |event: &Rebalance| sink.lock().unwrap().push(event.clone());
+    (builder.on_rebalance(listener).build().unwrap(), events)
 }
 
 async fn produce(cluster: &Cluster, numbers: std::ops::Range<u32>) {
@@ -58,7 +58,7 @@ async fn poll_until(
         let mut records = Vec::new();
         while !done(consumers, &records) {
             for consumer in &mut *consumers {
-                records.extend(consumer.poll(SHORT).await.unwrap());
+                records.extend(consumer.poll(POLL_TIMEOUT).await.unwrap());
             }
         }
         records
@@ -72,38 +72,38 @@ fn numbers(records: &[Record]) -> Vec<u32> {
     numbers
 }
 
-fn held(consumer: &Consumer) -> BTreeSet<u32> {
-    consumer.partitions().iter().map(|at| at.partition.0).collect()
+fn assigned(consumer: &Consumer) -> BTreeSet<u32> {
+    consumer.partitions().iter().map(|assignment| assignment.partition.0).collect()
 }
 
-fn all() -> BTreeSet<u32> {
+fn all_partitions() -> BTreeSet<u32> {
     (0..PARTITIONS).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebalance_notifies_consumers_and_commits_before_partitions_move() {
     let cluster = cluster().await;
-    let (mut first, told) = with_told(builder(&cluster));
+    let (mut first, first_events) = build_with_listener(builder(&cluster));
     produce(&cluster, 0..200).await;
     let before = poll_until(&mut [&mut first], |_, records| records.len() == 200).await;
-    assert_eq!(held(&first), all());
+    assert_eq!(assigned(&first), all_partitions());
 
-    let (mut second, second_told) = with_told(builder(&cluster));
+    let (mut second, second_events) = build_with_listener(builder(&cluster));
     poll_until(&mut [&mut first, &mut second], |consumers, records| {
         assert!(records.is_empty(), "delivered records were not committed: {records:?}");
-        held(consumers[0]).len() == 2 && held(consumers[1]).len() == 2
+        assigned(consumers[0]).len() == 2 && assigned(consumers[1]).len() == 2
     })
     .await;
-    assert!(held(&first).is_disjoint(&held(&second)));
-    let moved = match &told.lock().unwrap()[..] {
+    assert!(assigned(&first).is_disjoint(&assigned(&second)));
+    let moved = match &first_events.lock().unwrap()[..] {
         [Rebalance::Assigned(all), Rebalance::Revoked(moved)] => {
             assert_eq!(all.len(), PARTITIONS as usize);
-            moved.iter().map(|at| at.partition.0).collect::<BTreeSet<_>>()
+            moved.iter().map(|revoked| revoked.partition.0).collect::<BTreeSet<_>>()
         }
         other => panic!("{other:?}"),
     };
-    assert_eq!(moved, held(&second), "only the reassigned partitions are revoked");
-    assert!(second_told.lock().unwrap().iter().all(|e| matches!(e, Rebalance::Assigned(_))));
+    assert_eq!(moved, assigned(&second), "only the reassigned partitions are revoked");
+    assert!(second_events.lock().unwrap().iter().all(|e| matches!(e, Rebalance::Assigned(_))));
 
     produce(&cluster, 200..400).await;
     let after = poll_until(&mut [&mut first, &mut second], |_, r| r.len() == 200).await;
@@ -111,7 +111,7 @@ async fn a_rebalance_notifies_consumers_and_commits_before_partitions_move() {
 
     // When a member leaves, its partitions return to the remaining member.
     second.close().await.unwrap();
-    poll_until(&mut [&mut first], |consumers, _| held(consumers[0]) == all()).await;
+    poll_until(&mut [&mut first], |consumers, _| assigned(consumers[0]) == all_partitions()).await;
     first.close().await.unwrap();
     cluster.stop().await;
 }
@@ -123,21 +123,21 @@ async fn a_later_consumer_resumes_at_the_committed_offset() {
     let mut first = builder(&cluster).manual_commit().build().unwrap();
     poll_until(&mut [&mut first], |_, records| records.len() == 100).await;
     first.commit().await.unwrap();
-    let position = first.position(&at(0)).unwrap();
-    let mut noted = Commit::new(at(0), position);
-    noted.metadata = "half".to_owned();
-    first.commit_offsets(vec![noted]).await.unwrap();
-    let committed = first.committed(&[at(0)]).await.unwrap();
+    let position = first.position(&topic_partition(0)).unwrap();
+    let mut with_metadata = Commit::new(topic_partition(0), position);
+    with_metadata.metadata = "half".to_owned();
+    first.commit_offsets(vec![with_metadata]).await.unwrap();
+    let committed = first.committed(&[topic_partition(0)]).await.unwrap();
     assert_eq!((committed[0].offset, &*committed[0].metadata), (Some(position), "half"));
 
     produce(&cluster, 100..120).await;
-    let seen = poll_until(&mut [&mut first], |_, records| records.len() == 20).await;
-    assert_eq!(numbers(&seen), (100..120).collect::<Vec<_>>());
+    let uncommitted = poll_until(&mut [&mut first], |_, records| records.len() == 20).await;
+    assert_eq!(numbers(&uncommitted), (100..120).collect::<Vec<_>>());
     // These 20 records are not committed, so they are redelivered.
     first.close().await.unwrap();
     let mut second = builder(&cluster).build().unwrap();
-    let again = poll_until(&mut [&mut second], |_, records| records.len() >= 20).await;
-    assert_eq!(numbers(&again), (100..120).collect::<Vec<_>>());
+    let redelivered = poll_until(&mut [&mut second], |_, records| records.len() >= 20).await;
+    assert_eq!(numbers(&redelivered), (100..120).collect::<Vec<_>>());
     // Closing with auto-commit enabled commits the records, so they are not redelivered.
     second.close().await.unwrap();
     produce(&cluster, 120..121).await;
@@ -154,18 +154,18 @@ async fn a_later_consumer_resumes_at_the_committed_offset() {
 async fn an_evicted_member_is_notified_of_lost_partitions_and_rejoins() {
     let cluster = cluster().await;
     produce(&cluster, 0..40).await;
-    let (mut consumer, told) = with_told(builder(&cluster).manual_commit());
+    let (mut consumer, events) = build_with_listener(builder(&cluster).manual_commit());
     poll_until(&mut [&mut consumer], |_, records| records.len() == 40).await;
     let group = cluster.client(0).json("/v1/groups/g").await;
     let member = group["members"][0]["member_id"].as_str().unwrap_or_else(|| panic!("{group}"));
     let path = format!("/v1/groups/g/members/{member}");
-    let gone = cluster.client(0).ask(reqwest::Method::DELETE, &path).send().await.unwrap();
-    assert_eq!(gone.status(), 204);
-    let again = poll_until(&mut [&mut consumer], |_, records| records.len() == 40).await;
-    assert_eq!(numbers(&again), (0..40).collect::<Vec<_>>(), "nothing was committed");
-    let told = told.lock().unwrap().clone();
+    let response = cluster.client(0).request(reqwest::Method::DELETE, &path).send().await.unwrap();
+    assert_eq!(response.status(), 204);
+    let redelivered = poll_until(&mut [&mut consumer], |_, records| records.len() == 40).await;
+    assert_eq!(numbers(&redelivered), (0..40).collect::<Vec<_>>(), "nothing was committed");
+    let events = events.lock().unwrap().clone();
     let is_lost = |event: &Rebalance| matches!(event, Rebalance::Lost(lost) if lost.len() == 4);
-    assert!(told.iter().any(is_lost), "{told:?}");
+    assert!(events.iter().any(is_lost), "{events:?}");
     consumer.close().await.unwrap();
     cluster.stop().await;
 }
@@ -173,28 +173,31 @@ async fn an_evicted_member_is_notified_of_lost_partitions_and_rejoins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_static_member_rejoins_without_a_rebalance() {
     let cluster = cluster().await;
-    let mut named = builder(&cluster).instance_id("one").build().unwrap();
-    let (mut other, told) = with_told(builder(&cluster).instance_id("two"));
-    poll_until(&mut [&mut named, &mut other], |consumers, _| {
-        consumers.iter().all(|consumer| held(consumer).len() == 2)
+    let mut original = builder(&cluster).instance_id("one").build().unwrap();
+    let (mut other, events) = build_with_listener(builder(&cluster).instance_id("two"));
+    poll_until(&mut [&mut original, &mut other], |consumers, _| {
+        consumers.iter().all(|consumer| assigned(consumer).len() == 2)
     })
     .await;
-    let (had, heard) = (held(&named), told.lock().unwrap().len());
-    named.close().await.unwrap();
-    let mut again = builder(&cluster).instance_id("one").build().unwrap();
-    poll_until(&mut [&mut again, &mut other], |consumers, _| held(consumers[0]) == had).await;
-    assert_eq!(told.lock().unwrap().len(), heard, "the other member saw no rebalance");
-    again.close().await.unwrap();
+    let (assignment, event_count) = (assigned(&original), events.lock().unwrap().len());
+    original.close().await.unwrap();
+    let mut rejoined = builder(&cluster).instance_id("one").build().unwrap();
+    poll_until(&mut [&mut rejoined, &mut other], |consumers, _| {
+        assigned(consumers[0]) == assignment
+    })
+    .await;
+    assert_eq!(events.lock().unwrap().len(), event_count, "the other member saw no rebalance");
+    rejoined.close().await.unwrap();
     other.close().await.unwrap();
     cluster.stop().await;
 }
 
 /// A rebalance listener that commits offsets for revoked partitions.
-struct CommitsItself {
-    done: Arc<Mutex<Option<Result<(), client::Error>>>>,
+struct CommitOnRevoke {
+    result: Arc<Mutex<Option<Result<(), client::Error>>>>,
 }
 
-impl OnRebalance for CommitsItself {
+impl OnRebalance for CommitOnRevoke {
     fn rebalance<'a>(
         &'a mut self,
         event: &'a Rebalance,
@@ -202,9 +205,10 @@ impl OnRebalance for CommitsItself {
     ) -> BoxFuture<'a, ()> {
         async move {
             if let Rebalance::Revoked(partitions) = event {
-                let offsets = partitions.iter().map(|at| Commit::new((**at).clone(), 1));
-                let done = commits.commit(offsets.collect()).await;
-                *self.done.lock().unwrap() = Some(done);
+                let offsets =
+                    partitions.iter().map(|partition| Commit::new((**partition).clone(), 1));
+                let result = commits.commit(offsets.collect()).await;
+                *self.result.lock().unwrap() = Some(result);
             }
         }
         .boxed()
@@ -215,19 +219,20 @@ impl OnRebalance for CommitsItself {
 async fn a_consumer_can_commit_partitions_during_revocation() {
     let cluster = cluster().await;
     produce(&cluster, 0..40).await;
-    let done = Arc::default();
-    let listener = CommitsItself { done: Arc::clone(&done) };
+    let result = Arc::default();
+    let listener = CommitOnRevoke { result: Arc::clone(&result) };
     let mut first = builder(&cluster).manual_commit().on_rebalance(listener).build().unwrap();
     poll_until(&mut [&mut first], |_, records| records.len() == 40).await;
     let mut second = builder(&cluster).manual_commit().build().unwrap();
     let records = poll_until(&mut [&mut first, &mut second], |consumers, records| {
-        held(consumers[1]).len() == 2 && !records.is_empty()
+        assigned(consumers[1]).len() == 2 && !records.is_empty()
     })
     .await;
-    assert_eq!(*done.lock().unwrap(), Some(Ok(())));
-    let begin = |partition| records.iter().find(|r| r.partition().0 == partition).unwrap().offset;
+    assert_eq!(*result.lock().unwrap(), Some(Ok(())));
+    let first_offset =
+        |partition| records.iter().find(|r| r.partition().0 == partition).unwrap().offset;
     let partition = records[0].partition().0;
-    assert_eq!(begin(partition), 1, "reading starts at the listener's committed offset");
+    assert_eq!(first_offset(partition), 1, "reading starts at the listener's committed offset");
     first.close().await.unwrap();
     second.close().await.unwrap();
     cluster.stop().await;

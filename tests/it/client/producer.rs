@@ -37,21 +37,21 @@ async fn batches(cluster: &Cluster, topic: &str) -> Vec<protocol::batch::RecordB
 #[tokio::test(flavor = "multi_thread")]
 async fn a_send_future_returns_the_position_of_its_record() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 3 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 3 })).await;
     let producer = builder(&cluster).build().unwrap();
     let sent = producer.send("t", "ada", "tea").await.unwrap().await.unwrap();
     let record = NewRecord::to("t").key("bob").header("source", "web").timestamp(7);
     let tombstone = producer.send_record(record.partition(sent.partition)).await.unwrap();
     let tombstone = tombstone.await.unwrap();
     assert_eq!((sent.offset, tombstone.offset), (0, 1));
-    let found = records(&cluster, "t", sent.partition.0).await;
-    assert_eq!((&found[0]["key"], &found[0]["value"]), (&json!("ada"), &json!("tea")));
-    assert_eq!((&found[1]["key"], &found[1]["value"]), (&json!("bob"), &Value::Null));
-    assert_eq!(found[1]["timestamp"], 7);
-    assert_eq!(found[1]["headers"][0]["name"], "source", "{}", found[1]);
+    let stored = records(&cluster, "t", sent.partition.0).await;
+    assert_eq!((&stored[0]["key"], &stored[0]["value"]), (&json!("ada"), &json!("tea")));
+    assert_eq!((&stored[1]["key"], &stored[1]["value"]), (&json!("bob"), &Value::Null));
+    assert_eq!(stored[1]["timestamp"], 7);
+    assert_eq!(stored[1]["headers"][0]["name"], "source", "{}", stored[1]);
     producer.close().await.unwrap();
-    let after = producer.send("t", "ada", "late").await.unwrap_err();
-    assert_eq!(after, SendError { outcome: WriteOutcome::NotAppended, error: Error::Closed });
+    let error = producer.send("t", "ada", "late").await.unwrap_err();
+    assert_eq!(error, SendError { outcome: WriteOutcome::NotAppended, error: Error::Closed });
     cluster.stop().await;
 }
 
@@ -59,7 +59,7 @@ async fn a_send_future_returns_the_position_of_its_record() {
 async fn batches_are_cut_by_size_by_time_and_by_a_flush() {
     let cluster = Cluster::start(1).await;
     for topic in ["size", "time", "flush"] {
-        cluster.client(0).topic(topic, json!({ "partitions": 1 })).await;
+        cluster.client(0).create_topic(topic, json!({ "partitions": 1 })).await;
     }
     let builder = || builder(&cluster);
     let counts = async |topic| -> Vec<u32> {
@@ -82,12 +82,12 @@ async fn batches_are_cut_by_size_by_time_and_by_a_flush() {
 
     let linger = Duration::from_millis(50);
     let by_time = builder().linger(linger).compression(Compression::Zstd).build().unwrap();
-    let before = Instant::now();
+    let started = Instant::now();
     let first = by_time.send("time", "k", &value).await.unwrap();
     let second = by_time.send("time", "k", &value).await.unwrap();
     let offsets = (first.await.unwrap().offset, second.await.unwrap().offset);
     assert_eq!(offsets, (0, 1));
-    assert!(before.elapsed() >= linger);
+    assert!(started.elapsed() >= linger);
     assert_eq!(counts("time").await.iter().sum::<u32>(), 2);
     assert_eq!(batches(&cluster, "time").await[0].compression(), Compression::Zstd);
 
@@ -103,7 +103,7 @@ async fn batches_are_cut_by_size_by_time_and_by_a_flush() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_buffer_makes_send_wait_until_something_is_acknowledged() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1 })).await;
     let builder = builder(&cluster).linger(NEVER);
     let producer = builder.batch_bytes(2000).buffer_bytes(2000).build().unwrap();
     let value = "v".repeat(800);
@@ -118,46 +118,49 @@ async fn a_full_buffer_makes_send_wait_until_something_is_acknowledged() {
     producer.flush().await.unwrap();
     assert_eq!(third.await.unwrap().offset, 2);
 
-    let huge = producer.send("t", "k", "v".repeat(3000)).await.unwrap_err();
-    assert!(matches!(&huge.error, Error::Invalid(why) if why.contains("2000")), "{huge}");
+    let oversized = producer.send("t", "k", "v".repeat(3000)).await.unwrap_err();
+    assert!(
+        matches!(&oversized.error, Error::Invalid(reason) if reason.contains("2000")),
+        "{oversized}"
+    );
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_custom_partitioner_is_used_and_keyless_records_rotate_partitions() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 3 })).await;
-    let last = |_: &[u8], partitions: u32| PartitionId(partitions - 1);
-    let builder = builder(&cluster).partitioner(last);
+    cluster.client(0).create_topic("t", json!({ "partitions": 3 })).await;
+    let last_partition = |_: &[u8], partitions: u32| PartitionId(partitions - 1);
+    let builder = builder(&cluster).partitioner(last_partition);
     let producer = builder.batch_bytes(100).build().unwrap();
     for key in ["a", "b", "c"] {
         let delivery = producer.send("t", key, "v").await.unwrap();
         assert_eq!(delivery.partition(), PartitionId(2));
     }
-    let mut turns = BTreeMap::<u32, u32>::new();
+    let mut counts = BTreeMap::<u32, u32>::new();
     let value = "v".repeat(100);
     for _ in 0..9 {
         let record = NewRecord::to("t").value(&value);
         let delivery = producer.send_record(record).await.unwrap();
-        *turns.entry(delivery.partition().0).or_default() += 1;
+        *counts.entry(delivery.partition().0).or_default() += 1;
     }
-    assert_eq!(turns, BTreeMap::from([(0, 3), (1, 3), (2, 3)]));
+    assert_eq!(counts, BTreeMap::from([(0, 3), (1, 3), (2, 3)]));
     producer.flush().await.unwrap();
     // The round-robin also advances when a batch is sent before it is full.
     for _ in 0..9 {
         let delivery = producer.send_record(NewRecord::to("t").value("v")).await.unwrap();
-        *turns.entry(delivery.await.unwrap().partition.0).or_default() += 1;
+        *counts.entry(delivery.await.unwrap().partition.0).or_default() += 1;
     }
-    assert_eq!(turns, BTreeMap::from([(0, 6), (1, 6), (2, 6)]));
+    assert_eq!(counts, BTreeMap::from([(0, 6), (1, 6), (2, 6)]));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_send_reports_its_outcome_and_later_records_succeed() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1 })).await;
     let small = json!({ "partitions": 1, "config": { "max.message.bytes": "2000" } });
-    cluster.client(0).topic("small", small).await;
+    cluster.client(0).create_topic("small", small).await;
     let producer = builder(&cluster).build().unwrap();
 
     let unknown = producer.send("nothing", "k", "v").await.unwrap_err();
@@ -167,8 +170,8 @@ async fn a_failed_send_reports_its_outcome_and_later_records_succeed() {
     let mut deliveries = Vec::new();
     for bytes in [10, 5000, 10, 10] {
         let value = "v".repeat(bytes);
-        let builder = producer.send("small", "k", &value).await;
-        deliveries.push(builder.unwrap());
+        let result = producer.send("small", "k", &value).await;
+        deliveries.push(result.unwrap());
         // Flush so that the later records do not share a batch with the oversized one.
         if bytes == 5000 {
             producer.flush().await.unwrap_err();
@@ -176,8 +179,8 @@ async fn a_failed_send_reports_its_outcome_and_later_records_succeed() {
     }
     producer.flush().await.unwrap();
     let results = join_all(deliveries).await;
-    let large = results[1].as_ref().unwrap_err();
-    assert_eq!(large.outcome, WriteOutcome::NotAppended, "{large}");
+    let oversized = results[1].as_ref().unwrap_err();
+    assert_eq!(oversized.outcome, WriteOutcome::NotAppended, "{oversized}");
     assert_eq!(results[3].as_ref().unwrap().offset, results[2].as_ref().unwrap().offset + 1);
     cluster.stop().await;
 }
@@ -185,7 +188,7 @@ async fn a_failed_send_reports_its_outcome_and_later_records_succeed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_idempotent_producer_can_use_leader_acks() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1 })).await;
     let builder = builder(&cluster);
     let producer = builder.idempotent(false).acks(Acks::Leader).build().unwrap();
     assert_eq!(producer.send("t", "k", "v").await.unwrap().await.unwrap().offset, 0);
@@ -195,7 +198,7 @@ async fn a_non_idempotent_producer_can_use_leader_acks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_writer_neither_stalls_on_a_full_buffer_nor_changes_its_partition_count() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1 })).await;
     let client = client::Client::new(&[cluster.address(0).to_string()], NEVER);
     let builder = client.producer().linger(NEVER).batch_bytes(2000).buffer_bytes(2000);
     let producer = builder.build().unwrap();

@@ -8,25 +8,25 @@ use serde_json::json;
 async fn five_replicas_tolerate_two_failures() {
     let options = Options { nodes: 5, ..Options::three("segment") };
     let mut cluster = Cluster::start(options).await;
-    let answer = cluster
+    let response = cluster
         .client
         .put(cluster.url(3, "/v1/topics/five"))
         .json(&json!({"partitions": 2, "replication_factor": 5}))
         .send()
         .await
         .unwrap();
-    assert_eq!(answer.status(), 201, "{}", answer.text().await.unwrap());
+    assert_eq!(response.status(), 201, "{}", response.text().await.unwrap());
     let load = Load::start(&cluster, "five", 2);
-    load.until_more(100).await;
+    load.wait_for_acks(100).await;
     for partition in 0..2 {
         let leader = cluster.leader("five", partition).await;
         cluster.kill(leader);
-        load.until_more(100).await;
+        load.wait_for_acks(100).await;
     }
-    let ledger = load.stop().await;
+    let history = load.stop().await;
     for partition in 0..2 {
-        for at in (0..5).filter(|at| cluster.runs(*at)) {
-            ledger.check(partition, &cluster.read_all(at, "five", partition).await);
+        for node in (0..5).filter(|node| cluster.is_running(*node)) {
+            history.check(partition, &cluster.read_all(node, "five", partition).await);
         }
     }
 }

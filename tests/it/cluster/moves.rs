@@ -8,27 +8,27 @@ use protocol::kafka::unregister_broker;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 
-pub fn nodes(nodes: usize) -> Options {
+pub fn options_with_nodes(nodes: usize) -> Options {
     Options { nodes, ..Options::three("segment") }
 }
 
 /// Runs the command against a node.
-async fn ottla(cluster: &Cluster, at: usize, words: &[&str]) -> Output {
+async fn ottla(cluster: &Cluster, node: usize, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(["--server", &cluster.nodes[at].http, "--format", "json"]).args(words);
+    command.args(["--server", &cluster.nodes[node].http, "--format", "json"]).args(args);
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
-pub async fn done(cluster: &Cluster, at: usize, words: &[&str]) -> Value {
-    let output = ottla(cluster, at, words).await;
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+pub async fn ottla_json(cluster: &Cluster, node: usize, args: &[&str]) -> Value {
+    let output = ottla(cluster, node, args).await;
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
     text.lines().next().map_or(Value::Null, |line| serde_json::from_str(line).unwrap())
 }
 
-async fn refused(cluster: &Cluster, words: &[&str]) -> String {
-    let output = ottla(cluster, 0, words).await;
-    assert!(!output.status.success(), "{words:?}");
+async fn ottla_error(cluster: &Cluster, args: &[&str]) -> String {
+    let output = ottla(cluster, 0, args).await;
+    assert!(!output.status.success(), "{args:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
@@ -37,9 +37,9 @@ async fn replicas(cluster: &Cluster, topic: &str) -> Vec<Value> {
     view["partitions"].as_array().unwrap().iter().map(|it| it["replicas"].clone()).collect()
 }
 
-async fn until_nothing_moves(cluster: &Cluster, at: usize) {
+async fn wait_for_moves(cluster: &Cluster, node: usize) {
     eventually("all moves have finished", async || {
-        let moves = cluster.get(at, "/v1/moves").await?;
+        let moves = cluster.get(node, "/v1/moves").await?;
         moves["moves"].as_array()?.is_empty().then_some(())
     })
     .await;
@@ -47,47 +47,50 @@ async fn until_nothing_moves(cluster: &Cluster, at: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
-    let mut cluster = Cluster::start(nodes(5)).await;
+    let mut cluster = Cluster::start(options_with_nodes(5)).await;
     cluster.create_topic("moving", 2, json!({})).await;
     let load = Load::start(&cluster, "moving", 2);
-    load.until_more(200).await;
+    load.wait_for_acks(200).await;
     let before = replicas(&cluster, "moving").await;
-    let to: Vec<Value> = before
+    let targets: Vec<Value> = before
         .iter()
-        .map(|had| {
-            let had: Vec<u64> = serde_json::from_value(had.clone()).unwrap();
-            let new = (1..=5).filter(|node| !had.contains(node));
-            json!(new.chain([had[2]]).collect::<Vec<u64>>())
+        .map(|current| {
+            let current: Vec<u64> = serde_json::from_value(current.clone()).unwrap();
+            let new = (1..=5).filter(|node| !current.contains(node));
+            json!(new.chain([current[2]]).collect::<Vec<u64>>())
         })
         .collect();
-    let partition =
-        |(at, to): (usize, &Value)| json!({"topic": "moving", "partition": at, "replicas": to});
-    let plan = json!({"version": 1, "partitions": to.iter().enumerate().map(partition).collect::<Vec<_>>()});
+    let partition = |(index, targets): (usize, &Value)| json!({"topic": "moving", "partition": index, "replicas": targets});
+    let plan = json!({"version": 1, "partitions": targets.iter().enumerate().map(partition).collect::<Vec<_>>()});
     let leader = cluster.leader("moving", 0).await;
-    let answer = cluster.client.post(cluster.url(4, "/v1/moves")).json(&plan).send().await.unwrap();
-    assert_eq!(answer.status(), 200, "{}", answer.text().await.unwrap());
+    let response =
+        cluster.client.post(cluster.url(4, "/v1/moves")).json(&plan).send().await.unwrap();
+    assert_eq!(response.status(), 200, "{}", response.text().await.unwrap());
     cluster.kill(leader);
-    load.until_more(200).await;
+    load.wait_for_acks(200).await;
     cluster.start_node(leader);
-    until_nothing_moves(&cluster, (leader + 1) % 5).await;
+    wait_for_moves(&cluster, (leader + 1) % 5).await;
     // The restarted node reports stale metadata until it has caught up.
-    cluster.until_healthy().await;
-    until_nothing_moves(&cluster, 0).await;
-    assert_eq!(replicas(&cluster, "moving").await, to);
-    load.until_more(200).await;
-    cluster.until_in_sync("moving").await;
-    let ledger = load.stop().await;
+    cluster.wait_until_healthy().await;
+    wait_for_moves(&cluster, 0).await;
+    assert_eq!(replicas(&cluster, "moving").await, targets);
+    load.wait_for_acks(200).await;
+    cluster.wait_until_in_sync("moving").await;
+    let history = load.stop().await;
     for partition in 0..2 {
-        ledger.check(partition, &cluster.read_all(0, "moving", partition).await);
+        history.check(partition, &cluster.read_all(0, "moving", partition).await);
     }
     // Each node hosts only the replicas that the metadata assigns to it.
     eventually("the old replicas are gone", async || {
-        for at in 0..5 {
-            let id = cluster.nodes[at].id;
-            let here = to.iter().filter(|to| to.as_array().unwrap().contains(&json!(id))).count();
+        for index in 0..5 {
+            let id = cluster.nodes[index].id;
+            let assigned = targets
+                .iter()
+                .filter(|targets| targets.as_array().unwrap().contains(&json!(id)))
+                .count();
             let text = cluster
                 .client
-                .get(cluster.url(at, "/metrics"))
+                .get(cluster.url(index, "/metrics"))
                 .send()
                 .await
                 .ok()?
@@ -95,12 +98,12 @@ async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
                 .await
                 .ok()?;
             let groups = text.lines().filter(|line| line.starts_with("ottla_raft_groups_"));
-            let of = ["leading", "following", "electing"];
-            let open = groups.filter(|line| of.iter().any(|of| line.contains(of)));
+            let roles = ["leading", "following", "electing"];
+            let open = groups.filter(|line| roles.iter().any(|roles| line.contains(roles)));
             let open: usize =
                 open.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum();
             // The metadata group counts as one more.
-            (open == here + 1).then_some(())?;
+            (open == assigned + 1).then_some(())?;
         }
         Some(())
     })
@@ -109,30 +112,32 @@ async fn partitions_are_reassigned_under_load_while_their_leader_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_node_is_replaced_and_cannot_rejoin() {
-    let mut cluster = Cluster::start(nodes(4).with_flag("--repair-after-ms", 2000)).await;
+    let mut cluster =
+        Cluster::start(options_with_nodes(4).with_flag("--repair-after-ms", 2000)).await;
     cluster.create_topic("kept", 4, json!({})).await;
     let load = Load::start(&cluster, "kept", 4);
-    load.until_more(200).await;
+    load.wait_for_acks(200).await;
     cluster.kill(2);
     eventually("no replica is assigned to the dead node", async || {
         let view = cluster.get(0, "/v1/topics/kept").await?;
-        let moved = |it: &Value| {
-            let all = it["replicas"].as_array().unwrap();
-            !all.contains(&json!(3)) && it["in_sync"].as_array().unwrap().len() == all.len()
+        let is_repaired = |it: &Value| {
+            let replicas = it["replicas"].as_array().unwrap();
+            !replicas.contains(&json!(3))
+                && it["in_sync"].as_array().unwrap().len() == replicas.len()
         };
-        view["partitions"].as_array()?.iter().all(moved).then_some(())
+        view["partitions"].as_array()?.iter().all(is_repaired).then_some(())
     })
     .await;
-    load.until_more(200).await;
-    let ledger = load.stop().await;
+    load.wait_for_acks(200).await;
+    let history = load.stop().await;
     for partition in 0..4 {
-        ledger.check(partition, &cluster.read_all(3, "kept", partition).await);
+        history.check(partition, &cluster.read_all(3, "kept", partition).await);
     }
 
-    done(&cluster, 0, &["broker", "decommission", "3", "--wait"]).await;
-    cluster.until_healthy().await;
+    ottla_json(&cluster, 0, &["broker", "decommission", "3", "--wait"]).await;
+    cluster.wait_until_healthy().await;
     cluster.start_node(2);
-    let status = cluster.until_ended(2).await;
+    let status = cluster.wait_for_exit(2).await;
     assert!(!status.success(), "{}", cluster.log_text(2));
     assert!(
         cluster.log_text(2).contains("was removed from the cluster"),
@@ -143,174 +148,204 @@ async fn a_lost_node_is_replaced_and_cannot_rejoin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_replication_factor_changes_from_1_to_3_to_5_and_back_to_1() {
-    let cluster = Cluster::start(nodes(5)).await;
-    done(&cluster, 0, &["topic", "create", "grown", "-p", "3", "--replication-factor", "1"]).await;
+    let cluster = Cluster::start(options_with_nodes(5)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "grown", "-p", "3", "--replication-factor", "1"])
+        .await;
     let load = Load::start(&cluster, "grown", 3);
     for factor in ["3", "5", "3", "1"] {
-        load.until_more(100).await;
-        done(&cluster, 1, &["topic", "alter", "grown", "--replication-factor", factor, "--wait"])
-            .await;
-        let all = replicas(&cluster, "grown").await;
-        assert!(all.iter().all(|it| it.as_array().unwrap().len().to_string() == factor), "{all:?}");
+        load.wait_for_acks(100).await;
+        ottla_json(
+            &cluster,
+            1,
+            &["topic", "alter", "grown", "--replication-factor", factor, "--wait"],
+        )
+        .await;
+        let assignments = replicas(&cluster, "grown").await;
+        assert!(
+            assignments.iter().all(|it| it.as_array().unwrap().len().to_string() == factor),
+            "{assignments:?}"
+        );
     }
-    load.until_more(100).await;
-    let ledger = load.stop().await;
+    load.wait_for_acks(100).await;
+    let history = load.stop().await;
     for partition in 0..3 {
-        ledger.check(partition, &cluster.read_all(2, "grown", partition).await);
+        history.check(partition, &cluster.read_all(2, "grown", partition).await);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn superseding_an_unfinished_reassignment_loses_no_records() {
-    let cluster = Cluster::start(nodes(5)).await;
-    done(&cluster, 0, &["topic", "create", "restless", "-p", "4", "--replication-factor", "1"])
-        .await;
+    let cluster = Cluster::start(options_with_nodes(5)).await;
+    ottla_json(
+        &cluster,
+        0,
+        &["topic", "create", "restless", "-p", "4", "--replication-factor", "1"],
+    )
+    .await;
     let load = Load::start(&cluster, "restless", 4);
-    for turn in 0..10 {
-        load.until_more(20).await;
-        let factor = if turn % 2 == 0 { "3" } else { "1" };
-        done(&cluster, turn % 5, &["topic", "alter", "restless", "--replication-factor", factor])
-            .await;
+    for round in 0..10 {
+        load.wait_for_acks(20).await;
+        let factor = if round % 2 == 0 { "3" } else { "1" };
+        ottla_json(
+            &cluster,
+            round % 5,
+            &["topic", "alter", "restless", "--replication-factor", factor],
+        )
+        .await;
     }
-    until_nothing_moves(&cluster, 0).await;
-    load.until_more(100).await;
-    let ledger = load.stop().await;
+    wait_for_moves(&cluster, 0).await;
+    load.wait_for_acks(100).await;
+    let history = load.stop().await;
     for partition in 0..4 {
-        ledger.check(partition, &cluster.read_all(1, "restless", partition).await);
+        history.check(partition, &cluster.read_all(1, "restless", partition).await);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reassignments_can_be_planned_listed_cancelled_and_rejected() {
-    let cluster = Cluster::start(nodes(4)).await;
-    done(&cluster, 0, &["topic", "create", "t", "-p", "1", "--replication-factor", "3"]).await;
-    let had: Vec<u64> = serde_json::from_value(replicas(&cluster, "t").await.remove(0)).unwrap();
-    let new = (1..=4).find(|node| !had.contains(node)).unwrap();
-    let to = format!("{},{},{new}", had[0], had[1]);
+    let cluster = Cluster::start(options_with_nodes(4)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "1", "--replication-factor", "3"])
+        .await;
+    let original: Vec<u64> =
+        serde_json::from_value(replicas(&cluster, "t").await.remove(0)).unwrap();
+    let spare = (1..=4).find(|node| !original.contains(node)).unwrap();
+    let to = format!("{},{},{spare}", original[0], original[1]);
 
-    let planned = done(&cluster, 0, &["partition", "move", "t-0", "--to", &to, "--dry-run"]).await;
-    assert_eq!((&planned[0]["name"], planned[0]["to"][2].as_u64()), (&json!("t-0"), Some(new)));
-    assert_eq!(done(&cluster, 0, &["partition", "moves"]).await, json!([]));
-    for (to, why) in [("1,2", "1, 3 and 5"), ("1,2,9", "no broker 9"), ("1,1,2", "listed twice")] {
-        let told = refused(&cluster, &["partition", "move", "t-0", "--to", to]).await;
-        assert!(told.contains(why) && told.contains("t-0"), "{told}");
+    let planned =
+        ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &to, "--dry-run"]).await;
+    assert_eq!((&planned[0]["name"], planned[0]["to"][2].as_u64()), (&json!("t-0"), Some(spare)));
+    assert_eq!(ottla_json(&cluster, 0, &["partition", "moves"]).await, json!([]));
+    for (to, expected) in
+        [("1,2", "1, 3 and 5"), ("1,2,9", "no broker 9"), ("1,1,2", "listed twice")]
+    {
+        let stderr = ottla_error(&cluster, &["partition", "move", "t-0", "--to", to]).await;
+        assert!(stderr.contains(expected) && stderr.contains("t-0"), "{stderr}");
     }
-    assert!(refused(&cluster, &["partition", "cancel", "t-0"]).await.contains("not moving"));
-    let removal = ["broker", "remove", &new.to_string()];
-    assert!(refused(&cluster, &removal).await.contains("stop it first"));
+    assert!(ottla_error(&cluster, &["partition", "cancel", "t-0"]).await.contains("not moving"));
+    let removal = ["broker", "remove", &spare.to_string()];
+    assert!(ottla_error(&cluster, &removal).await.contains("stop it first"));
     // A dry run shows the moves without starting them.
-    let away = ["broker", "decommission", &had[2].to_string(), "--dry-run"];
-    assert_eq!(done(&cluster, 0, &away).await[0]["to"][2].as_u64(), Some(new));
-    let fewer = ["topic", "alter", "t", "--replication-factor", "1", "--dry-run"];
-    assert_eq!(done(&cluster, 0, &fewer).await[0]["to"], json!([had[0]]));
-    assert_eq!(replicas(&cluster, "t").await, [json!(had)]);
+    let decommission = ["broker", "decommission", &original[2].to_string(), "--dry-run"];
+    assert_eq!(ottla_json(&cluster, 0, &decommission).await[0]["to"][2].as_u64(), Some(spare));
+    let shrink = ["topic", "alter", "t", "--replication-factor", "1", "--dry-run"];
+    assert_eq!(ottla_json(&cluster, 0, &shrink).await[0]["to"], json!([original[0]]));
+    assert_eq!(replicas(&cluster, "t").await, [json!(original)]);
     // Each replica needs a separate broker.
-    done(&cluster, 0, &["broker", "drain", &new.to_string()]).await;
-    let told = refused(&cluster, &["broker", "decommission", &had[0].to_string()]).await;
-    assert!(told.contains("Start another node"), "{told}");
-    done(&cluster, 0, &["broker", "undrain", &new.to_string()]).await;
+    ottla_json(&cluster, 0, &["broker", "drain", &spare.to_string()]).await;
+    let stderr = ottla_error(&cluster, &["broker", "decommission", &original[0].to_string()]).await;
+    assert!(stderr.contains("Start another node"), "{stderr}");
+    ottla_json(&cluster, 0, &["broker", "undrain", &spare.to_string()]).await;
 
     // A target broker that hangs before it has any data blocks the move, and the move's status reports that.
-    let at = usize::try_from(new).unwrap() - 1;
-    cluster.pause(at).await;
-    let answer = done(&cluster, (at + 1) % 4, &["partition", "move", "t-0", "--to", &to]).await;
-    assert_eq!(answer[0]["to"][2].as_u64(), Some(new));
+    let spare_index = usize::try_from(spare).unwrap() - 1;
+    cluster.pause(spare_index).await;
+    let started =
+        ottla_json(&cluster, (spare_index + 1) % 4, &["partition", "move", "t-0", "--to", &to])
+            .await;
+    assert_eq!(started[0]["to"][2].as_u64(), Some(spare));
     let moves = eventually("the move reports what it is waiting for", async || {
-        let moves = done(&cluster, (at + 1) % 4, &["partition", "moves"]).await;
+        let moves = ottla_json(&cluster, (spare_index + 1) % 4, &["partition", "moves"]).await;
         moves[0]["waits_for"][0].as_str()?;
         Some(moves)
     })
     .await;
     assert!(
-        moves[0]["waits_for"][0].as_str().unwrap().contains(&format!("broker {new}")),
+        moves[0]["waits_for"][0].as_str().unwrap().contains(&format!("broker {spare}")),
         "{moves}"
     );
-    let id = cluster.get((at + 1) % 4, "/v1/cluster").await.unwrap()["cluster_id"].clone();
+    let id = cluster.get((spare_index + 1) % 4, "/v1/cluster").await.unwrap()["cluster_id"].clone();
     let id = id.as_str().unwrap();
     for topic in ["-", "t"] {
         let path = format!("/v3/clusters/{id}/topics/{topic}/partitions/-/reassignment");
-        let list = cluster.get((at + 1) % 4, &path).await.unwrap();
-        assert_eq!(list["data"][0]["adding_replicas"], json!([new]), "{list}");
+        let list = cluster.get((spare_index + 1) % 4, &path).await.unwrap();
+        assert_eq!(list["data"][0]["adding_replicas"], json!([spare]), "{list}");
     }
-    done(&cluster, (at + 1) % 4, &["partition", "cancel", "--all"]).await;
-    until_nothing_moves(&cluster, (at + 1) % 4).await;
-    cluster.resume(at);
-    assert_eq!(replicas(&cluster, "t").await, [json!(had)]);
+    ottla_json(&cluster, (spare_index + 1) % 4, &["partition", "cancel", "--all"]).await;
+    wait_for_moves(&cluster, (spare_index + 1) % 4).await;
+    cluster.resume(spare_index);
+    assert_eq!(replicas(&cluster, "t").await, [json!(original)]);
 
-    done(&cluster, 0, &["partition", "move-leader", "t-0", "--to", &had[2].to_string()]).await;
+    ottla_json(&cluster, 0, &["partition", "move-leader", "t-0", "--to", &original[2].to_string()])
+        .await;
     eventually("the requested broker is the leader", async || {
         let view = cluster.get(0, "/v1/topics/t").await?;
-        (view["partitions"][0]["leader"].as_u64()? == had[2]).then_some(())
+        (view["partitions"][0]["leader"].as_u64()? == original[2]).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_underloaded_broker_receives_replicas_automatically() {
-    let cluster = Cluster::start(nodes(4).with_flag("--balance-every-ms", 500)).await;
-    done(&cluster, 0, &["broker", "drain", "4"]).await;
-    done(&cluster, 0, &["topic", "create", "even", "-p", "8", "--replication-factor", "3"]).await;
-    let on_the_last = async || {
-        let all = replicas(&cluster, "even").await;
-        all.iter().filter(|it| it.as_array().unwrap().contains(&json!(4))).count()
+    let cluster = Cluster::start(options_with_nodes(4).with_flag("--balance-every-ms", 500)).await;
+    ottla_json(&cluster, 0, &["broker", "drain", "4"]).await;
+    ottla_json(&cluster, 0, &["topic", "create", "even", "-p", "8", "--replication-factor", "3"])
+        .await;
+    let replicas_on_broker_4 = async || {
+        let assignments = replicas(&cluster, "even").await;
+        assignments.iter().filter(|it| it.as_array().unwrap().contains(&json!(4))).count()
     };
-    assert_eq!(on_the_last().await, 0);
-    let planned = done(&cluster, 0, &["cluster", "balance", "--dry-run"]).await;
+    assert_eq!(replicas_on_broker_4().await, 0);
+    let planned = ottla_json(&cluster, 0, &["cluster", "balance", "--dry-run"]).await;
     assert_eq!(planned, json!([]), "a drained broker gets no replicas");
-    done(&cluster, 0, &["broker", "undrain", "4"]).await;
-    eventually("the broker has its share", async || (on_the_last().await == 6).then_some(())).await;
-    until_nothing_moves(&cluster, 0).await;
-    assert_eq!(done(&cluster, 0, &["cluster", "balance"]).await, json!([]));
+    ottla_json(&cluster, 0, &["broker", "undrain", "4"]).await;
+    eventually("the broker has its share", async || {
+        (replicas_on_broker_4().await == 6).then_some(())
+    })
+    .await;
+    wait_for_moves(&cluster, 0).await;
+    assert_eq!(ottla_json(&cluster, 0, &["cluster", "balance"]).await, json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_stopped_only_if_enough_other_brokers_remain() {
-    let mut cluster = Cluster::start(nodes(3)).await;
-    done(&cluster, 0, &["topic", "create", "t", "-p", "2", "--replication-factor", "3"]).await;
-    done(&cluster, 0, &["topic", "create", "alone", "--replication-factor", "1"]).await;
-    cluster.until_in_sync("t").await;
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "-p", "2", "--replication-factor", "3"])
+        .await;
+    ottla_json(&cluster, 0, &["topic", "create", "alone", "--replication-factor", "1"]).await;
+    cluster.wait_until_in_sync("t").await;
     let all: Vec<u64> =
         serde_json::from_value(replicas(&cluster, "alone").await.remove(0)).unwrap();
-    let view = done(&cluster, 0, &["cluster", "safe-to-stop", &all[0].to_string(), "--wait"]).await;
+    let view =
+        ottla_json(&cluster, 0, &["cluster", "safe-to-stop", &all[0].to_string(), "--wait"]).await;
     assert_eq!((&view["safe"], &view["unavailable"]), (&json!(true), &json!(["alone-0"])));
     cluster.kill(2);
     eventually("broker 2 is not safe to stop", async || {
         let output = ottla(&cluster, 0, &["cluster", "safe-to-stop", "2"]).await;
         let view: Value = serde_json::from_slice(&output.stdout).ok()?;
-        let in_the_way = view["in_the_way"].to_string();
+        let blockers = view["in_the_way"].to_string();
         let all = ["t-0 would have 1 of 3", "t-1 would have", "the metadata would have"];
-        let is_told = all.iter().all(|told| in_the_way.contains(told));
-        (is_told && output.status.code() == Some(7)).then_some(())
+        let is_reported = all.iter().all(|expected| blockers.contains(expected));
+        (is_reported && output.status.code() == Some(7)).then_some(())
     })
     .await;
-    assert!(refused(&cluster, &["cluster", "safe-to-stop", "9"]).await.contains("no broker 9"));
+    assert!(ottla_error(&cluster, &["cluster", "safe-to-stop", "9"]).await.contains("no broker 9"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_recovers_from_one_disk_after_permanently_losing_the_others() {
-    let mut cluster = Cluster::start(nodes(3)).await;
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
     cluster.create_topic("kept", 2, json!({})).await;
     let load = Load::start(&cluster, "kept", 2);
-    load.until_more(200).await;
-    let ledger = load.stop().await;
-    cluster.until_in_sync("kept").await;
+    load.wait_for_acks(200).await;
+    let history = load.stop().await;
+    cluster.wait_until_in_sync("kept").await;
     let id =
         cluster.get(0, "/v1/cluster").await.unwrap()["cluster_id"].as_str().unwrap().to_owned();
     let data = cluster.nodes[0].data.to_str().unwrap().to_owned();
     let metadata = ["recover", "metadata", "--data", &data, "--lost", "2,3"];
-    assert!(refused(&cluster, &metadata).await.contains("stop the node first"));
-    for at in 0..3 {
-        cluster.kill(at);
+    assert!(ottla_error(&cluster, &metadata).await.contains("stop the node first"));
+    for node in 0..3 {
+        cluster.kill(node);
     }
     assert!(
-        refused(&cluster, &["recover", "metadata", "--data", &data, "--lost", "3"])
+        ottla_error(&cluster, &["recover", "metadata", "--data", &data, "--lost", "3"])
             .await
             .contains("still form a quorum")
     );
-    assert_eq!(done(&cluster, 0, &metadata).await["recovered"], json!(false));
+    assert_eq!(ottla_json(&cluster, 0, &metadata).await["recovered"], json!(false));
     let confirmed = [&metadata[..], &["--cluster", &id]].concat();
-    assert_eq!(done(&cluster, 0, &confirmed).await["recovered"], json!(true));
-    let inspected = done(&cluster, 0, &["inspect", "--data", &data]).await;
+    assert_eq!(ottla_json(&cluster, 0, &confirmed).await["recovered"], json!(true));
+    let inspected = ottla_json(&cluster, 0, &["inspect", "--data", &data]).await;
     assert_eq!(inspected["logs"][0]["voters"], json!([1]), "{inspected}");
     cluster.start_node(0);
     let plan = eventually("the metadata has a leader", async || {
@@ -319,147 +354,153 @@ async fn a_cluster_recovers_from_one_disk_after_permanently_losing_the_others() 
     })
     .await;
     assert_eq!(plan["survivors"].as_array().unwrap().len(), 2, "{plan}");
-    let other = "00000000-0000-0000-0000-000000000000";
-    assert!(refused(&cluster, &["recover", "apply", "--cluster", other]).await.contains(&id));
-    done(&cluster, 0, &["recover", "apply", "--cluster", &id]).await;
+    let wrong_id = "00000000-0000-0000-0000-000000000000";
+    assert!(
+        ottla_error(&cluster, &["recover", "apply", "--cluster", wrong_id]).await.contains(&id)
+    );
+    ottla_json(&cluster, 0, &["recover", "apply", "--cluster", &id]).await;
     let audit = std::fs::read_to_string(cluster.nodes[0].data.join("recovered.jsonl")).unwrap();
     assert!(audit.lines().count() == 2 && audit.contains("kept-1"), "{audit}");
     for partition in 0..2 {
-        ledger.check(partition, &cluster.read_all(0, "kept", partition).await);
+        history.check(partition, &cluster.read_all(0, "kept", partition).await);
     }
     let load = Load::start(&cluster, "kept", 2);
-    load.until_more(50).await;
+    load.wait_for_acks(50).await;
     drop(load.stop().await);
     // The lost brokers return with their disks, and form a quorum of the old membership.
     cluster.start_node(1);
     cluster.start_node(2);
-    for at in [1, 2] {
-        let status = cluster.until_ended(at).await;
-        assert!(!status.success() && cluster.log_text(at).contains("was removed from the cluster"));
+    for node in [1, 2] {
+        let status = cluster.wait_for_exit(node).await;
+        assert!(
+            !status.success() && cluster.log_text(node).contains("was removed from the cluster")
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_command_reports_problems_and_their_fixes() {
     // No trace collector listens on this port.
-    let mut options = nodes(3).with_flag("--trace-every", 1);
+    let mut options = options_with_nodes(3).with_flag("--trace-every", 1);
     options.flags.extend(["--trace-url".to_owned(), "http://127.0.0.1:9".to_owned()]);
     let mut cluster = Cluster::start(options).await;
     let data = cluster.nodes[0].data.to_str().unwrap().to_owned();
-    let look = async |cluster: &Cluster| {
+    let run_doctor = async |cluster: &Cluster| {
         let output = ottla(cluster, 0, &["doctor", "--data", &data]).await;
         let findings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
         (output.status.code(), findings)
     };
-    let (code, findings) = look(&cluster).await;
+    let (code, findings) = run_doctor(&cluster).await;
     assert_eq!(code, Some(0), "{findings:?}");
-    let looked_at: Vec<&str> = findings.iter().map(|it| it["what"].as_str().unwrap()).collect();
-    let all =
+    let checks: Vec<&str> = findings.iter().map(|it| it["what"].as_str().unwrap()).collect();
+    let expected =
         ["open files", "memory", "file system", "space", "flush", "cluster", "versions", "clock"];
-    for what in all.into_iter().chain(["addresses"]) {
-        assert!(looked_at.contains(&what), "{what}: {findings:?}");
+    for check in expected.into_iter().chain(["addresses"]) {
+        assert!(checks.contains(&check), "{check}: {findings:?}");
     }
     eventually("the doctor finds that traces are lost", async || {
-        let (_, findings) = look(&cluster).await;
-        let told = |it: &Value| it["what"] == "traces" && it["level"] == "note";
-        findings.iter().any(told).then_some(())
+        let (_, findings) = run_doctor(&cluster).await;
+        let is_reported = |it: &Value| it["what"] == "traces" && it["level"] == "note";
+        findings.iter().any(is_reported).then_some(())
     })
     .await;
     cluster.kill(2);
     eventually("the doctor finds a dead node", async || {
-        let (code, findings) = look(&cluster).await;
-        let told =
+        let (code, findings) = run_doctor(&cluster).await;
+        let is_reported =
             findings.iter().any(|it| it["level"] == "problem" && it["found"] == "1 node down");
-        (code == Some(7) && told).then_some(())
+        (code == Some(7) && is_reported).then_some(())
     })
     .await;
 }
 
 /// Waits until each partition has three in-sync replicas, and no replica on the brokers in `lost`.
-async fn until_repaired(cluster: &Cluster, topic: &str, lost: &[u64]) {
+async fn wait_for_repair(cluster: &Cluster, topic: &str, lost: &[u64]) {
     eventually("each partition has three live replicas", async || {
         let view: TopicView = serde_json::from_value(cluster.describe(topic).await?).unwrap();
-        let mut all = view.partitions.iter();
+        let mut partitions = view.partitions.iter();
         let is_lost = |broker| lost.contains(broker);
-        all.all(|it| it.in_sync.len() == 3 && !it.replicas.iter().any(is_lost)).then_some(())
+        partitions.all(|it| it.in_sync.len() == 3 && !it.replicas.iter().any(is_lost)).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_node_replaces_each_successive_lost_disk_in_a_three_node_cluster() {
-    let mut cluster = Cluster::start(nodes(3).with_flag("--repair-after-ms", 2000)).await;
+    let mut cluster =
+        Cluster::start(options_with_nodes(3).with_flag("--repair-after-ms", 2000)).await;
     cluster.create_topic("kept", 3, json!({})).await;
     let load = Load::start(&cluster, "kept", 3);
     for lost in [&[3][..], &[2, 3]] {
-        load.until_more(100).await;
+        load.wait_for_acks(100).await;
         // Wait until the metadata group has replaced its lost voter too.
-        let gate = ["cluster", "safe-to-stop", &lost[0].to_string(), "--wait", "--timeout", "3m"];
-        done(&cluster, 0, &gate).await;
+        let safe_to_stop =
+            ["cluster", "safe-to-stop", &lost[0].to_string(), "--wait", "--timeout", "3m"];
+        ottla_json(&cluster, 0, &safe_to_stop).await;
         cluster.kill(3 - lost.len());
         cluster.join();
-        until_repaired(&cluster, "kept", lost).await;
+        wait_for_repair(&cluster, "kept", lost).await;
     }
-    load.until_more(100).await;
-    let ledger = load.stop().await;
+    load.wait_for_acks(100).await;
+    let history = load.stop().await;
     for partition in 0..3 {
-        ledger.check(partition, &cluster.read_all(4, "kept", partition).await);
+        history.check(partition, &cluster.read_all(4, "kept", partition).await);
     }
 
     // The dead brokers have no replicas left. Remove one through the Kafka protocol and one with the CLI.
-    until_nothing_moves(&cluster, 0).await;
-    let mut kafka = Connection::dial(&cluster.nodes[0].kafka).await;
-    let answer = kafka.ask(0, &unregister_broker::Request { broker_id: 3 }).await;
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    done(&cluster, 0, &["broker", "decommission", "2", "--wait"]).await;
-    assert_eq!(done(&cluster, 0, &["broker", "list"]).await.as_array().unwrap().len(), 3);
+    wait_for_moves(&cluster, 0).await;
+    let mut kafka = Connection::connect(&cluster.nodes[0].kafka).await;
+    let response = kafka.call(0, &unregister_broker::Request { broker_id: 3 }).await;
+    assert_eq!(response.error_code, 0, "{response:?}");
+    ottla_json(&cluster, 0, &["broker", "decommission", "2", "--wait"]).await;
+    assert_eq!(ottla_json(&cluster, 0, &["broker", "list"]).await.as_array().unwrap().len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn producers_and_groups_keep_their_state_when_all_replicas_move_at_once() {
-    let mut cluster = Cluster::start(nodes(3)).await;
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     let send = async |cluster: &Cluster| -> Value {
         let request = cluster.client.post(cluster.url(0, "/v1/topics/t/records"));
         let request = request.header("idempotency-key", "once");
-        let answer = request.json(&json!({"records": [{"value": "a"}]})).send().await.unwrap();
-        answer.json::<Value>().await.unwrap()["offsets"][0].take()
+        let response = request.json(&json!({"records": [{"value": "a"}]})).send().await.unwrap();
+        response.json::<Value>().await.unwrap()["offsets"][0].take()
     };
     assert_eq!(send(&cluster).await["offset"], 0);
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
     let commit = cluster.client.put(cluster.url(0, "/v1/groups/g/offsets")).json(&offsets);
     commit.send().await.unwrap().error_for_status().unwrap();
     (0..3).for_each(|_| cluster.join());
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
 
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", "4,5,6", "--wait"]).await;
-    let lead = ["partition", "move-leader", "t-0", "--to", "6"];
-    done(&cluster, 0, &[&lead[..], &["--dry-run"]].concat()).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "4,5,6", "--wait"]).await;
+    let move_leader = ["partition", "move-leader", "t-0", "--to", "6"];
+    ottla_json(&cluster, 0, &[&move_leader[..], &["--dry-run"]].concat()).await;
     assert_eq!(replicas(&cluster, "t").await, [json!([4, 5, 6])]);
-    done(&cluster, 0, &[&lead[..], &["--wait"]].concat()).await;
+    ottla_json(&cluster, 0, &[&move_leader[..], &["--wait"]].concat()).await;
     assert_eq!(send(&cluster).await, json!({"partition": 0, "offset": 0, "duplicate": true}));
     // Replacing a broker also moves its group coordinators.
     for (old, new) in [("2", "5"), ("3", "6")] {
-        done(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait"]).await;
+        ottla_json(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait"]).await;
     }
-    let asked = async || cluster.get(5, "/v1/groups/g/offsets").await;
-    assert_eq!(eventually("the offsets are read", asked).await["offsets"][0]["offset"], 1);
+    let fetch_offsets = async || cluster.get(5, "/v1/groups/g/offsets").await;
+    assert_eq!(eventually("the offsets are read", fetch_offsets).await["offsets"][0]["offset"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_majority_of_the_metadata_voters_leaves_at_once() {
-    let mut cluster = Cluster::start(nodes(5)).await;
-    let leave = ["2", "3", "4", "5"].map(|id| ["broker", "decommission", id]);
-    futures::future::join_all(leave.iter().map(|words| done(&cluster, 0, words))).await;
-    for at in 1..5 {
-        cluster.until_ended(at).await;
+    let mut cluster = Cluster::start(options_with_nodes(5)).await;
+    let commands = ["2", "3", "4", "5"].map(|id| ["broker", "decommission", id]);
+    futures::future::join_all(commands.iter().map(|args| ottla_json(&cluster, 0, args))).await;
+    for node in 1..5 {
+        cluster.wait_for_exit(node).await;
     }
-    done(&cluster, 0, &["topic", "create", "t", "--replication-factor", "1"]).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "--replication-factor", "1"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reassignment_to_a_dead_broker_waits_and_can_be_cancelled() {
-    let mut cluster = Cluster::start(nodes(3)).await;
+    let mut cluster = Cluster::start(options_with_nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     cluster.kill(2);
     eventually("the dead replica is out of sync", async || {
@@ -468,12 +509,12 @@ async fn a_reassignment_to_a_dead_broker_waits_and_can_be_cancelled() {
         (in_sync.len() == 2 && !in_sync.contains(&json!(3))).then_some(())
     })
     .await;
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", "3"]).await;
-    let load = Load::through(&cluster, &[0, 1], "t", 1);
-    load.until_more(100).await;
-    let moves = done(&cluster, 0, &["partition", "moves"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "3"]).await;
+    let load = Load::start_through(&cluster, &[0, 1], "t", 1);
+    load.wait_for_acks(100).await;
+    let moves = ottla_json(&cluster, 0, &["partition", "moves"]).await;
     assert_eq!(moves[0]["waits_for"][0], "broker 3 does not respond");
-    done(&cluster, 0, &["partition", "cancel", "--all"]).await;
-    until_nothing_moves(&cluster, 0).await;
+    ottla_json(&cluster, 0, &["partition", "cancel", "--all"]).await;
+    wait_for_moves(&cluster, 0).await;
     load.stop().await.check(0, &cluster.read_all(0, "t", 0).await);
 }

@@ -19,13 +19,13 @@ async fn status(client: &Client, path: &str) -> StatusCode {
 }
 
 /// Returns whether a node reports the lost quorum in its probes, health report and metrics, with `alive` live brokers.
-async fn tells_of_a_lost_quorum(client: &Client, alive: u64) -> bool {
+async fn reports_lost_quorum(client: &Client, alive: u64) -> bool {
     let readiness = client.get("/readyz").send().await.unwrap();
     let is_ready = readiness.status() == StatusCode::OK;
-    let why = readiness.text().await.unwrap();
+    let reason = readiness.text().await.unwrap();
     let health = client.json("/v1/cluster/health").await;
     !is_ready
-        && why.contains("the metadata group has no leader with a quorum: nodes")
+        && reason.contains("the metadata group has no leader with a quorum: nodes")
         && status(client, "/healthz").await == StatusCode::SERVICE_UNAVAILABLE
         && health["healthy"] == false
         && health["controller"].is_null()
@@ -39,15 +39,15 @@ async fn tells_of_a_lost_quorum(client: &Client, alive: u64) -> bool {
 async fn every_remaining_node_reports_a_lost_quorum() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client(3);
-    client.topic("t", json!({"partitions": 3, "replication_factor": 5})).await;
-    for gone in 0..3 {
-        cluster.stop_node(gone).await;
+    client.create_topic("t", json!({"partitions": 3, "replication_factor": 5})).await;
+    for stopped in 0..3 {
+        cluster.stop_node(stopped).await;
     }
     // One of the two survivors may still receive heartbeats from the other, which leads without a quorum.
-    for left in 3..5 {
-        let client = cluster.client(left);
+    for survivor in 3..5 {
+        let client = cluster.client(survivor);
         eventually("a surviving node reports that the quorum is lost", async || {
-            tells_of_a_lost_quorum(&client, 2).await.then_some(())
+            reports_lost_quorum(&client, 2).await.then_some(())
         })
         .await;
     }
@@ -57,18 +57,18 @@ async fn every_remaining_node_reports_a_lost_quorum() {
         .output()
         .await
         .unwrap();
-    let words = String::from_utf8(health.stdout).unwrap();
-    assert_eq!(health.status.code(), Some(7), "{words}");
-    assert!(words.contains("not healthy") && words.contains("3 nodes down"), "{words}");
+    let stdout = String::from_utf8(health.stdout).unwrap();
+    assert_eq!(health.status.code(), Some(7), "{stdout}");
+    assert!(stdout.contains("not healthy") && stdout.contains("3 nodes down"), "{stdout}");
     eventually("a leader without a quorum stops serving when its lease expires", async || {
         let path = "/v1/topics/t/partitions/0/records?read=leader";
-        let reading = client.get(path).send().await.unwrap();
-        (reading.status() == StatusCode::SERVICE_UNAVAILABLE).then_some(())
+        let response = client.get(path).send().await.unwrap();
+        (response.status() == StatusCode::SERVICE_UNAVAILABLE).then_some(())
     })
     .await;
 
     cluster.start_node(0).await;
-    cluster.until_ready().await;
+    cluster.wait_until_ready().await;
     cluster.stop().await;
 }
 
@@ -83,13 +83,14 @@ async fn replicas(client: &Client, topic: &str) -> Vec<Vec<u64>> {
 async fn new_partitions_are_placed_on_responsive_brokers() {
     let mut cluster = Cluster::start(4).await;
     let client = cluster.client(0);
-    client.topic("before", json!({"partitions": 4, "replication_factor": 3})).await;
+    client.create_topic("before", json!({"partitions": 4, "replication_factor": 3})).await;
     assert!(replicas(&client, "before").await.iter().flatten().any(|node| *node == 4));
     cluster.stop_node(3).await;
-    client.topic("after", json!({"partitions": 8, "replication_factor": 3})).await;
+    client.create_topic("after", json!({"partitions": 8, "replication_factor": 3})).await;
     assert!(replicas(&client, "after").await.iter().flatten().all(|node| *node != 4));
-    let more = client.ask(Method::PATCH, "/v1/topics/before").json(&json!({"partitions": 8}));
-    assert_eq!(more.send().await.unwrap().status(), StatusCode::OK);
+    let add_partitions =
+        client.request(Method::PATCH, "/v1/topics/before").json(&json!({"partitions": 8}));
+    assert_eq!(add_partitions.send().await.unwrap().status(), StatusCode::OK);
     assert!(replicas(&client, "before").await[4..].iter().flatten().all(|node| *node != 4));
     cluster.stop().await;
 }
@@ -99,14 +100,14 @@ async fn topic_creation_is_rejected_while_too_few_brokers_are_responsive() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(0);
     cluster.stop_node(2).await;
-    let refused =
-        client.ask(Method::PUT, "/v1/topics/late").json(&json!({"replication_factor": 3}));
-    let refused = refused.send().await.unwrap();
-    assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
-    let why: Value = refused.json().await.unwrap();
-    let message = why["message"].as_str().unwrap();
-    assert!(message.contains("broker 3 does not respond"), "{why}");
-    assert_eq!(why["retriable"], true);
+    let rejected =
+        client.request(Method::PUT, "/v1/topics/late").json(&json!({"replication_factor": 3}));
+    let rejected = rejected.send().await.unwrap();
+    assert_eq!(rejected.status(), StatusCode::SERVICE_UNAVAILABLE);
+    let error: Value = rejected.json().await.unwrap();
+    let message = error["message"].as_str().unwrap();
+    assert!(message.contains("broker 3 does not respond"), "{error}");
+    assert_eq!(error["retriable"], true);
     cluster.stop().await;
 }
 
@@ -114,38 +115,39 @@ async fn topic_creation_is_rejected_while_too_few_brokers_are_responsive() {
 async fn exceeding_a_brokers_replica_limit_is_rejected_with_the_counts() {
     let cluster = Cluster::start_with(1, |config| config.replicas_max = 5).await;
     let client = cluster.client(0);
-    client.topic("some", json!({"partitions": 4})).await;
-    let made = client.ask(Method::PUT, "/v1/topics/more").json(&json!({"partitions": 2}));
-    let grown = client.ask(Method::PATCH, "/v1/topics/some").json(&json!({"partitions": 6}));
-    for request in [made, grown] {
-        let refused = request.send().await.unwrap();
-        assert_eq!(refused.status(), StatusCode::BAD_REQUEST);
-        let why: Value = refused.json().await.unwrap();
-        let message = why["message"].as_str().unwrap();
-        let figures = "broker 1 has 4 replicas and would get 2 more; replicas-max is 5";
-        assert!(message.contains(figures), "{why}");
+    client.create_topic("some", json!({"partitions": 4})).await;
+    let create = client.request(Method::PUT, "/v1/topics/more").json(&json!({"partitions": 2}));
+    let add_partitions =
+        client.request(Method::PATCH, "/v1/topics/some").json(&json!({"partitions": 6}));
+    for request in [create, add_partitions] {
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+        let error: Value = response.json().await.unwrap();
+        let message = error["message"].as_str().unwrap();
+        let expected = "broker 1 has 4 replicas and would get 2 more; replicas-max is 5";
+        assert!(message.contains(expected), "{error}");
     }
-    client.topic("last", json!({"partitions": 1})).await;
+    client.create_topic("last", json!({"partitions": 1})).await;
     cluster.stop().await;
 }
 
 /// Returns every GET path of the API, with names of nonexistent resources as parameters.
 async fn readable_paths(client: &Client) -> Vec<String> {
-    let description = client.json("/openapi.json").await;
-    let paths = description["paths"].as_object().unwrap();
+    let openapi = client.json("/openapi.json").await;
+    let paths = openapi["paths"].as_object().unwrap();
     let readable = paths.iter().filter(|(_, methods)| methods.get("get").is_some());
     let paths = readable.map(|(path, _)| {
-        let mut named = String::new();
-        for piece in path.split_inclusive('/') {
-            match (piece.strip_prefix('{'), piece.ends_with('/')) {
+        let mut resolved = String::new();
+        for segment in path.split_inclusive('/') {
+            match (segment.strip_prefix('{'), segment.ends_with('/')) {
                 (Some(name), slash) => {
-                    named += if name.starts_with("partition") { "0" } else { "none" };
-                    named += if slash { "/" } else { "" };
+                    resolved += if name.starts_with("partition") { "0" } else { "none" };
+                    resolved += if slash { "/" } else { "" };
                 }
-                (None, _) => named += piece,
+                (None, _) => resolved += segment,
             }
         }
-        named
+        resolved
     });
     paths.collect()
 }
@@ -157,7 +159,7 @@ async fn a_node_without_metadata_yet_never_returns_not_found() {
     cluster.start_node(0).await;
     let client = cluster.client(0);
     // Send the requests concurrently, because some wait for a leader until their timeout.
-    let asked = readable_paths(&client).await.into_iter().map(|path| async {
+    let requests = readable_paths(&client).await.into_iter().map(|path| async {
         let response = client.get(&path).send().await.unwrap();
         assert_ne!(response.status(), StatusCode::NOT_FOUND, "{path}");
         if response.status() != StatusCode::SERVICE_UNAVAILABLE {
@@ -166,7 +168,7 @@ async fn a_node_without_metadata_yet_never_returns_not_found() {
         let error: Value = response.json().await.unwrap();
         (error["error_code"] == 50305 && error["retriable"] == true).then_some(path)
     });
-    let not_known_yet: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+    let unavailable: Vec<String> = join_all(requests).await.into_iter().flatten().collect();
     for path in [
         "/v1/topics",
         "/v1/topics/none",
@@ -182,12 +184,12 @@ async fn a_node_without_metadata_yet_never_returns_not_found() {
         "/v3/clusters/none/brokers/none",
         "/v3/clusters/none/consumer-groups",
     ] {
-        assert!(not_known_yet.iter().any(|other| other == path), "{path}: {not_known_yet:#?}");
+        assert!(unavailable.iter().any(|other| other == path), "{path}: {unavailable:#?}");
     }
-    for at in 1..3 {
-        cluster.start_node(at).await;
+    for node in 1..3 {
+        cluster.start_node(node).await;
     }
-    cluster.until_ready().await;
+    cluster.wait_until_ready().await;
     assert_eq!(status(&client, "/v1/topics/t").await, StatusCode::NOT_FOUND);
     assert_eq!(client.json("/v1/topics").await["topics"], json!([]));
     cluster.stop().await;

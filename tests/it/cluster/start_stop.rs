@@ -8,16 +8,16 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 /// Starts a node that must exit with code 78, and returns the last line of its standard error.
-fn refused(data: &Path, flags: &[&str]) -> String {
+fn startup_error(data: &Path, flags: &[&str]) -> String {
     let Output { status, stderr, .. } = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["server", "--data", data.to_str().unwrap(), "--exit-with-parent", "--kafka=none"])
         .args(flags)
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let text = String::from_utf8(stderr).unwrap();
-    assert_eq!(status.code(), Some(78), "{text}");
-    text.lines().last().unwrap_or_default().to_owned()
+    let stderr_text = String::from_utf8(stderr).unwrap();
+    assert_eq!(status.code(), Some(78), "{stderr_text}");
+    stderr_text.lines().last().unwrap_or_default().to_owned()
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn an_unsecured_node_refuses_to_start_on_a_public_address() {
         ["--http", "0.0.0.0:0", "--peer", "127.0.0.1:0"],
         ["--http", "127.0.0.1:0", "--peer", "0.0.0.0:0"],
     ] {
-        let why = refused(dir.path(), &flags);
-        assert!(why.contains("administrator") && why.contains("--insecure"), "{why}");
+        let error = startup_error(dir.path(), &flags);
+        assert!(error.contains("administrator") && error.contains("--insecure"), "{error}");
     }
 }
 
@@ -51,11 +51,11 @@ fn invalid_startup_options_are_rejected_with_a_suggested_fix() {
     let dir = tempfile::tempdir().unwrap();
     let data = |name: &str| dir.path().join(name);
     let [http, peer] = ["--http=127.0.0.1:0", "--peer=127.0.0.1:0"];
-    let why = refused(&data("a"), &[http, peer, "--node-id", "7"]);
-    assert!(why.contains("--join") && why.contains("--initial 7="), "{why}");
-    let founders = "--initial=1=127.0.0.1:7,2=127.0.0.1:8";
-    let why = refused(&data("b"), &[http, peer, founders]);
-    assert!(why.contains("127.0.0.1:7") && why.contains("advertise-peer"), "{why}");
+    let error = startup_error(&data("a"), &[http, peer, "--node-id", "7"]);
+    assert!(error.contains("--join") && error.contains("--initial 7="), "{error}");
+    let initial_members = "--initial=1=127.0.0.1:7,2=127.0.0.1:8";
+    let error = startup_error(&data("b"), &[http, peer, initial_members]);
+    assert!(error.contains("127.0.0.1:7") && error.contains("advertise-peer"), "{error}");
     let secret = format!("--cluster-secret-file={}", data("none").display());
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args([
@@ -70,25 +70,28 @@ fn invalid_startup_options_are_rejected_with_a_suggested_fix() {
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let why = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && why.contains("cluster secret"), "{why}");
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && error.contains("cluster secret"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_one_cluster_does_not_join_another() {
-    let one = Cluster::start(Options { nodes: 1, ..Options::three("segment") }).await;
-    let mut other = Cluster::start(Options { nodes: 1, ..Options::three("segment") }).await;
-    other.terminate(0).await;
-    let node = &other.nodes[0];
+    let first = Cluster::start(Options { nodes: 1, ..Options::three("segment") }).await;
+    let mut second = Cluster::start(Options { nodes: 1, ..Options::three("segment") }).await;
+    second.terminate(0).await;
+    let node = &second.nodes[0];
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["server", "--kafka=none", "--data", node.data.to_str().unwrap()])
-        .args(["--http", &node.http, "--peer", &node.peer, "--join", &one.nodes[0].peer])
+        .args(["--http", &node.http, "--peer", &node.peer, "--join", &first.nodes[0].peer])
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let why = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success(), "{why}");
-    assert!(why.contains("the --join address") && why.contains("another cluster"), "{why}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success(), "{stderr}");
+    assert!(
+        stderr.contains("the --join address") && stderr.contains("another cluster"),
+        "{stderr}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -96,14 +99,14 @@ async fn nodes_find_each_other_after_all_their_addresses_change() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 3, json!({})).await;
     let load = Load::start(&cluster, "t", 3);
-    load.until_more(30).await;
-    let ledger = load.stop().await;
-    for at in 0..3 {
-        cluster.terminate(at).await;
+    load.wait_for_acks(30).await;
+    let history = load.stop().await;
+    for index in 0..3 {
+        cluster.terminate(index).await;
     }
     // Simulate a move to other machines: copy the data directories and change every address.
     for (node, addresses) in cluster.nodes.iter_mut().zip(free_addresses(9).chunks(3)) {
-        [node.http, node.peer, node.kafka] = [0, 1, 2].map(|at| addresses[at].clone());
+        [node.http, node.peer, node.kafka] = [0, 1, 2].map(|index| addresses[index].clone());
         let copy = node.data.with_extension("copy");
         let copied = Command::new("cp").arg("-r").args([&node.data, &copy]).status();
         assert!(copied.unwrap().success());
@@ -114,9 +117,10 @@ async fn nodes_find_each_other_after_all_their_addresses_change() {
     eventually("the node logs its unreachable peers", async || {
         let log = cluster.log_text(0);
         let line = log.lines().find(|line| line.contains("cannot reach node 2"))?;
-        let missed = [&cluster.nodes[1].peer, &cluster.nodes[2].peer];
+        let unreachable_peers = [&cluster.nodes[1].peer, &cluster.nodes[2].peer];
         assert!(
-            line.contains("nor node 3") && missed.iter().all(|at| line.contains(&**at)),
+            line.contains("nor node 3")
+                && unreachable_peers.iter().all(|index| line.contains(&**index)),
             "{line}"
         );
         Some(())
@@ -124,9 +128,9 @@ async fn nodes_find_each_other_after_all_their_addresses_change() {
     .await;
     cluster.start_node(1);
     cluster.start_node(2);
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     for partition in 0..3 {
-        ledger.check(partition, &cluster.read_all(0, "t", partition).await);
+        history.check(partition, &cluster.read_all(0, "t", partition).await);
     }
 }
 
@@ -134,20 +138,20 @@ async fn nodes_find_each_other_after_all_their_addresses_change() {
 async fn stopping_a_node_does_not_affect_clients_of_other_nodes() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 6, json!({})).await;
-    cluster.until_in_sync("t").await;
-    for at in [0, 1, 2] {
-        let others: Vec<usize> = (0..3).filter(|other| *other != at).collect();
-        let load = Load::through(&cluster, &others, "t", 6);
-        load.until_more(60).await;
-        cluster.terminate(at).await;
-        load.until_more(60).await;
-        let ledger = load.stop().await;
-        assert_eq!(ledger.unknown(), 0, "node {} was stopped", at + 1);
-        let log = cluster.log_text(at);
+    cluster.wait_until_in_sync("t").await;
+    for node in [0, 1, 2] {
+        let others: Vec<usize> = (0..3).filter(|other| *other != node).collect();
+        let load = Load::start_through(&cluster, &others, "t", 6);
+        load.wait_for_acks(60).await;
+        cluster.terminate(node).await;
+        load.wait_for_acks(60).await;
+        let history = load.stop().await;
+        assert_eq!(history.unknown_count(), 0, "node {} was stopped", node + 1);
+        let log = cluster.log_text(node);
         assert!(!log.contains(" ERROR "), "a clean stop logs no error: {log}");
-        cluster.start_node(at);
-        cluster.until_healthy().await;
-        cluster.until_in_sync("t").await;
+        cluster.start_node(node);
+        cluster.wait_until_healthy().await;
+        cluster.wait_until_in_sync("t").await;
     }
 }
 
@@ -157,15 +161,15 @@ async fn a_draining_node_reports_its_state_and_keeps_serving() {
     let options = Options::three("segment").with_flag("--drain-ms", 600_000);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("t", 3, json!({})).await;
-    cluster.ask_to_stop(0);
+    cluster.send_sigterm(0);
     eventually("the readiness probe fails", async || {
-        let answer = cluster.client.get(cluster.url(0, "/readyz")).send().await.unwrap();
-        (answer.status() == 503).then_some(())
+        let response = cluster.client.get(cluster.url(0, "/readyz")).send().await.unwrap();
+        (response.status() == 503).then_some(())
     })
     .await;
     let records = json!({"records": [{"value": "late"}]});
     let produce = cluster.client.post(cluster.url(0, "/v1/topics/t/records")).json(&records);
-    let answer = produce.send().await.unwrap();
-    assert_eq!(answer.status(), 200, "{}", answer.text().await.unwrap());
+    let response = produce.send().await.unwrap();
+    assert_eq!(response.status(), 200, "{}", response.text().await.unwrap());
     cluster.kill(0);
 }

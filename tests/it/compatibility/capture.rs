@@ -15,10 +15,10 @@ const JOURNAL_HEADER_BYTES: usize = 8192;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it writes fixtures: tests/releases/capture runs it"]
-async fn write_the_fixtures_of_a_release() {
-    let variable = |name| std::env::var(name).expect("run tests/releases/capture");
-    let release = variable("RELEASE_NAME");
-    let binary = Binary::at(Path::new(&variable("RELEASE_BINARY")));
+async fn write_release_fixtures() {
+    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
+    let release = env_var("RELEASE_NAME");
+    let binary = Binary::at(Path::new(&env_var("RELEASE_BINARY")));
     fs::create_dir_all(release_dir(&release)).unwrap();
     let text = interface::capture(&binary).await;
     fs::write(release_dir(&release).join("interface.txt"), text).unwrap();
@@ -33,23 +33,23 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
         deployment.secure(None);
     }
     deployment.start().await;
-    let kept = contents::fill(&deployment).await;
+    let client_state = contents::fill(&deployment).await;
     let contents = if layout.nodes == 1 {
         contents::force_checkpoints(&deployment).await;
         let contents = contents::read(&deployment).await;
         deployment.stop().await;
         contents
     } else {
-        let before = segments_with_a_journal(&deployment);
+        let before = snapshot_journaled_files(&deployment);
         append(&deployment, "orders/partitions/0/records", json!([{ "value": LAST_VALUE }])).await;
         let contents = contents::read(&deployment).await;
-        for at in 0..layout.nodes {
-            deployment.cluster.kill(at);
+        for node in 0..layout.nodes {
+            deployment.cluster.kill(node);
         }
-        lose_the_last_write(&before);
+        revert_last_write(&before);
         contents
     };
-    let expected = json!({ "kept": kept, "contents": contents });
+    let expected = json!({ "kept": client_state, "contents": contents });
     fs::write(layout.file(release, "json"), format!("{expected}\n")).unwrap();
     let tar = Command::new("tar")
         .args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"])
@@ -63,7 +63,7 @@ async fn write_data(release: &str, binary: Binary, layout: Layout) {
 }
 
 /// Returns the journals and segment files of the nodes that have a journal, with their current bytes.
-fn segments_with_a_journal(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
+fn snapshot_journaled_files(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
     let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let dirs = deployment.cluster.nodes.iter().map(|node| &node.data);
     let files = dirs
@@ -73,14 +73,14 @@ fn segments_with_a_journal(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// Removes the last write from the segment files, as a power cut would by losing their unsynced pages.
-fn lose_the_last_write(before: &[(PathBuf, Vec<u8>)]) {
+fn revert_last_write(before: &[(PathBuf, Vec<u8>)]) {
     let mut reverted = 0;
     for (path, old) in before {
-        let Ok(now) = fs::read(path) else { continue };
+        let Ok(current) = fs::read(path) else { continue };
         if path.ends_with("journal") {
             let header = ..JOURNAL_HEADER_BYTES;
-            assert!(now[header] == old[header], "the journal was reused; capture again");
-        } else if now.windows(LAST_VALUE.len()).any(|bytes| bytes == LAST_VALUE.as_bytes()) {
+            assert!(current[header] == old[header], "the journal was reused; capture again");
+        } else if current.windows(LAST_VALUE.len()).any(|bytes| bytes == LAST_VALUE.as_bytes()) {
             let used = old.iter().rposition(|byte| *byte != 0).unwrap() + 1;
             fs::write(path, &old[..used]).unwrap();
             fs::File::options().write(true).open(path).unwrap().set_len(old.len() as u64).unwrap();

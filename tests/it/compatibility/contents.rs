@@ -14,29 +14,29 @@ const SESSION_MS: u32 = 3_600_000;
 pub async fn fill(deployment: &Deployment) -> Value {
     create_topics(deployment).await;
     let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
-    let mut kept = json!({ "producer_id": producer["producer_id"] });
-    for request in idempotent_requests(deployment, &kept) {
+    let mut client_state = json!({ "producer_id": producer["producer_id"] });
+    for request in idempotent_requests(deployment, &client_state) {
         deployment.send(request).await;
     }
     produce(deployment).await;
     join_groups(deployment).await;
     if deployment.is_secure() {
-        kept["token"] = administer(deployment).await;
+        client_state["token"] = create_admin_state(deployment).await;
     }
-    kept
+    client_state
 }
 
 /// Returns two requests that must be stored once, however often they are sent.
-pub fn idempotent_requests(deployment: &Deployment, kept: &Value) -> [RequestBuilder; 2] {
+pub fn idempotent_requests(deployment: &Deployment, client_state: &Value) -> [RequestBuilder; 2] {
     let request = |topic: &str, value: &str| {
         let path = format!("/v1/topics/{topic}/partitions/0/records");
         deployment.request(Method::POST, &path).json(&json!({ "records": [{ "value": value }] }))
     };
     // The first record is trimmed later, so its producer's state survives only in a checkpoint or a trim entry.
-    let numbered = request("trimmed", "numbered")
-        .header("producer-id", kept["producer_id"].to_string())
+    let sequenced = request("trimmed", "numbered")
+        .header("producer-id", client_state["producer_id"].to_string())
         .header("producer-seq", 0);
-    [numbered, request("orders", "named").header("idempotency-key", "order-17")]
+    [sequenced, request("orders", "named").header("idempotency-key", "order-17")]
 }
 
 pub async fn append(deployment: &Deployment, target: &str, records: Value) -> Value {
@@ -49,12 +49,13 @@ async fn create_topics(deployment: &Deployment) {
         "cleanup.policy": "compact", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0",
         "delete.retention.ms": "3000000000000",
     });
-    let stamped = json!({ "message.timestamp.type": "LogAppendTime", "compression.type": "zstd" });
+    let log_append_time =
+        json!({ "message.timestamp.type": "LogAppendTime", "compression.type": "zstd" });
     let topics = [
         ("orders", json!({ "max.message.bytes": "500000" })),
         ("compacted", compacted),
         ("trimmed", json!({ "segment.bytes": "65536" })),
-        ("stamped", stamped),
+        ("stamped", log_append_time),
         ("deleted", json!({})),
     ];
     for (name, mut config) in topics {
@@ -148,7 +149,7 @@ async fn join_classic_group(deployment: &Deployment) {
 }
 
 /// Creates users, ACLs, quotas and a cluster setting. Returns the result of creating a token.
-async fn administer(deployment: &Deployment) -> Value {
+async fn create_admin_state(deployment: &Deployment) -> Value {
     let password = deployment.file("password");
     std::fs::write(&password, PASSWORD).unwrap();
     for line in [
@@ -228,12 +229,12 @@ async fn read_topic(deployment: &Deployment, name: &str) -> Value {
         has_leaders.then_some(view)
     });
     let view = view.await;
-    let changed = list(&view["config"]).filter(|it| it["is_default"] == false);
-    let config: Vec<Value> = changed.map(|it| pick(it, &["name", "value"])).collect();
+    let overrides = list(&view["config"]).filter(|it| it["is_default"] == false);
+    let config: Vec<Value> = overrides.map(|it| pick(it, &["name", "value"])).collect();
     let mut partitions = Vec::new();
-    for (number, partition) in list(&view["partitions"]).enumerate() {
+    for (index, partition) in list(&view["partitions"]).enumerate() {
         let mut partition = pick(partition, &["replicas", "log_start_offset", "high_watermark"]);
-        partition["records"] = records(deployment, name, number).await.into();
+        partition["records"] = records(deployment, name, index).await.into();
         partitions.push(partition);
     }
     json!({ "id": view["id"], "config": config, "partitions": partitions })

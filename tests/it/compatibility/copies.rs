@@ -7,7 +7,7 @@ use crate::harness::{Cluster, Options, eventually};
 use std::path::Path;
 use std::process::Command;
 
-/// The settings of a compacted topic that a large record makes compact, in every release.
+/// The settings of a compacted topic in which one large record triggers compaction, in every release.
 const COMPACTED: &str =
     "-c cleanup.policy=compact -c segment.bytes=65536 -c min.cleanable.dirty.ratio=0";
 
@@ -24,21 +24,21 @@ async fn start(binary: &Binary, archive: Option<(&[u8], &str)>) -> (Site, Deploy
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backups_and_mirrors_of_b5cbde0_continue() {
+async fn backups_and_mirrors_written_by_b5cbde0_can_be_continued() {
     let archive = std::fs::read(release_dir("b5cbde0").join("copies.tar.zst")).unwrap();
-    let ((source, _files), (target, _others), fresh) = tokio::join!(
+    let ((source, _source_files), (target, _target_files), fresh) = tokio::join!(
         async { start(&Binary::current(), Some((&archive, "source"))).await },
         async { start(&Binary::current(), Some((&archive, "target"))).await },
         Site::start(1, &[]),
     );
     let backups = source.cluster.nodes[0].data.with_file_name("backups");
-    let place = backups.display();
+    let location = backups.display();
     assert_eq!(
-        source.done(&format!("backup list {place}")).await.result.as_array().unwrap().len(),
+        source.run_ok(&format!("backup list {location}")).await.result.as_array().unwrap().len(),
         2
     );
-    source.done(&format!("backup verify {place}")).await;
-    fresh.done(&format!("backup restore {place}")).await;
+    source.run_ok(&format!("backup verify {location}")).await;
+    fresh.run_ok(&format!("backup restore {location}")).await;
     for topic in ["orders", "table"] {
         let (original, copy) =
             (source.topic(topic).await.unwrap(), fresh.topic(topic).await.unwrap());
@@ -49,45 +49,45 @@ async fn the_backups_and_mirrors_of_b5cbde0_continue() {
     // The mirror continues before and after both clusters finish their upgrade.
     for finalized in [None, Some(&target), Some(&source)] {
         if let Some(site) = finalized {
-            site.done("cluster finalize").await;
+            site.run_ok("cluster finalize").await;
         }
         source.produce("orders", 0, "k=new").await;
         source.produce("table", 0, "k=new").await;
         source.commit("billing", ("orders", 0), 5).await;
-        target.done(&source.mirror("--once")).await;
+        target.run_ok(&source.mirror_command("--once")).await;
         assert_copied(&source, &target, "orders").await;
         assert_copied(&source, &target, "table").await;
     }
 
     // A new backup goes to the same location, and continues the topics that the old one has restored.
-    source.done(&format!("backup create {place} --keep 2")).await;
-    fresh.done(&format!("backup restore {place}")).await;
+    source.run_ok(&format!("backup create {location} --keep 2")).await;
+    fresh.run_ok(&format!("backup restore {location}")).await;
     assert_copied(&source, &fresh, "orders").await;
     assert_copied(&source, &fresh, "table").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it writes a fixture: tests/releases/capture runs it"]
-async fn capture_the_copies_of_a_release() {
-    let variable = |name| std::env::var(name).expect("run tests/releases/capture");
-    let binary = Binary::at(Path::new(&variable("RELEASE_BINARY")));
-    let ((mut source, _files), (mut target, _others)) =
+async fn write_release_backup_and_mirror_fixtures() {
+    let env_var = |name| std::env::var(name).expect("run tests/releases/capture");
+    let binary = Binary::at(Path::new(&env_var("RELEASE_BINARY")));
+    let ((mut source, _source_files), (mut target, _target_files)) =
         tokio::join!(start(&binary, None), start(&binary, None));
     let dir = tempfile::tempdir().unwrap();
-    let released = |site: &Site, line: &str| {
+    let run_release = |site: &Site, line: &str| {
         let mut command = binary.command();
         command.args(["--server", site.address()]).args(line.split_whitespace());
         assert!(command.status().unwrap().success(), "{line}");
     };
     let backup = format!("backup create {}", dir.path().join("backups").display());
-    released(&source, "topic create orders -p 2 -c retention.ms=-1");
-    released(&source, &format!("topic create table {COMPACTED}"));
+    run_release(&source, "topic create orders -p 2 -c retention.ms=-1");
+    run_release(&source, &format!("topic create table {COMPACTED}"));
     source.produce("orders", 0, "a=0 b=1 c=2").await;
     source.produce("orders", 1, "a=0").await;
     source.produce("table", 0, "stay=1 k=1").await;
-    released(&source, "topic trim orders -p 0 --before 1");
-    released(&source, &backup);
-    released(&target, &source.mirror("--once"));
+    run_release(&source, "topic trim orders -p 0 --before 1");
+    run_release(&source, &backup);
+    run_release(&target, &source.mirror_command("--once"));
 
     // The source moves on, and compacts away the last record of the mirrored table.
     source.produce("orders", 0, "d=3 e=4").await;
@@ -99,7 +99,7 @@ async fn capture_the_copies_of_a_release() {
     })
     .await;
     eventually("the second backup has a distinct name", async || {
-        released(&source, &backup);
+        run_release(&source, &backup);
         (std::fs::read_dir(dir.path().join("backups/snapshots")).unwrap().count() == 2)
             .then_some(())
     })
@@ -114,5 +114,5 @@ async fn capture_the_copies_of_a_release() {
     let tar = tar.args(["backups", "source", "target"]).current_dir(dir.path()).output().unwrap();
     assert!(tar.status.success(), "{tar:?}");
     let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
-    std::fs::write(release_dir(&variable("RELEASE_NAME")).join("copies.tar.zst"), archive).unwrap();
+    std::fs::write(release_dir(&env_var("RELEASE_NAME")).join("copies.tar.zst"), archive).unwrap();
 }

@@ -17,7 +17,7 @@ macro_rules! release {
     (@ $release:literal: $($name:ident $layout:literal),*) => {
         $(#[tokio::test(flavor = "multi_thread")]
         async fn $name() {
-            super::opens_whole($release, super::Layout::ALL[$layout]).await;
+            super::assert_opens_without_loss($release, super::Layout::ALL[$layout]).await;
         })*
     };
 }
@@ -25,10 +25,10 @@ macro_rules! release {
 release!(written_by_86fdaec, "86fdaec");
 release!(written_by_b5cbde0, "b5cbde0");
 
-async fn opens_whole(release: &str, layout: Layout) {
+async fn assert_opens_without_loss(release: &str, layout: Layout) {
     let fixture: Value =
         serde_json::from_slice(&fs::read(layout.file(release, "json")).unwrap()).unwrap();
-    let (expected, kept) = (&fixture["contents"], &fixture["kept"]);
+    let (expected, client_state) = (&fixture["contents"], &fixture["kept"]);
     assert_eq!(expected["topics"].as_array().unwrap().len(), 4, "the fixture is complete");
     let mut deployment = Deployment::prepare(Binary::current(), layout);
     unpack(&deployment, &fs::read(layout.file(release, "tar.zst")).unwrap());
@@ -41,13 +41,13 @@ async fn opens_whole(release: &str, layout: Layout) {
     deployment.start().await;
     assert_contains(&contents::read(&deployment).await, expected, "contents");
     assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1, "it can be rolled back");
-    for request in idempotent_requests(&deployment, kept) {
+    for request in idempotent_requests(&deployment, client_state) {
         deployment.send(request).await;
     }
     let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
-    assert_ne!(producer["producer_id"], kept["producer_id"]);
+    assert_ne!(producer["producer_id"], client_state["producer_id"]);
     if deployment.is_secure() {
-        check_credentials(&deployment, kept).await;
+        check_credentials(&deployment, client_state).await;
     }
 
     // The repeated requests appended nothing, and finishing the upgrade loses nothing.
@@ -69,9 +69,9 @@ pub fn unpack(deployment: &Deployment, archive: &[u8]) {
 }
 
 /// Checks that the stored password and token authenticate, and that the stored ACLs apply.
-async fn check_credentials(deployment: &Deployment, kept: &Value) {
+async fn check_credentials(deployment: &Deployment, client_state: &Value) {
     let (ca, file) = (deployment.file("security/ca.crt"), deployment.file("credentials"));
-    let token = kept["token"]["token"].as_str().unwrap();
+    let token = client_state["token"]["token"].as_str().unwrap();
     for (secret, topic, is_allowed) in [
         (PASSWORD, "orders", true),
         (token, "orders", true),
@@ -79,8 +79,8 @@ async fn check_credentials(deployment: &Deployment, kept: &Value) {
         ("a wrong password", "orders", false),
     ] {
         fs::write(&file, format!("alice:{secret}")).unwrap();
-        let words = ["--ca", &ca, "--credentials", &file, "consume", topic, "--no-follow"];
-        let output = deployment.run(&words).await;
+        let args = ["--ca", &ca, "--credentials", &file, "consume", topic, "--no-follow"];
+        let output = deployment.run(&args).await;
         let has_read = output.status.success() && !output.stdout.is_empty();
         assert_eq!(has_read, is_allowed, "{secret} on {topic}: {output:?}");
     }
@@ -96,8 +96,8 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
             }
         }
         (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
-            for (at, (actual, expected)) in actual.iter().zip(expected).enumerate() {
-                assert_contains(actual, expected, &format!("{path}[{at}]"));
+            for (index, (actual, expected)) in actual.iter().zip(expected).enumerate() {
+                assert_contains(actual, expected, &format!("{path}[{index}]"));
             }
         }
         _ => assert_eq!(actual, expected, "{path}"),

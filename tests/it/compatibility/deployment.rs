@@ -35,9 +35,9 @@ impl Binary {
     }
 
     /// Returns the long help of a command.
-    pub fn help(&self, words: &[&str]) -> String {
-        let output = self.command().args(words).arg("--help").output().unwrap();
-        assert!(output.status.success(), "{words:?}: {output:?}");
+    pub fn help(&self, args: &[&str]) -> String {
+        let output = self.command().args(args).arg("--help").output().unwrap();
+        assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -123,15 +123,15 @@ impl Deployment {
 
     /// Starts all nodes, and waits until they are ready and the cluster is healthy.
     pub async fn start(&mut self) {
-        for at in 0..self.cluster.nodes.len() {
+        for node in 0..self.cluster.nodes.len() {
             let mut command = self.binary.command();
-            let usual = self.cluster.command(at);
-            let mut words = usual.get_args();
-            while let Some(word) = words.next() {
-                if word == "--kafka" && !self.binary.has_flag("--kafka") {
-                    words.next();
+            let default_command = self.cluster.command(node);
+            let mut args = default_command.get_args();
+            while let Some(arg) = args.next() {
+                if arg == "--kafka" && !self.binary.has_flag("--kafka") {
+                    args.next();
                 } else {
-                    command.arg(word);
+                    command.arg(arg);
                 }
             }
             let optional = [
@@ -143,26 +143,26 @@ impl Deployment {
                 command.args([flag, value.as_str()]);
             }
             if self.is_secure {
-                let folder = self.file(&format!("security/node-{}", at + 1));
+                let folder = self.file(&format!("security/node-{}", node + 1));
                 command.args(["--secure", &folder, "--allow-plaintext"]);
             }
-            self.cluster.start_node_as(at, command);
+            self.cluster.start_node_with(node, command);
         }
-        for at in 0..self.cluster.nodes.len() {
+        for node in 0..self.cluster.nodes.len() {
             let ready = async || {
                 let response =
-                    self.cluster.client.get(self.cluster.url(at, "/readyz")).send().await;
+                    self.cluster.client.get(self.cluster.url(node, "/readyz")).send().await;
                 response.ok()?.status().is_success().then_some(())
             };
             eventually("the node is ready", ready).await;
         }
-        self.cluster.until_healthy().await;
+        self.cluster.wait_until_healthy().await;
     }
 
     /// Stops all nodes with SIGTERM.
     pub async fn stop(&mut self) {
-        for at in 0..self.cluster.nodes.len() {
-            self.cluster.terminate(at).await;
+        for node in 0..self.cluster.nodes.len() {
+            self.cluster.terminate(node).await;
         }
     }
 
@@ -192,9 +192,9 @@ impl Deployment {
     }
 
     /// Runs a command against the first node, with JSON output.
-    pub async fn run(&self, words: &[&str]) -> Output {
+    pub async fn run(&self, args: &[&str]) -> Output {
         let mut command = self.binary.command();
-        command.args(["--server", &self.cluster.nodes[0].http, "--format", "json"]).args(words);
+        command.args(["--server", &self.cluster.nodes[0].http, "--format", "json"]).args(args);
         command.env("HOME", self.files.path());
         tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
     }

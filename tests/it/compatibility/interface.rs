@@ -40,7 +40,7 @@ const OUTPUTS: &[&str] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_that_a_release_offered_still_exists() {
-    let mut current = served(&Binary::current()).await;
+    let mut current = runtime_interface(&Binary::current()).await;
     let mut command = ottla::Cli::command();
     command.build();
     parsed_commands(&command, "ottla", &mut current);
@@ -52,16 +52,16 @@ async fn everything_that_a_release_offered_still_exists() {
         }
         for line in text.lines() {
             let (subject, names) = line.split_once(':').unwrap();
-            let Some(offered) = current.get(subject) else {
+            let Some(current_names) = current.get(subject) else {
                 missing.push(format!("{release}: {subject}"));
                 continue;
             };
             let is_superseded =
                 |name| subject.starts_with("response GET") && SUPERSEDED.contains(&(release, name));
-            let gone = names
+            let removed = names
                 .split_whitespace()
-                .filter(|name| !offered.contains(*name) && !is_superseded(*name));
-            missing.extend(gone.map(|name| format!("{release}: {subject}: {name}")));
+                .filter(|name| !current_names.contains(*name) && !is_superseded(*name));
+            missing.extend(removed.map(|name| format!("{release}: {subject}: {name}")));
         }
     }
     assert!(missing.is_empty(), "these no longer exist:\n{}", missing.join("\n"));
@@ -69,7 +69,7 @@ async fn everything_that_a_release_offered_still_exists() {
 
 /// Returns the text of `interface.txt` for a binary.
 pub async fn capture(binary: &Binary) -> String {
-    let mut interface = served(binary).await;
+    let mut interface = runtime_interface(binary).await;
     documented_commands(binary, &[], &BTreeSet::new(), &mut interface);
     let line = |(subject, names): (String, BTreeSet<String>)| {
         names.iter().fold(format!("{subject}:"), |line, name| format!("{line} {name}")) + "\n"
@@ -80,45 +80,45 @@ pub async fn capture(binary: &Binary) -> String {
 /// Lists the subcommands, flags, flag values and variables in a command's help, without those that it inherits.
 fn documented_commands(
     binary: &Binary,
-    words: &[&str],
+    args: &[&str],
     inherited: &BTreeSet<String>,
-    to: &mut Interface,
+    interface: &mut Interface,
 ) {
     let flag = Regex::new(r"^(?:  (-\w), |      )(--[\w-]+)").unwrap();
-    let listed = Regex::new(r"\[(env|alias|aliases|possible values): ([^\]=]+)").unwrap();
-    let (help, mut names, mut subcommands) = (binary.help(words), BTreeSet::new(), Vec::new());
+    let annotation = Regex::new(r"\[(env|alias|aliases|possible values): ([^\]=]+)").unwrap();
+    let (help, mut names, mut subcommands) = (binary.help(args), BTreeSet::new(), Vec::new());
     let (mut section, mut last_flag) = ("", "");
     for line in help.lines() {
         if !line.is_empty() && !line.starts_with(' ') {
             (section, last_flag) = (line, "");
         } else if section == "Commands:" && line.starts_with("  ") && !line.starts_with("   ") {
             subcommands.extend(line.split_whitespace().next().filter(|name| *name != "help"));
-        } else if let Some(found) = flag.captures(line) {
-            last_flag = found.get(2).unwrap().as_str();
-            names.extend(found.iter().skip(1).flatten().map(|name| name.as_str().to_owned()));
+        } else if let Some(captures) = flag.captures(line) {
+            last_flag = captures.get(2).unwrap().as_str();
+            names.extend(captures.iter().skip(1).flatten().map(|name| name.as_str().to_owned()));
         } else if let Some(value) =
             line.strip_prefix("          - ").filter(|_| !last_flag.is_empty())
         {
             names.insert(format!("{last_flag}={}", value.split(':').next().unwrap()));
         }
-        for found in listed.captures_iter(line) {
-            let values = found[2].split(',').map(str::trim).filter(|value| !value.is_empty());
-            names.extend(values.map(|value| match &found[1] {
+        for captures in annotation.captures_iter(line) {
+            let values = captures[2].split(',').map(str::trim).filter(|value| !value.is_empty());
+            names.extend(values.map(|value| match &captures[1] {
                 "possible values" => format!("{last_flag}={value}"),
                 _ => value.to_owned(),
             }));
         }
     }
     let all = &names | inherited;
-    let subject = [&["command", "ottla"], words].concat().join(" ");
-    to.insert(subject, &names - inherited);
+    let subject = [&["command", "ottla"], args].concat().join(" ");
+    interface.insert(subject, &names - inherited);
     for subcommand in subcommands {
-        documented_commands(binary, &[words, &[subcommand]].concat(), &all, to);
+        documented_commands(binary, &[args, &[subcommand]].concat(), &all, interface);
     }
 }
 
 /// Lists what the parser of this build accepts, hidden aliases included.
-fn parsed_commands(command: &clap::Command, path: &str, to: &mut Interface) {
+fn parsed_commands(command: &clap::Command, path: &str, interface: &mut Interface) {
     let mut names = BTreeSet::new();
     for argument in command.get_arguments() {
         let longs =
@@ -140,14 +140,14 @@ fn parsed_commands(command: &clap::Command, path: &str, to: &mut Interface) {
     for subcommand in command.get_subcommands() {
         for name in subcommand.get_all_aliases().chain([subcommand.get_name()]) {
             names.insert(name.to_owned());
-            parsed_commands(subcommand, &format!("{path} {name}"), to);
+            parsed_commands(subcommand, &format!("{path} {name}"), interface);
         }
     }
-    to.insert(format!("command {path}"), names);
+    interface.insert(format!("command {path}"), names);
 }
 
 /// Starts a node, and lists its routes, its metrics, its topic settings and the output of commands.
-async fn served(binary: &Binary) -> Interface {
+async fn runtime_interface(binary: &Binary) -> Interface {
     let mut node = Deployment::prepare(binary.clone(), Layout::ALL[0]);
     node.start().await;
     node.ottla("topic create t").await;
@@ -174,33 +174,33 @@ async fn served(binary: &Binary) -> Interface {
     interface
 }
 
-async fn metrics(node: &Deployment, to: &mut Interface) {
+async fn metrics(node: &Deployment, interface: &mut Interface) {
     let scrape =
         async |path| node.request(Method::GET, path).send().await.unwrap().text().await.unwrap();
     // These two appear after the node's first periodic checks. Releases with a Kafka listener have them.
-    let all = eventually("every metric is reported", async || {
+    let exposition = eventually("every metric is reported", async || {
         let text = scrape("/metrics").await;
         let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];
         (!node.binary.has_flag("--kafka") || periodic.iter().all(|it| text.contains(it)))
             .then_some(text)
     });
-    let all = all.await + &scrape("/metrics/partitions").await;
+    let exposition = exposition.await + &scrape("/metrics/partitions").await;
     let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
     let mut family = None;
-    for line in all.lines() {
+    for line in exposition.lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
-            to.entry(format!("metric {name}")).or_default().insert(format!("type={kind}"));
+            interface.entry(format!("metric {name}")).or_default().insert(format!("type={kind}"));
             // Whether a request was slow depends on the machine.
             family = Some(name).filter(|name| *name != "ottla_slow_requests");
         } else if let Some(name) = family.filter(|name| line.starts_with(name)) {
-            let labels = label.captures_iter(line).map(|found| found[1].to_owned());
-            to.entry(format!("metric {name}")).or_default().extend(labels);
+            let labels = label.captures_iter(line).map(|captures| captures[1].to_owned());
+            interface.entry(format!("metric {name}")).or_default().extend(labels);
         }
     }
 }
 
 /// Lists the parameters, headers, media types and JSON fields of each operation in an `OpenAPI` description.
-fn routes(api: &Value, to: &mut Interface) {
+fn routes(api: &Value, interface: &mut Interface) {
     let path_parameter = Regex::new(r"\{\w+\}").unwrap();
     for (path, item) in entries(&api["paths"]) {
         let path = path_parameter.replace_all(path, "{}").replace(':', "%3A");
@@ -209,16 +209,19 @@ fn routes(api: &Value, to: &mut Interface) {
             let parameters = operation["parameters"].as_array().into_iter().flatten();
             let outside_path =
                 parameters.filter(|it| it["in"] != "path").map(|it| text(&it["name"]));
-            to.insert(format!("route {route}"), outside_path.collect());
+            interface.insert(format!("route {route}"), outside_path.collect());
             let successes =
                 entries(&operation["responses"]).filter(|(status, _)| status.starts_with('2'));
             let bodies = successes.map(|(_, response)| ("response", response));
             for (kind, body) in bodies.chain([("request", &operation["requestBody"])]) {
                 for (header, _) in entries(&body["headers"]) {
-                    to.entry(format!("{kind} {route}")).or_default().insert(header.to_lowercase());
+                    interface
+                        .entry(format!("{kind} {route}"))
+                        .or_default()
+                        .insert(header.to_lowercase());
                 }
                 for (media_type, content) in entries(&body["content"]) {
-                    let names = to.entry(format!("{kind} {route}")).or_default();
+                    let names = interface.entry(format!("{kind} {route}")).or_default();
                     names.insert(media_type.clone());
                     schema_fields(api, &content["schema"], "", SCHEMA_DEPTH_MAX, names);
                 }
@@ -232,30 +235,30 @@ fn schema_fields(
     schema: &Value,
     prefix: &str,
     depth: usize,
-    to: &mut BTreeSet<String>,
+    fields: &mut BTreeSet<String>,
 ) {
     let Some(depth) = depth.checked_sub(1) else { return };
     if let Some(reference) = schema["$ref"].as_str() {
         let target = api.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null);
-        return schema_fields(api, target, prefix, depth + 1, to);
+        return schema_fields(api, target, prefix, depth + 1, fields);
     }
     for (name, property) in entries(&schema["properties"]) {
-        to.insert(format!("{prefix}{name}"));
-        schema_fields(api, property, &format!("{prefix}{name}."), depth, to);
+        fields.insert(format!("{prefix}{name}"));
+        schema_fields(api, property, &format!("{prefix}{name}."), depth, fields);
     }
     let variants = ["oneOf", "anyOf", "allOf"].into_iter().filter_map(|key| schema[key].as_array());
     for inner in variants.flatten().chain(schema.get("items")) {
-        schema_fields(api, inner, prefix, depth, to);
+        schema_fields(api, inner, prefix, depth, fields);
     }
 }
 
-fn value_fields(value: &Value, prefix: &str, to: &mut BTreeSet<String>) {
+fn value_fields(value: &Value, prefix: &str, fields: &mut BTreeSet<String>) {
     for (name, inner) in entries(value) {
-        to.insert(format!("{prefix}{name}"));
-        value_fields(inner, &format!("{prefix}{name}."), to);
+        fields.insert(format!("{prefix}{name}"));
+        value_fields(inner, &format!("{prefix}{name}."), fields);
     }
     for item in value.as_array().into_iter().flatten() {
-        value_fields(item, prefix, to);
+        value_fields(item, prefix, fields);
     }
 }
 

@@ -6,20 +6,27 @@ use std::net::TcpListener;
 use std::process::Command;
 
 /// Returns the command of a node without `--kafka`.
-fn without_kafka(cluster: &Cluster, at: usize) -> Command {
-    let node = &cluster.nodes[at];
+fn without_kafka(cluster: &Cluster, index: usize) -> Command {
+    let node = &cluster.nodes[index];
     let mut command = Binary::current().command();
     command.args(["server", "--node-id", &node.id.to_string(), "--data"]).arg(&node.data);
-    command.args(["--http", &node.http, "--peer", &node.peer, "--initial", &cluster.initial()]);
+    command.args([
+        "--http",
+        &node.http,
+        "--peer",
+        &node.peer,
+        "--initial",
+        &cluster.initial_members(),
+    ]);
     command
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_on_one_machine_start_although_the_default_kafka_port_is_in_use() {
     // If this fails, another program has the port.
-    let held = TcpListener::bind("127.0.0.1:9092");
+    let listener = TcpListener::bind("127.0.0.1:9092");
     let mut cluster = Cluster::prepare(Options::three("segment"));
-    if held.is_ok() {
+    if listener.is_ok() {
         let file = cluster.log_path(0).with_file_name("node.toml");
         std::fs::write(&file, "kafka = \"127.0.0.1:9092\"").unwrap();
         for explicit in [
@@ -34,11 +41,12 @@ async fn nodes_on_one_machine_start_although_the_default_kafka_port_is_in_use() 
             assert!(!output.status.success() && error.contains("kafka cannot listen"), "{error}");
         }
     }
-    for at in 0..3 {
-        let command = without_kafka(&cluster, at);
-        cluster.start_node_as(at, command);
+    for node in 0..3 {
+        let command = without_kafka(&cluster, node);
+        cluster.start_node_with(node, command);
     }
-    cluster.until_healthy().await;
-    let warned = (0..3).filter(|at| cluster.log_text(*at).contains("Kafka port 9092 is in use"));
+    cluster.wait_until_healthy().await;
+    let warned =
+        (0..3).filter(|node| cluster.log_text(*node).contains("Kafka port 9092 is in use"));
     assert!(warned.count() >= 2, "{}", cluster.logs());
 }

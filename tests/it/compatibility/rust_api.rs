@@ -14,35 +14,36 @@ use tokio::time::Instant;
 #[tokio::test(flavor = "multi_thread")]
 async fn three_embedded_nodes_form_a_cluster_and_serve_records() {
     let data = tempfile::tempdir().unwrap();
-    let founders: Vec<Founder> =
+    let initial_members: Vec<Founder> =
         (1..).zip(free_addresses(3)).map(|(id, peer)| Founder { id, peer }).collect();
     let mut nodes = Vec::new();
-    for Founder { id, peer } in founders.clone() {
+    for Founder { id, peer } in initial_members.clone() {
         let config = Config {
             node_id: id,
             data: data.path().join(id.to_string()),
             http: "127.0.0.1:0".to_owned(),
             peer,
-            bootstrap: Bootstrap::Found(founders.clone()),
+            bootstrap: Bootstrap::Found(initial_members.clone()),
             ..Config::default()
         };
         nodes.push(Server::start(config).await.unwrap());
     }
     let broker = nodes[0].broker();
-    let is_whole = async || (broker.ready().is_ok() && broker.health().await.healthy).then_some(());
-    eventually("the cluster is healthy", is_whole).await;
+    let is_healthy =
+        async || (broker.ready().is_ok() && broker.health().await.healthy).then_some(());
+    eventually("the cluster is healthy", is_healthy).await;
     assert_eq!(broker.cluster().brokers.len(), 3);
     assert_eq!(nodes[0].kafka_addresses(), []);
 
     let (topic, deadline) = (TopicName::new("notes").unwrap(), Instant::now() + DEADLINE);
-    let new = NewTopic {
+    let new_topic = NewTopic {
         name: topic.clone(),
         partitions: Some(2),
         replication_factor: Some(3),
         config: BTreeMap::new(),
         validate_only: false,
     };
-    broker.create_topic(new, deadline).await.unwrap();
+    broker.create_topic(new_topic, deadline).await.unwrap();
     assert_eq!(broker.topics(), [broker.topic(&topic).unwrap()]);
     let rotation = [(); 3].map(|()| broker.next_partition(&topic).unwrap().0);
     assert_eq!(rotation, [0, 1, 0]);

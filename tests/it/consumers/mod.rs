@@ -29,7 +29,7 @@ pub fn topic(name: &str) -> TopicName {
     TopicName::new(name).unwrap()
 }
 
-pub fn at(name: &str, partition: u32) -> TopicPartition {
+pub fn topic_partition(name: &str, partition: u32) -> TopicPartition {
     TopicPartition::new(topic(name), PartitionId(partition))
 }
 
@@ -38,7 +38,7 @@ pub fn topics(names: &[&str]) -> Subscription {
 }
 
 /// Returns a join request for a member with server-side delivery and auto-commit that starts at the earliest offset.
-pub fn joining(name: &str, subscription: Subscription) -> JoinGroup {
+pub fn join_request(name: &str, subscription: Subscription) -> JoinGroup {
     JoinGroup {
         group: group(name),
         member: None,
@@ -55,26 +55,26 @@ pub fn joining(name: &str, subscription: Subscription) -> JoinGroup {
     }
 }
 
-pub async fn create(broker: &Broker, name: &str, partitions: u32) {
-    let new = NewTopic {
+pub async fn create_topic(broker: &Broker, name: &str, partitions: u32) {
+    let new_topic = NewTopic {
         name: topic(name),
         partitions: Some(partitions),
         replication_factor: None,
         config: BTreeMap::new(),
         validate_only: false,
     };
-    broker.cluster().create_topic(new, deadline()).await.unwrap();
+    broker.cluster().create_topic(new_topic, deadline()).await.unwrap();
 }
 
-pub async fn produce(broker: &Broker, at: &TopicPartition, values: &[&str]) -> u64 {
+pub async fn produce(broker: &Broker, partition: &TopicPartition, values: &[&str]) -> u64 {
     let record = |value: &&str| Record {
         value: Some(value.as_bytes().to_vec().into()),
         ..Record::default()
     };
     let records: Vec<Record> = values.iter().map(record).collect();
     let produce = Produce {
-        topic: at.topic.clone(),
-        partition: at.partition,
+        topic: partition.topic.clone(),
+        partition: partition.partition,
         batch: RecordBatch::build(&records, Compression::None),
         acks: Acks::Quorum,
         expected_end: None,
@@ -84,25 +84,25 @@ pub async fn produce(broker: &Broker, at: &TopicPartition, values: &[&str]) -> u
 }
 
 /// The partition and value of each record that a poll returned, in order.
-pub type Given = Vec<(TopicPartition, String)>;
+pub type PolledRecords = Vec<(TopicPartition, String)>;
 
 #[allow(clippy::unnecessary_wraps, reason = "the poll callback requires this signature")]
-pub fn take(polled: &Polled) -> Result<(Given, Vec<u64>), Error> {
-    let mut given = Given::new();
-    let mut next = Vec::new();
+pub fn decode_poll(polled: &Polled) -> Result<(PolledRecords, Vec<u64>), Error> {
+    let mut records = PolledRecords::new();
+    let mut next_offsets = Vec::new();
     for part in &polled.partitions {
         let mut end = part.found.from;
         for batch in &part.found.batches {
             for record in batch.decode(1 << 20).unwrap().iter_from(part.found.from.cast_signed()) {
                 let record = record.unwrap();
                 let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-                given.push((part.at.clone(), value));
+                records.push((part.at.clone(), value));
                 end = record.offset.cast_unsigned() + 1;
             }
         }
-        next.push(end);
+        next_offsets.push(end);
     }
-    Ok((given, next))
+    Ok((records, next_offsets))
 }
 
 /// A group member with server-side delivery that polls through one broker.
@@ -121,7 +121,7 @@ impl Member {
         Self { broker: broker.clone(), group, id: joined.member, received: None }
     }
 
-    pub async fn try_poll(&mut self, wait: Duration) -> Result<Given, Error> {
+    pub async fn try_poll(&mut self, wait: Duration) -> Result<PolledRecords, Error> {
         let poll = Poll {
             group: self.group.clone(),
             member: self.id.clone(),
@@ -129,47 +129,54 @@ impl Member {
             bytes_max: 1 << 20,
             delivered: self.received,
         };
-        let given = self.broker.groups().poll(poll, take).await?;
-        self.received = Some(given.number);
+        let delivery = self.broker.groups().poll(poll, decode_poll).await?;
+        self.received = Some(delivery.number);
         // The response cannot be lost in an in-process call, so confirm the delivery immediately.
-        given.receipt.inspect(Receipt::received);
-        Ok(given.answer)
+        delivery.receipt.inspect(Receipt::received);
+        Ok(delivery.answer)
     }
 
     /// Polls, and retries on retriable errors, because the coordinator may be slow on a busy machine.
-    pub async fn poll(&mut self, wait: Duration) -> Given {
+    pub async fn poll(&mut self, wait: Duration) -> PolledRecords {
         eventually("the poll succeeds", async || match self.try_poll(wait).await {
             Err(error) if error.row().retriable => None,
-            answered => Some(answered.unwrap()),
+            result => Some(result.unwrap()),
         })
         .await
     }
 
     /// Polls until at least `count` records have arrived.
-    pub async fn poll_for(&mut self, count: usize) -> Given {
-        let mut all = Given::new();
-        let end = Instant::now() + DEADLINE;
-        while all.len() < count {
-            assert!(Instant::now() < end, "{} of {count} records arrived: {all:?}", all.len());
-            all.extend(self.poll(Duration::from_millis(500)).await);
+    pub async fn poll_for(&mut self, count: usize) -> PolledRecords {
+        let mut records = PolledRecords::new();
+        let deadline = Instant::now() + DEADLINE;
+        while records.len() < count {
+            assert!(
+                Instant::now() < deadline,
+                "{} of {count} records arrived: {records:?}",
+                records.len()
+            );
+            records.extend(self.poll(Duration::from_millis(500)).await);
         }
-        all
+        records
     }
 
     pub async fn assigned(&self) -> BTreeSet<TopicPartition> {
         let view = self.broker.groups().member(&self.group, &self.id).await.unwrap();
-        view.assigned.iter().map(|place| at(&place.topic, place.partition)).collect()
+        view.assigned
+            .iter()
+            .map(|assigned| topic_partition(&assigned.topic, assigned.partition))
+            .collect()
     }
 
-    /// Polls until the member's assignment satisfies `has`, and discards the records received.
+    /// Polls until the member's assignment satisfies `predicate`, and discards the records received.
     pub async fn poll_until(
         &mut self,
-        what: &str,
-        has: impl Fn(&BTreeSet<TopicPartition>) -> bool,
+        description: &str,
+        predicate: impl Fn(&BTreeSet<TopicPartition>) -> bool,
     ) {
-        eventually(what, async || {
+        eventually(description, async || {
             self.poll(Duration::from_millis(100)).await;
-            has(&self.assigned().await).then_some(())
+            predicate(&self.assigned().await).then_some(())
         })
         .await;
     }
@@ -179,8 +186,8 @@ impl Member {
     }
 }
 
-pub fn values(given: &Given) -> Vec<&str> {
-    given.iter().map(|(_, value)| value.as_str()).collect()
+pub fn values(records: &PolledRecords) -> Vec<&str> {
+    records.iter().map(|(_, value)| value.as_str()).collect()
 }
 
 /// Returns a group's committed offsets by topic and partition.
@@ -190,14 +197,14 @@ pub async fn committed(broker: &Broker, name: &str) -> BTreeMap<(String, u32), O
 }
 
 /// A group member with client-side delivery, which fetches records itself.
-pub struct Client {
+pub struct ClientMember {
     pub broker: Broker,
     pub group: GroupName,
     pub id: MemberId,
     pub assignment: MemberAssignment,
 }
 
-impl Client {
+impl ClientMember {
     pub async fn join(broker: &Broker, join: JoinGroup) -> Self {
         let join = JoinGroup { delivery: Delivery::Client, ..join };
         let group = join.group.clone();
@@ -205,26 +212,33 @@ impl Client {
         Self { broker: broker.clone(), group, id: joined.member, assignment: joined.assignment }
     }
 
-    pub async fn try_beat(&mut self, generation: Option<u32>) -> Result<MemberAssignment, Error> {
-        let beat = Heartbeat {
+    pub async fn try_heartbeat(
+        &mut self,
+        generation: Option<u32>,
+    ) -> Result<MemberAssignment, Error> {
+        let heartbeat = Heartbeat {
             group: self.group.clone(),
             member: self.id.clone(),
             generation,
             wait: Duration::ZERO,
         };
-        self.broker.groups().heartbeat(beat, deadline()).await
+        self.broker.groups().heartbeat(heartbeat, deadline()).await
     }
 
     /// Sends a heartbeat that acknowledges the current generation, and stores the returned assignment.
-    pub async fn beat(&mut self) {
-        self.assignment = self.try_beat(Some(self.assignment.generation)).await.unwrap();
+    pub async fn heartbeat(&mut self) {
+        self.assignment = self.try_heartbeat(Some(self.assignment.generation)).await.unwrap();
     }
 
-    /// Sends heartbeats until the assignment satisfies `told`.
-    pub async fn beat_until(&mut self, what: &str, told: impl Fn(&MemberAssignment) -> bool) {
-        eventually(what, async || {
-            self.beat().await;
-            told(&self.assignment).then_some(())
+    /// Sends heartbeats until the assignment satisfies `predicate`.
+    pub async fn heartbeat_until(
+        &mut self,
+        description: &str,
+        predicate: impl Fn(&MemberAssignment) -> bool,
+    ) {
+        eventually(description, async || {
+            self.heartbeat().await;
+            predicate(&self.assignment).then_some(())
         })
         .await;
     }
@@ -232,22 +246,23 @@ impl Client {
     pub async fn commit(
         &self,
         generation: u32,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         offset: u64,
     ) -> Result<(), Error> {
-        let by = Committer::Member { id: self.id.clone(), generation: Some(generation) };
-        commit(&self.broker, &self.group, by, at, offset).await
+        let committer = Committer::Member { id: self.id.clone(), generation: Some(generation) };
+        commit(&self.broker, &self.group, committer, partition, offset).await
     }
 }
 
 pub async fn commit(
     broker: &Broker,
     group: &GroupName,
-    by: Committer,
-    at: &TopicPartition,
+    committer: Committer,
+    partition: &TopicPartition,
     offset: u64,
 ) -> Result<(), Error> {
-    let offset = NewOffset { at: at.clone(), offset, metadata: String::new(), leader_epoch: None };
-    let commit = CommitOffsets { group: group.clone(), by, offsets: vec![offset] };
+    let offset =
+        NewOffset { at: partition.clone(), offset, metadata: String::new(), leader_epoch: None };
+    let commit = CommitOffsets { group: group.clone(), by: committer, offsets: vec![offset] };
     broker.groups().commit_offsets(commit, deadline()).await
 }

@@ -1,6 +1,6 @@
 //! Backups and mirrors of clusters with access control.
 
-use super::site::{Ran, Running, directory};
+use super::site::{BackgroundCommand, CommandOutput, backup_dir};
 use crate::harness::eventually;
 use crate::security::access_control::node::{Node, PASSWORD};
 use crate::security::secured::client;
@@ -12,61 +12,74 @@ use std::process::{Command, Stdio};
 fn command(node: &Node, credentials: &Path, home: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", &node.url(""), "--format", "json"]).args(line.split_whitespace());
-    command.arg("--ca").arg(node.path.join("ca.crt")).arg("--credentials").arg(credentials);
+    command.arg("--ca").arg(node.security_dir.join("ca.crt")).arg("--credentials").arg(credentials);
     command.env("HOME", home).env_remove("XDG_CONFIG_HOME").stdin(Stdio::null());
     command
 }
 
-async fn as_admin(node: &Node, home: &Path, line: &str) -> Ran {
-    let ran = Ran::of(command(node, &node.path.join("admin.password"), home, line)).await;
-    assert_eq!(ran.code, 0, "{line}: {ran:?}");
-    ran
+async fn as_admin(node: &Node, home: &Path, line: &str) -> CommandOutput {
+    let output = CommandOutput::capture(command(
+        node,
+        &node.security_dir.join("admin.password"),
+        home,
+        line,
+    ))
+    .await;
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    output
 }
 
-fn rule(user: &str, operation: &str, (resource, name): (&str, &str)) -> Value {
+fn allow_acl(user: &str, operation: &str, (resource, name): (&str, &str)) -> Value {
     json!({
         "principal": format!("User:{user}"), "host": "*", "permission": "allow", "operation": operation,
         "resource": resource, "name": name, "is_prefix": false,
     })
 }
 
-async fn allow(node: &Node, rules: &[Value]) {
-    node.administer("POST /v1/acls", json!({"add": rules})).await;
+async fn add_acls(node: &Node, acls: &[Value]) {
+    node.send_as_admin("POST /v1/acls", json!({"add": acls})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
-    let (node, (dir, place)) = (Node::start(&[]).await, directory());
+    let (node, (dir, location)) = (Node::start(&[]).await, backup_dir());
     node.produce("one").await;
     let commit = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
-    node.administer("PUT /v1/groups/g/offsets", commit).await;
-    let good = node.run(&format!("backup create {place}")).await["snapshot"].take();
+    node.send_as_admin("PUT /v1/groups/g/offsets", commit).await;
+    let complete_snapshot = node.run(&format!("backup create {location}")).await["snapshot"].take();
     let user = node.add_user("backup").await;
     let credentials = dir.path().join("backup.password");
     std::fs::write(&credentials, format!("backup:{PASSWORD}")).unwrap();
-    let create = format!("backup create {place} --keep 1");
+    let create = format!("backup create {location} --keep 1");
     let cluster = ("cluster", "kafka-cluster");
-    allow(
+    add_acls(
         &node,
-        &[rule("backup", "describe", cluster), rule("backup", "describe-configs", cluster)],
+        &[
+            allow_acl("backup", "describe", cluster),
+            allow_acl("backup", "describe-configs", cluster),
+        ],
     )
     .await;
 
-    for (omitted, then) in [
-        ("1 topic: this user lacks", rule("backup", "describe", ("topic", "*"))),
-        ("describe-configs on topic t", rule("backup", "describe-configs", ("topic", "*"))),
-        ("read on topic", rule("backup", "read", ("topic", "*"))),
-        ("1 consumer group: this user lacks", rule("backup", "describe", ("group", "*"))),
+    for (omitted, missing_acl) in [
+        ("1 topic: this user lacks", allow_acl("backup", "describe", ("topic", "*"))),
+        ("describe-configs on topic t", allow_acl("backup", "describe-configs", ("topic", "*"))),
+        ("read on topic", allow_acl("backup", "read", ("topic", "*"))),
+        ("1 consumer group: this user lacks", allow_acl("backup", "describe", ("group", "*"))),
     ] {
         // Without new records, the backup would not have to read any.
         node.produce("more").await;
-        let ran = Ran::of(command(&node, &credentials, dir.path(), &create)).await;
-        assert!(ran.code == 1 && ran.stderr.contains(omitted), "{omitted}: {ran:?}");
-        assert_eq!(node.run(&format!("backup verify {place}")).await["snapshot"], good);
-        allow(&node, &[then]).await;
+        let output =
+            CommandOutput::capture(command(&node, &credentials, dir.path(), &create)).await;
+        assert!(output.code == 1 && output.stderr.contains(omitted), "{omitted}: {output:?}");
+        assert_eq!(
+            node.run(&format!("backup verify {location}")).await["snapshot"],
+            complete_snapshot
+        );
+        add_acls(&node, &[missing_acl]).await;
     }
-    let ran = Ran::of(command(&node, &credentials, dir.path(), &create)).await;
-    assert_eq!((ran.code, &ran.result["removed"][0]), (0, &good), "{ran:?}");
+    let output = CommandOutput::capture(command(&node, &credentials, dir.path(), &create)).await;
+    assert_eq!((output.code, &output.result["removed"][0]), (0, &complete_snapshot), "{output:?}");
 
     // These permissions allow reading the cluster, and no more.
     let session = "/v1/copy-sessions/00000000-0000-0000-0000-000000000001";
@@ -78,7 +91,7 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
     ] {
         assert_eq!(node.send(&user, line, body).await.status(), 403, "{line}");
     }
-    let id = node.administer("GET /v1/topics/t", Value::Null).await["id"].take();
+    let id = node.send_as_admin("GET /v1/topics/t", Value::Null).await["id"].take();
     let import = json!({"offsets": [{"group": "g", "topic_id": id, "partition": 0, "offset": 2}]});
     let imported: Value = node.send(&user, "PUT /v1/offsets", import).await.json().await.unwrap();
     assert_eq!(imported["refused"][0]["error_code"], 40301, "{imported}");
@@ -87,66 +100,68 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn users_are_restored_on_request_and_a_revoked_acl_does_not_return() {
     let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
-    let (dir, place) = directory();
+    let (dir, location) = backup_dir();
     source.add_user("alice").await;
     let token =
-        source.administer("POST /v1/users/alice/tokens", json!({"name": "job"})).await["token"]
+        source.send_as_admin("POST /v1/users/alice/tokens", json!({"name": "job"})).await["token"]
             .take();
-    let acl = rule("alice", "read", ("topic", "t"));
-    allow(&source, std::slice::from_ref(&acl)).await;
-    let name = source.run(&format!("backup create {place}")).await["snapshot"].take();
+    let acl = allow_acl("alice", "read", ("topic", "t"));
+    add_acls(&source, std::slice::from_ref(&acl)).await;
+    let name = source.run(&format!("backup create {location}")).await["snapshot"].take();
     let snapshot = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
     assert!(!std::fs::read_to_string(snapshot).unwrap().contains("SCRAM"));
-    source.run(&format!("backup create {place} --include users")).await;
+    source.run(&format!("backup create {location} --include users")).await;
 
     target.run("topic delete t --yes").await;
-    as_admin(&target, dir.path(), &format!("backup restore {place} --include users")).await;
+    as_admin(&target, dir.path(), &format!("backup restore {location} --include users")).await;
     for alice in [
-        client(&target.path, Some(("alice", PASSWORD))),
+        client(&target.security_dir, Some(("alice", PASSWORD))),
         target.with_token(token.as_str().unwrap()),
     ] {
         assert_eq!(target.status(&alice, "/v1/topics/t").await, 200);
     }
     // The target's administrator has the same name as the source's, and keeps its own password.
-    target.administer("POST /v1/acls", json!({"remove": [acl]})).await;
-    let again = as_admin(&target, dir.path(), &format!("backup restore {place}")).await;
-    assert!(again.plans("skipped 1 ACL"), "{again:?}");
-    assert_eq!(target.administer("GET /v1/acls", Value::Null).await["rules"], json!([]));
+    target.send_as_admin("POST /v1/acls", json!({"remove": [acl]})).await;
+    let second_restore = as_admin(&target, dir.path(), &format!("backup restore {location}")).await;
+    assert!(second_restore.plan_contains("skipped 1 ACL"), "{second_restore:?}");
+    assert_eq!(target.send_as_admin("GET /v1/acls", Value::Null).await["rules"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
     let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
-    let (home, _) = directory();
+    let (home, _) = backup_dir();
     as_admin(&source, home.path(), "context add source").await;
     source.add_user("alice").await;
-    allow(&source, &[rule("alice", "read", ("topic", "t"))]).await;
+    add_acls(&source, &[allow_acl("alice", "read", ("topic", "t"))]).await;
     source.run("quota set --user alice --fetch 1000000").await;
     target.add_user("local").await;
-    let (admin, line) =
-        (target.path.join("admin.password"), "mirror --from source --include users,acls,quotas");
+    let (admin, line) = (
+        target.security_dir.join("admin.password"),
+        "mirror --from source --include users,acls,quotas",
+    );
     let mut mirror = command(&target, &admin, home.path(), line);
-    let mirror = Running(mirror.stdout(Stdio::null()).spawn().unwrap());
+    let mirror = BackgroundCommand(mirror.stdout(Stdio::null()).spawn().unwrap());
 
-    let until_counts = async |expected: [usize; 3]| {
+    let wait_for_counts = async |expected: [usize; 3]| {
         eventually("the target has the source's entries", async || {
             let mut counts = Vec::new();
             for (path, field) in [("users", "users"), ("acls", "rules"), ("quotas", "quotas")] {
-                let listed = target.administer(&format!("GET /v1/{path}"), Value::Null).await;
+                let listed = target.send_as_admin(&format!("GET /v1/{path}"), Value::Null).await;
                 counts.push(listed[field].as_array()?.len());
             }
             (counts == expected).then_some(())
         })
         .await;
     };
-    until_counts([3, 1, 1]).await;
-    let alice = client(&target.path, Some(("alice", PASSWORD)));
+    wait_for_counts([3, 1, 1]).await;
+    let alice = client(&target.security_dir, Some(("alice", PASSWORD)));
     assert_eq!(target.status(&alice, "/v1/topics/t").await, 200);
-    source.administer("DELETE /v1/users/alice", Value::Null).await;
-    until_counts([2, 0, 0]).await;
+    source.send_as_admin("DELETE /v1/users/alice", Value::Null).await;
+    wait_for_counts([2, 0, 0]).await;
     assert_eq!(mirror.terminate().await, Some(0));
 
     let pruned = as_admin(&target, home.path(), &format!("{line} --once --prune")).await;
     assert_eq!(pruned.plan, ["- user local"]);
-    until_counts([1, 0, 0]).await;
+    wait_for_counts([1, 0, 0]).await;
 }

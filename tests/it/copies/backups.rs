@@ -1,138 +1,154 @@
 //! `ottla backup create` and `verify`.
 
-use super::site::{COMPACTED, Site, age_files, assert_copied, directory, record_files};
+use super::site::{COMPACTED, Site, age_files, assert_copied, backup_dir, record_files};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_and_a_mirror_notice_that_a_recovery_replaced_records() {
+async fn a_backup_and_a_mirror_detect_that_a_recovery_replaced_records() {
     let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
-    let (_dir, place) = directory();
-    source.done("topic create t").await;
+    let (_dir, location) = backup_dir();
+    source.run_ok("topic create t").await;
     source.produce("t", 0, "a=kept").await;
-    source.cluster.until_in_sync("t").await;
+    source.cluster.wait_until_in_sync("t").await;
     source.cluster.kill(0);
     source.produce("t", 0, "a=lost b=lost").await;
-    source.done(&format!("backup create {place}")).await;
-    target.done(&source.mirror("--once")).await;
+    source.run_ok(&format!("backup create {location}")).await;
+    target.run_ok(&source.mirror_command("--once")).await;
     source.recover().await;
     source.produce("t", 0, "a=new b=new c=new").await;
 
-    let second = source.done(&format!("backup create {place}")).await;
+    let second = source.run_ok(&format!("backup create {location}")).await;
     assert!(second.stderr.contains("t-0 has lost records before offset 3"), "{second:?}");
     let before = target.topic("t").await;
-    target.refused(&source.mirror("--once"), 5, "ottla recover").await;
-    target.refused(&format!("backup restore {place}"), 5, "does not match its source").await;
+    target.run_failing(&source.mirror_command("--once"), 5, "ottla recover").await;
+    target.run_failing(&format!("backup restore {location}"), 5, "does not match its source").await;
     assert_eq!(target.topic("t").await, before);
-    target.done("topic delete t --yes").await;
-    target.done(&format!("backup restore {place}")).await;
+    target.run_ok("topic delete t --yes").await;
+    target.run_ok(&format!("backup restore {location}")).await;
     assert_copied(&source, &target, "t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_key_stays_deleted_in_the_next_backup() {
-    let ((source, target), (_dir, place)) = (Site::pair().await, directory());
-    source.done(&format!("topic create t {COMPACTED}")).await;
+    let ((source, target), (_dir, location)) = (Site::pair().await, backup_dir());
+    source.run_ok(&format!("topic create t {COMPACTED}")).await;
     source.produce("t", 0, "stay=1 ada=x").await;
-    source.done(&format!("backup create {place}")).await;
-    target.done(&format!("backup restore {place}")).await;
+    source.run_ok(&format!("backup create {location}")).await;
+    target.run_ok(&format!("backup restore {location}")).await;
     source.produce("t", 0, "ada").await;
-    source.until_compacted("t", 0).await;
-    source.done(&format!("backup create {place}")).await;
-    assert_eq!(source.done(&format!("backup create {place}")).await.result["bytes_written"], 0);
+    source.wait_for_compaction("t", 0).await;
+    source.run_ok(&format!("backup create {location}")).await;
+    assert_eq!(
+        source.run_ok(&format!("backup create {location}")).await.result["bytes_written"],
+        0
+    );
 
     // An incremental restore deletes the key, and a fresh restore never contains it.
-    target.done(&format!("backup restore {place}")).await;
+    target.run_ok(&format!("backup restore {location}")).await;
     assert_copied(&source, &target, "t").await;
-    target.done("topic delete t --yes").await;
-    target.done(&format!("backup restore {place}")).await;
+    target.run_ok("topic delete t --yes").await;
+    target.run_ok(&format!("backup restore {location}")).await;
     assert_eq!(target.partition("t", 0).await.records, source.partition("t", 0).await.records);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_is_neither_verified_nor_partly_restored() {
-    let ((source, target), (dir, place)) = (Site::pair().await, directory());
+    let ((source, target), (dir, location)) = (Site::pair().await, backup_dir());
     for topic in ["a", "b"] {
-        source.done(&format!("topic create {topic}")).await;
+        source.run_ok(&format!("topic create {topic}")).await;
         source.produce(topic, 0, "k=1 k=2").await;
     }
-    let name = source.done(&format!("backup create {place}")).await.result["snapshot"].take();
-    let (verify, restore) = (format!("backup verify {place}"), format!("backup restore {place}"));
+    let name = source.run_ok(&format!("backup create {location}")).await.result["snapshot"].take();
+    let (verify, restore) =
+        (format!("backup verify {location}"), format!("backup restore {location}"));
     let file = record_files(dir.path()).pop().unwrap();
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[70] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    source.refused(&verify, 74, "checksum").await;
-    target.refused(&restore, 74, "checksum").await;
+    source.run_failing(&verify, 74, "checksum").await;
+    target.run_failing(&restore, 74, "checksum").await;
     assert_eq!(target.get("/v1/topics").await["topics"], json!([]));
 
     let path = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
     let mut snapshot: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     snapshot["topics"]["b"]["partitions"][0]["files"] = json!([]);
     std::fs::write(&path, snapshot.to_string()).unwrap();
-    source.refused(&verify, 74, "no file covers").await;
+    source.run_failing(&verify, 74, "no file covers").await;
     std::fs::write(&path, "{").unwrap();
-    assert!(source.done(&format!("backup list {place}")).await.result[0]["error"].is_string());
+    assert!(source.run_ok(&format!("backup list {location}")).await.result[0]["error"].is_string());
 
-    source.done(&format!("backup create {place} --full")).await;
-    assert_eq!(source.done(&verify).await.result["records"], 4);
+    source.run_ok(&format!("backup create {location} --full")).await;
+    assert_eq!(source.run_ok(&verify).await.result["records"], 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_backup_fails_and_prunes_nothing() {
     let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
-    let (dir, place) = directory();
-    source.done("topic create safe").await;
-    source.done("topic create single --replication-factor 1").await;
+    let (dir, location) = backup_dir();
+    source.run_ok("topic create safe").await;
+    source.run_ok("topic create single --replication-factor 1").await;
     source.produce("safe", 0, "k=1").await;
     source.produce("single", 0, "k=1").await;
-    let good = source.done(&format!("backup create {place}")).await.result["snapshot"].take();
+    let complete_snapshot =
+        source.run_ok(&format!("backup create {location}")).await.result["snapshot"].take();
     age_files(dir.path());
-    let holder = source.cluster.leader("single", 0).await;
-    source.cluster.kill(holder);
+    let leader = source.cluster.leader("single", 0).await;
+    source.cluster.kill(leader);
     source.produce("safe", 0, "k=2").await;
 
-    source.refused(&format!("backup create {place} --keep 1 --timeout 10s"), 6, "single-0").await;
-    let listed = source.done(&format!("backup list {place}")).await.result;
-    assert_eq!((&listed[0]["snapshot"], &listed[1]["is_complete"]), (&good, &json!(false)));
-    let partial = format!("{place} --snapshot {}", listed[1]["snapshot"].as_str().unwrap());
-    source.refused(&format!("backup verify {partial}"), 1, "single-0").await;
-    target.refused(&format!("backup restore {partial}"), 5, "--allow-incomplete").await;
-    target.done(&format!("backup restore {partial} --topic safe")).await;
+    source
+        .run_failing(&format!("backup create {location} --keep 1 --timeout 10s"), 6, "single-0")
+        .await;
+    let listed = source.run_ok(&format!("backup list {location}")).await.result;
+    assert_eq!(
+        (&listed[0]["snapshot"], &listed[1]["is_complete"]),
+        (&complete_snapshot, &json!(false))
+    );
+    let partial = format!("{location} --snapshot {}", listed[1]["snapshot"].as_str().unwrap());
+    source.run_failing(&format!("backup verify {partial}"), 1, "single-0").await;
+    target.run_failing(&format!("backup restore {partial}"), 5, "--allow-incomplete").await;
+    target.run_ok(&format!("backup restore {partial} --topic safe")).await;
     assert_copied(&source, &target, "safe").await;
 
     // A backup with `--topics` counts as complete, and prunes only backups with the same pattern.
-    source.done(&format!("backup create {place} --topics safe --keep 1")).await;
-    assert_eq!(source.done(&format!("backup verify {place}")).await.result["snapshot"], good);
+    source.run_ok(&format!("backup create {location} --topics safe --keep 1")).await;
+    assert_eq!(
+        source.run_ok(&format!("backup verify {location}")).await.result["snapshot"],
+        complete_snapshot
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_keeps_the_files_of_the_remaining_backups() {
-    let (source, (dir, place)) = (Site::start(1, &[]).await, directory());
-    source.done("topic create t").await;
+    let (source, (dir, location)) = (Site::start(1, &[]).await, backup_dir());
+    source.run_ok("topic create t").await;
     let mut names = Vec::new();
     for value in ["k=1", "k=2", "k=3"] {
         source.produce("t", 0, value).await;
-        names.push(source.done(&format!("backup create {place}")).await.result["snapshot"].take());
+        names.push(
+            source.run_ok(&format!("backup create {location}")).await.result["snapshot"].take(),
+        );
     }
-    source.done("topic trim t -p 0 --before 1").await;
+    source.run_ok("topic trim t -p 0 --before 1").await;
     age_files(dir.path());
-    let pruned = source.done(&format!("backup create {place} --keep 1")).await.result;
+    let pruned = source.run_ok(&format!("backup create {location} --keep 1")).await.result;
     assert_eq!(pruned["removed"], json!(names), "each backup has a distinct name");
     assert_eq!(record_files(dir.path()).len(), 2);
 
-    source.done("topic delete t --yes").await;
-    let empty = source.done(&format!("backup create {place} --keep 1")).await;
+    source.run_ok("topic delete t --yes").await;
+    let empty = source.run_ok(&format!("backup create {location} --keep 1")).await;
     assert!(empty.stderr.contains("is kept, because the new one has no topics"), "{empty:?}");
-    let kept = pruned["snapshot"].as_str().unwrap();
-    let verified = source.done(&format!("backup verify {place} --snapshot {kept}")).await;
+    let kept_snapshot = pruned["snapshot"].as_str().unwrap();
+    let verified =
+        source.run_ok(&format!("backup verify {location} --snapshot {kept_snapshot}")).await;
     assert_eq!(verified.result["records"], 2);
-    source.refused("backup create s3:/backups/prod", 2, "s3://BUCKET").await;
+    source.run_failing("backup create s3:/backups/prod", 2, "s3://BUCKET").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_and_groups_that_come_and_go_fail_no_command() {
-    let ((source, target), (_dir, place)) = (Site::pair().await, directory());
-    source.done("topic create t").await;
+async fn topic_and_group_churn_fails_no_command() {
+    let ((source, target), (_dir, location)) = (Site::pair().await, backup_dir());
+    source.run_ok("topic create t").await;
     source.produce("t", 0, "k=1").await;
     let churn = async {
         for number in 0.. {
@@ -146,10 +162,10 @@ async fn topics_and_groups_that_come_and_go_fail_no_command() {
     };
     let commands = async {
         for _ in 0..6 {
-            source.done(&format!("backup create {place}")).await;
-            source.done(&format!("backup verify {place}")).await;
-            source.done("cluster export --offsets").await;
-            target.done(&source.mirror("--once")).await;
+            source.run_ok(&format!("backup create {location}")).await;
+            source.run_ok(&format!("backup verify {location}")).await;
+            source.run_ok("cluster export --offsets").await;
+            target.run_ok(&source.mirror_command("--once")).await;
         }
     };
     tokio::select! {

@@ -2,14 +2,14 @@
 
 use super::site::{Site, assert_copied};
 use crate::harness::eventually;
-use crate::kafka::{Connection, PRODUCE, producing};
+use crate::kafka::{Connection, PRODUCE, produce_request};
 use protocol::kafka::ErrorCode;
 use reqwest::StatusCode;
 use serde_json::json;
 
-async fn mirrored(target_nodes: usize) -> (Site, Site) {
+async fn source_and_target(target_nodes: usize) -> (Site, Site) {
     let (source, target) = tokio::join!(Site::start(1, &[]), Site::start(target_nodes, &[]));
-    source.done("topic create t").await;
+    source.run_ok("topic create t").await;
     source.produce("t", 0, "k=1 k=2").await;
     source.commit("g", ("t", 0), 1).await;
     (source, target)
@@ -17,106 +17,107 @@ async fn mirrored(target_nodes: usize) -> (Site, Site) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_mirror_is_the_only_writer_even_after_the_controller_fails() {
-    let (source, mut target) = mirrored(3).await;
-    target.done("topic create t --replication-factor 3").await;
-    let mirror = target.spawn(&source.mirror("--session-timeout 1m"));
-    target.until_end("t", 0, 2).await;
+    let (source, mut target) = source_and_target(3).await;
+    target.run_ok("topic create t --replication-factor 3").await;
+    let mirror = target.spawn(&source.mirror_command("--session-timeout 1m"));
+    target.wait_for_end_offset("t", 0, 2).await;
     assert_eq!(target.try_produce("t").await, StatusCode::CONFLICT);
     let leader = target.cluster.leader("t", 0).await;
-    let mut kafka = Connection::dial(&target.cluster.nodes[leader].kafka).await;
-    let response = kafka.ask(PRODUCE, &producing("t", &["own"])).await;
+    let mut kafka = Connection::connect(&target.cluster.nodes[leader].kafka).await;
+    let response = kafka.call(PRODUCE, &produce_request("t", &["own"])).await;
     assert_eq!(
         ErrorCode(response.responses[0].partition_responses[0].error_code),
         ErrorCode::POLICY_VIOLATION
     );
-    target.refused(&source.mirror("--once"), 5, "another mirror or restore").await;
+    target.run_failing(&source.mirror_command("--once"), 5, "another mirror or restore").await;
 
     let controller = target.get("/v1/cluster").await["controller"].as_u64().unwrap();
     target.cluster.kill(usize::try_from(controller).unwrap() - 1);
     assert_eq!(target.try_produce("t").await, StatusCode::CONFLICT);
     source.produce("t", 0, "k=3").await;
-    target.until_end("t", 0, 3).await;
+    target.wait_for_end_offset("t", 0, 3).await;
 
     assert_eq!(mirror.terminate().await, Some(0));
-    assert_eq!(target.done("mirror status").await.result[0]["state"], "stopped");
+    assert_eq!(target.run_ok("mirror status").await.result[0]["state"], "stopped");
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
-    assert_eq!(target.done("mirror status").await.result[0]["state"], "written");
+    assert_eq!(target.run_ok("mirror status").await.result[0]["state"], "written");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_after_a_mirror_is_killed_succeeds_and_is_detected_as_a_conflict() {
-    let (source, target) = mirrored(1).await;
-    let mirror = target.spawn(&source.mirror("--session-timeout 1s"));
-    target.until_end("t", 0, 2).await;
+    let (source, target) = source_and_target(1).await;
+    let mirror = target.spawn(&source.mirror_command("--session-timeout 1s"));
+    target.wait_for_end_offset("t", 0, 2).await;
     drop(mirror);
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
 
     // The source trims the offset that the other writer used, so comparing records cannot detect that write.
     source.produce("t", 0, "k=3 k=4").await;
-    source.done("topic trim t -p 0 --before 3").await;
-    target.refused(&source.mirror("--once"), 5, "another writer").await;
-    target.done(&source.mirror("--once --adopt t")).await;
+    source.run_ok("topic trim t -p 0 --before 3").await;
+    target.run_failing(&source.mirror_command("--once"), 5, "another writer").await;
+    target.run_ok(&source.mirror_command("--once --adopt t")).await;
     assert_eq!(target.partition("t", 0).await.end, 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_waits_for_a_quiet_source_and_ends_the_mirror() {
-    let (source, target) = mirrored(1).await;
-    let mut mirror = target.spawn(&source.mirror(""));
-    target.until_end("t", 0, 2).await;
+async fn a_promotion_waits_for_an_idle_source_and_ends_the_mirror() {
+    let (source, target) = source_and_target(1).await;
+    let mut mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_end_offset("t", 0, 2).await;
     source.produce("t", 0, "k=3").await;
     source.commit("g", ("t", 0), 3).await;
-    target.done("mirror promote --dry-run --timeout 2m").await;
-    assert_eq!(target.done("mirror status").await.result[0]["state"], "mirroring");
-    target.done("mirror promote --timeout 2m").await;
+    target.run_ok("mirror promote --dry-run --timeout 2m").await;
+    assert_eq!(target.run_ok("mirror status").await.result[0]["state"], "mirroring");
+    target.run_ok("mirror promote --timeout 2m").await;
     assert_copied(&source, &target, "t").await;
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
-    assert_eq!(mirror.until_ended().await, Some(0));
-    target.refused(&source.mirror("--once"), 5, "was promoted").await;
+    assert_eq!(mirror.wait_for_exit().await, Some(0));
+    target.run_failing(&source.mirror_command("--once"), 5, "was promoted").await;
 
     // The old source is a prefix of the new one, so it can be brought up to date.
-    source.done(&target.mirror("--once")).await;
+    source.run_ok(&target.mirror_command("--once")).await;
     assert_copied(&target, &source, "t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_without_a_mirror_catches_up_unless_the_source_is_still_written() {
-    let (source, target) = mirrored(1).await;
-    target.done(&source.mirror("--once")).await;
-    target.refused("mirror promote", 5, "no mirror is running").await;
+    let (source, target) = source_and_target(1).await;
+    target.run_ok(&source.mirror_command("--once")).await;
+    target.run_failing("mirror promote", 5, "no mirror is running").await;
     let promote = format!("mirror promote --from {}", source.address());
-    let writing = eventually("the test ends", async || {
+    let writer = eventually("the test ends", async || {
         source.produce("t", 0, "k=more").await;
         None::<()>
     });
     tokio::select! {
-        () = writing => unreachable!(),
-        _ = target.refused(&promote, 5, "still receiving records") => {}
+        () = writer => unreachable!(),
+        _ = target.run_failing(&promote, 5, "still receiving records") => {}
     }
     source.produce("t", 0, "k=last").await;
-    target.done(&promote).await;
+    target.run_ok(&promote).await;
     assert_copied(&source, &target, "t").await;
-    assert_eq!(target.done("mirror status").await.result[0]["state"], "promoted");
+    assert_eq!(target.run_ok("mirror status").await.result[0]["state"], "promoted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_source_needs_a_forced_promotion() {
-    let (mut source, target) = mirrored(1).await;
-    let mut mirror = target.spawn(&source.mirror(""));
-    target.until_end("t", 0, 2).await;
+    let (mut source, target) = source_and_target(1).await;
+    let mut mirror = target.spawn(&source.mirror_command(""));
+    target.wait_for_end_offset("t", 0, 2).await;
     source.cluster.kill(0);
-    let first =
-        target.until_status("t", |view| view["state"] == "failing").await["lag_seconds"].as_f64();
-    target.until_status("t", |view| view["lag_seconds"].as_f64() > first).await;
-    target.refused("mirror promote --timeout 5s", 5, "--force").await;
+    let initial_lag =
+        target.wait_for_status("t", |view| view["state"] == "failing").await["lag_seconds"]
+            .as_f64();
+    target.wait_for_status("t", |view| view["lag_seconds"].as_f64() > initial_lag).await;
+    target.run_failing("mirror promote --timeout 5s", 5, "--force").await;
 
-    let forced = target.done("mirror promote --force").await;
+    let forced = target.run_ok("mirror promote --force").await;
     assert!(
         forced.stderr.contains("t may be missing records that the source accepted"),
         "{forced:?}"
     );
     assert_eq!(target.try_produce("t").await, StatusCode::OK);
-    assert_eq!(mirror.until_ended().await, Some(0));
+    assert_eq!(mirror.wait_for_exit().await, Some(0));
     let (status, _) = target.send("POST /v1/mirrors/promote", json!({"topics": ["none"]})).await;
     assert_eq!(status, StatusCode::NOT_FOUND);
 }

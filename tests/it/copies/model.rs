@@ -9,7 +9,7 @@
 //! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that planted bugs are found.
 #![expect(clippy::print_stdout, reason = "the output of a failed test lists its steps")]
 
-use super::site::{COMPACTED, Ran, Site, Topic, age_files, directory};
+use super::site::{COMPACTED, CommandOutput, Site, Topic, age_files, backup_dir};
 use crate::harness::eventually;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -26,23 +26,23 @@ const LAGGING_STEPS: usize = 8;
 
 /// The history of a topic: its id in the source, and the number of the write at each offset of each partition.
 #[derive(Debug, Clone, Default)]
-struct Writes {
+struct History {
     source_id: String,
     partitions: [Vec<u64>; PARTITIONS],
 }
 
 /// The topics of the source at one time, with their histories.
-type State = BTreeMap<&'static str, (Topic, Writes)>;
+type State = BTreeMap<&'static str, (Topic, History)>;
 
 struct Model {
-    chance: StdRng,
+    rng: StdRng,
     source: Site,
     target: Site,
     backups_dir: (tempfile::TempDir, String),
-    writes: u64,
-    source_writes: BTreeMap<&'static str, Writes>,
+    write_count: u64,
+    source_history: BTreeMap<&'static str, History>,
     /// The history that each topic of the target is a prefix of.
-    target_writes: BTreeMap<&'static str, Writes>,
+    target_history: BTreeMap<&'static str, History>,
     backups: BTreeMap<String, State>,
     is_lagging: bool,
 }
@@ -53,7 +53,7 @@ async fn the_target_equals_the_source_or_nothing_changes() {
     let (first, end) = seeds.split_once("..").expect("COPY_SEEDS=FIRST..END");
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         println!("seed {seed}");
-        Box::pin(Model::start(seed).await.play()).await;
+        Box::pin(Model::start(seed).await.run()).await;
     }
 }
 
@@ -61,13 +61,13 @@ impl Model {
     async fn start(seed: u64) -> Self {
         let (source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
         let mut model = Self {
-            chance: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             source,
             target,
-            backups_dir: directory(),
-            writes: 0,
-            source_writes: BTreeMap::new(),
-            target_writes: BTreeMap::new(),
+            backups_dir: backup_dir(),
+            write_count: 0,
+            source_history: BTreeMap::new(),
+            target_history: BTreeMap::new(),
             backups: BTreeMap::new(),
             is_lagging: false,
         };
@@ -78,22 +78,20 @@ impl Model {
         model
     }
 
-    async fn play(mut self) {
-        let lag_begins = self.chance.random_range(STEPS / 4..STEPS * 3 / 4);
+    async fn run(mut self) {
+        let lag_start = self.rng.random_range(STEPS / 4..STEPS * 3 / 4);
         for step in 0..STEPS {
-            if step == lag_begins {
-                self.source.cluster.until_healthy().await;
+            if step == lag_start {
+                self.source.cluster.wait_until_healthy().await;
                 self.source.cluster.kill(0);
                 self.is_lagging = true;
                 self.produce_everywhere().await;
-            } else if step == lag_begins + LAGGING_STEPS {
+            } else if step == lag_start + LAGGING_STEPS {
                 self.recover().await;
             }
-            let (topic, partition) = (
-                *TOPICS.choose(&mut self.chance).unwrap(),
-                self.chance.random_range(0..PARTITIONS),
-            );
-            match self.chance.random_range(0..100) {
+            let (topic, partition) =
+                (*TOPICS.choose(&mut self.rng).unwrap(), self.rng.random_range(0..PARTITIONS));
+            match self.rng.random_range(0..100) {
                 0..20 => self.produce(topic, partition).await,
                 20..32 => self.delete_key(partition).await,
                 32..38 => self.trim(partition).await,
@@ -114,20 +112,21 @@ impl Model {
         self.source.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
         let settings = if topic == "table" { COMPACTED } else { "" };
         let created =
-            self.source.done(&format!("topic create {topic} -p {PARTITIONS} {settings}")).await;
+            self.source.run_ok(&format!("topic create {topic} -p {PARTITIONS} {settings}")).await;
         let source_id = created.result["topic"]["id"].as_str().unwrap().to_owned();
-        let before = self.source_writes.insert(topic, Writes { source_id, ..Writes::default() });
+        let previous =
+            self.source_history.insert(topic, History { source_id, ..History::default() });
         if topic == "table" {
             // A key that is never overwritten keeps the log start from moving past deleted ones.
             self.append(topic, 0, &[Some(9)]).await;
         }
         // Sometimes grow the new topic past the old one and trim the overlap, so that comparing records cannot
         // distinguish them.
-        if let Some(before) = before.filter(|_| topic == "events" && self.chance.random()) {
-            for (partition, old) in before.partitions.iter().enumerate() {
+        if let Some(previous) = previous.filter(|_| topic == "events" && self.rng.random()) {
+            for (partition, old) in previous.partitions.iter().enumerate() {
                 self.append(topic, partition, &vec![Some(0); old.len() + 1]).await;
                 self.source
-                    .done(&format!("topic trim {topic} -p {partition} --before {}", old.len()))
+                    .run_ok(&format!("topic trim {topic} -p {partition} --before {}", old.len()))
                     .await;
             }
         }
@@ -137,15 +136,16 @@ impl Model {
     async fn append(&mut self, topic: &'static str, partition: usize, keys: &[Option<u8>]) {
         let mut records = Vec::new();
         for key in keys {
-            self.writes += 1;
-            self.source_writes.get_mut(topic).unwrap().partitions[partition].push(self.writes);
+            self.write_count += 1;
+            self.source_history.get_mut(topic).unwrap().partitions[partition]
+                .push(self.write_count);
             records.push(match key {
-                Some(key) => format!("k{key}={}", self.writes),
+                Some(key) => format!("k{key}={}", self.write_count),
                 None => self
                     .source
                     .partition(topic, partition)
                     .await
-                    .live()
+                    .live_records()
                     .into_keys()
                     .next()
                     .unwrap_or("k0".into()),
@@ -156,34 +156,34 @@ impl Model {
         // offset.
         self.source.produce(topic, partition, &records.join(" ")).await;
         let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
-        self.source_writes.get_mut(topic).unwrap().partitions[partition].resize(end, self.writes);
+        self.source_history.get_mut(topic).unwrap().partitions[partition]
+            .resize(end, self.write_count);
     }
 
     async fn produce(&mut self, topic: &'static str, partition: usize) {
-        let keys: Vec<_> = (0..self.chance.random_range(1..6))
-            .map(|_| Some(self.chance.random_range(0..5)))
-            .collect();
+        let keys: Vec<_> =
+            (0..self.rng.random_range(1..6)).map(|_| Some(self.rng.random_range(0..5))).collect();
         self.append(topic, partition, &keys).await;
     }
 
     async fn produce_everywhere(&mut self) {
         for (topic, partition) in
-            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |at| (it, at)))
+            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |index| (it, index)))
         {
             self.produce(topic, partition).await;
         }
     }
 
     async fn delete_key(&mut self, partition: usize) {
-        let is_between_backups = self.chance.random_bool(0.3);
+        let is_between_backups = self.rng.random_bool(0.3);
         if is_between_backups {
             self.produce("table", partition).await;
             self.back_up().await;
         }
         self.append("table", partition, &[None]).await;
-        if self.chance.random_bool(0.7) {
+        if self.rng.random_bool(0.7) {
             println!("compact table-{partition}");
-            self.source.until_compacted("table", partition).await;
+            self.source.wait_for_compaction("table", partition).await;
         }
         if is_between_backups {
             self.back_up().await;
@@ -193,7 +193,7 @@ impl Model {
 
     async fn trim(&mut self, partition: usize) {
         let log = self.source.partition("events", partition).await;
-        let offset = self.chance.random_range(log.start..=log.end);
+        let offset = self.rng.random_range(log.start..=log.end);
         println!("trim events-{partition} to {offset}");
         let line = format!("POST /v1/topics/events/partitions/{partition}/trim");
         self.source.call(&line, json!({"offset": offset})).await;
@@ -202,16 +202,16 @@ impl Model {
     /// Commits an offset in the source, and sometimes commits the end offset in the target.
     async fn commit(&mut self, topic: &'static str, partition: usize) {
         let end = self.source.partition(topic, partition).await.end;
-        let offset = self.chance.random_range(0..=end / 2);
+        let offset = self.rng.random_range(0..=end / 2);
         println!("commit {topic}-{partition} at {offset}");
         self.source.commit("g", (topic, partition), offset).await;
-        if let Some(copy) = self.target.topic(topic).await.filter(|_| self.chance.random()) {
+        if let Some(copy) = self.target.topic(topic).await.filter(|_| self.rng.random()) {
             self.target.commit("g", (topic, partition), copy.partitions[partition].end).await;
         }
     }
 
     async fn alter(&mut self, topic: &'static str) {
-        let hours = self.chance.random_range(1..1000_u64);
+        let hours = self.rng.random_range(1..1000_u64);
         println!("alter {topic}");
         let change = json!({"retention.ms": (hours * 3_600_000).to_string()});
         self.source.call(&format!("PATCH /v1/topics/{topic}/config"), change).await;
@@ -220,11 +220,11 @@ impl Model {
     async fn write_to_target(&mut self, topic: &'static str, partition: usize) {
         let Some(copy) = self.target.topic(topic).await else { return };
         println!("write to the target's {topic}-{partition}");
-        self.writes += 1;
-        self.target.produce(topic, partition, &format!("own={}", self.writes)).await;
-        let writes = &mut self.target_writes.get_mut(topic).unwrap().partitions[partition];
+        self.write_count += 1;
+        self.target.produce(topic, partition, &format!("own={}", self.write_count)).await;
+        let writes = &mut self.target_history.get_mut(topic).unwrap().partitions[partition];
         writes.truncate(usize::try_from(copy.partitions[partition].end).unwrap());
-        writes.push(self.writes);
+        writes.push(self.write_count);
     }
 
     /// Backs up and mirrors the source, then recovers it from its first node, which loses the records written since
@@ -236,12 +236,12 @@ impl Model {
         self.source.recover().await;
         self.is_lagging = false;
         for (topic, partition) in
-            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |at| (it, at)))
+            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |index| (it, index)))
         {
             let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
-            let writes = &mut self.source_writes.get_mut(topic).unwrap().partitions[partition];
+            let writes = &mut self.source_history.get_mut(topic).unwrap().partitions[partition];
             let lost = writes.drain(end..).count();
-            if self.chance.random_bool(0.8) {
+            if self.rng.random_bool(0.8) {
                 self.append(topic, partition, &vec![Some(1); lost + 1]).await;
             }
         }
@@ -249,7 +249,7 @@ impl Model {
 
     async fn source_state(&self) -> State {
         let mut state = State::new();
-        for (name, writes) in &self.source_writes {
+        for (name, writes) in &self.source_history {
             state.insert(name, (self.source.topic(name).await.unwrap(), writes.clone()));
         }
         state
@@ -257,7 +257,7 @@ impl Model {
 
     /// Kills a command at a random point. During a restore or a mirror, sometimes kills the target's node too.
     async fn kill_midway(&mut self, line: &str, is_on_target: bool) {
-        let (delay, kills_node) = (self.chance.random_range(0..250), self.chance.random_bool(0.3));
+        let (delay, kills_node) = (self.rng.random_range(0..250), self.rng.random_bool(0.3));
         println!("  killed after {delay} ms");
         let running = if is_on_target { &self.target } else { &self.source }.spawn(line);
         tokio::time::sleep(Duration::from_millis(delay)).await;
@@ -265,7 +265,7 @@ impl Model {
             self.target.cluster.kill(0);
             drop(running);
             self.target.cluster.start_node(0);
-            self.target.cluster.until_healthy().await;
+            self.target.cluster.wait_until_healthy().await;
             return;
         }
         drop(running);
@@ -284,17 +284,17 @@ impl Model {
     }
 
     async fn back_up(&mut self) {
-        let (state, place) = (self.source_state().await, self.backups_dir.1.clone());
-        let keep = if self.chance.random_bool(0.3) { "--keep 2" } else { "" };
+        let (state, location) = (self.source_state().await, self.backups_dir.1.clone());
+        let keep = if self.rng.random_bool(0.3) { "--keep 2" } else { "" };
         println!("back up {keep}");
         age_files(self.backups_dir.0.path());
-        let line = format!("backup create {place} {keep}");
-        if self.chance.random_bool(0.25) {
+        let line = format!("backup create {location} {keep}");
+        if self.rng.random_bool(0.25) {
             self.kill_midway(&line, false).await;
         } else {
-            self.source.done(&line).await;
+            self.source.run_ok(&line).await;
         }
-        let listed = self.source.done(&format!("backup list {place}")).await.result;
+        let listed = self.source.run_ok(&format!("backup list {location}")).await.result;
         let complete = listed.as_array().unwrap().iter().filter(|it| it["is_complete"] == true);
         let names: Vec<&str> = complete.map(|it| it["snapshot"].as_str().unwrap()).collect();
         assert!(names.len() >= self.backups.len().min(2), "complete backups were pruned: {listed}");
@@ -305,15 +305,15 @@ impl Model {
     }
 
     async fn restore(&mut self) {
-        let newest = self.backups.iter().next_back().filter(|_| self.chance.random_bool(0.7));
-        let Some((name, state)) = newest.or_else(|| self.backups.iter().choose(&mut self.chance))
+        let newest = self.backups.iter().next_back().filter(|_| self.rng.random_bool(0.7));
+        let Some((name, state)) = newest.or_else(|| self.backups.iter().choose(&mut self.rng))
         else {
             return;
         };
         let (backup, state) = (format!("{} --snapshot {name}", self.backups_dir.1), state.clone());
         println!("restore {name}");
-        self.source.done(&format!("backup verify {backup}")).await;
-        if self.chance.random() {
+        self.source.run_ok(&format!("backup verify {backup}")).await;
+        if self.rng.random() {
             for topic in TOPICS {
                 self.delete_from_target(topic).await;
             }
@@ -324,14 +324,14 @@ impl Model {
     async fn mirror(&mut self) {
         println!("mirror");
         let (line, state) =
-            (self.source.mirror("--once --follow-trims"), self.source_state().await);
+            (self.source.mirror_command("--once --follow-trims"), self.source_state().await);
         self.copy(&line, &state, false).await;
     }
 
     async fn delete_from_target(&mut self, topic: &'static str) {
         println!("  delete the target's {topic}");
         self.target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
-        self.target_writes.remove(topic);
+        self.target_history.remove(topic);
     }
 
     /// Runs a restore or a mirror of `state`, and checks each topic. A restore is all or nothing.
@@ -340,37 +340,38 @@ impl Model {
         for topic in TOPICS {
             before.insert(topic, self.target.topic(topic).await);
         }
-        let is_foreign = |name: &&str| {
+        let has_diverged = |name: &&str| {
             before[name]
                 .as_ref()
-                .is_some_and(|copy| !is_prefix(copy, &self.target_writes[name], &state[name].1))
+                .is_some_and(|copy| !is_prefix(copy, &self.target_history[name], &state[name].1))
         };
-        let mut refused: Vec<&'static str> = TOPICS.into_iter().filter(is_foreign).collect();
-        let ran = if self.chance.random_bool(0.25) {
+        let mut rejected: Vec<&'static str> = TOPICS.into_iter().filter(has_diverged).collect();
+        let output = if self.rng.random_bool(0.25) {
             self.kill_midway(&line, true).await;
             None
         } else {
             Some(self.target.run(&line).await)
         };
-        if let Some(ran) = &ran {
+        if let Some(output) = &output {
             // A valid copy cannot be distinguished from a diverged one once a recovered source has removed the records
             // to compare.
-            let unverifiable =
-                TOPICS.into_iter().filter(|it| names(ran, it, "the source was recovered"));
-            refused.extend(unverifiable);
+            let unverifiable = TOPICS
+                .into_iter()
+                .filter(|it| reports_topic(output, it, "the source was recovered"));
+            rejected.extend(unverifiable);
             assert_eq!(
-                ran.code,
-                if refused.is_empty() { 0 } else { 5 },
-                "{refused:?} are foreign: {ran:?}"
+                output.code,
+                if rejected.is_empty() { 0 } else { 5 },
+                "{rejected:?} are foreign: {output:?}"
             );
             assert!(
-                refused.iter().all(|topic| names(ran, topic, "not match its source")),
-                "{refused:?}: {ran:?}"
+                rejected.iter().all(|topic| reports_topic(output, topic, "not match its source")),
+                "{rejected:?}: {output:?}"
             );
         }
         for topic in TOPICS {
             let after = self.target.topic(topic).await;
-            if refused.contains(&topic) || (is_all_or_nothing && !refused.is_empty()) {
+            if rejected.contains(&topic) || (is_all_or_nothing && !rejected.is_empty()) {
                 assert_unchanged(before[topic].as_ref(), after.as_ref(), topic);
                 continue;
             }
@@ -380,15 +381,15 @@ impl Model {
                     .as_ref()
                     .is_none_or(|old| old.content().1 != copy.content().1 || is_empty(copy))
             };
-            if after.as_ref().is_some_and(grew) || ran.is_some() {
-                self.target_writes.insert(topic, writes.clone());
+            if after.as_ref().is_some_and(grew) || output.is_some() {
+                self.target_history.insert(topic, writes.clone());
             }
-            if ran.is_some() {
+            if output.is_some() {
                 assert_equal(original, before[topic].as_ref(), &after.unwrap(), topic);
             }
         }
-        for topic in refused {
-            if self.chance.random_bool(0.8) {
+        for topic in rejected {
+            if self.rng.random_bool(0.8) {
                 self.delete_from_target(topic).await;
             }
         }
@@ -400,21 +401,22 @@ fn is_empty(topic: &Topic) -> bool {
 }
 
 /// Returns whether each offset of `copy`, whose history is `copied`, holds the same write as in `source`.
-fn is_prefix(copy: &Topic, copied: &Writes, source: &Writes) -> bool {
+fn is_prefix(copy: &Topic, copied: &History, source: &History) -> bool {
     let partitions = copy.partitions.iter().zip(&copied.partitions).zip(&source.partitions);
-    let mut pairs = partitions
-        .map(|((log, ours), theirs)| (&ours[..usize::try_from(log.end).unwrap()], theirs));
+    let mut pairs = partitions.map(|((log, copy_writes), source_writes)| {
+        (&copy_writes[..usize::try_from(log.end).unwrap()], source_writes)
+    });
     is_empty(copy)
         || (copied.source_id == source.source_id
-            && pairs.all(|(ours, theirs)| theirs.starts_with(ours)))
+            && pairs.all(|(copy_writes, source_writes)| source_writes.starts_with(copy_writes)))
 }
 
-/// Returns whether a line of the command's error message starts with `topic` and contains `words`.
-fn names(ran: &Ran, topic: &str, words: &str) -> bool {
+/// Returns whether a line of the command's error message starts with `topic` and contains `text`.
+fn reports_topic(output: &CommandOutput, topic: &str, text: &str) -> bool {
     let error: Value =
-        serde_json::from_str(ran.stderr.lines().last().unwrap_or("")).unwrap_or_default();
+        serde_json::from_str(output.stderr.lines().last().unwrap_or("")).unwrap_or_default();
     let message = error["error"]["message"].as_str().unwrap_or_default();
-    message.lines().any(|line| line.starts_with(topic) && line.contains(words))
+    message.lines().any(|line| line.starts_with(topic) && line.contains(text))
 }
 
 fn assert_unchanged(before: Option<&Topic>, after: Option<&Topic>, name: &str) {
@@ -433,7 +435,7 @@ fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &s
     assert_eq!(copy.content(), expected, "topic {name} differs from its source");
     for (key, (offset, metadata)) in &original.groups {
         let offset = original.partitions[usize::try_from(key.1).unwrap()].end.min(*offset);
-        if groups.get(key).is_none_or(|(had, _)| *had <= offset) {
+        if groups.get(key).is_none_or(|(previous, _)| *previous <= offset) {
             groups.insert(key.clone(), (offset, metadata.clone()));
         }
     }

@@ -16,7 +16,7 @@ pub struct Site {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     pub code: i32,
     /// The last JSON value on standard output.
     pub result: Value,
@@ -26,7 +26,7 @@ pub struct Ran {
 }
 
 /// A command in the background. It is killed when this is dropped.
-pub struct Running(pub Child);
+pub struct BackgroundCommand(pub Child);
 
 /// The complete observable state of a topic.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,7 +60,9 @@ impl Site {
     }
 
     fn running_node(&self) -> usize {
-        (0..self.cluster.nodes.len()).find(|at| self.cluster.runs(*at)).expect("a node runs")
+        (0..self.cluster.nodes.len())
+            .find(|node| self.cluster.is_running(*node))
+            .expect("a node runs")
     }
 
     pub fn address(&self) -> &str {
@@ -75,30 +77,32 @@ impl Site {
         command
     }
 
-    pub fn spawn(&self, line: &str) -> Running {
-        Running(self.command(line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    pub fn spawn(&self, line: &str) -> BackgroundCommand {
+        BackgroundCommand(
+            self.command(line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+        )
     }
 
-    pub async fn run(&self, line: &str) -> Ran {
-        Ran::of(self.command(line)).await
+    pub async fn run(&self, line: &str) -> CommandOutput {
+        CommandOutput::capture(self.command(line)).await
     }
 
     /// Runs a command that must succeed.
-    pub async fn done(&self, line: &str) -> Ran {
-        let ran = self.run(line).await;
-        assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
-        ran
+    pub async fn run_ok(&self, line: &str) -> CommandOutput {
+        let output = self.run(line).await;
+        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
+        output
     }
 
     /// Runs a command that must fail with this exit code and mention `cause`.
-    pub async fn refused(&self, line: &str, code: i32, cause: &str) -> Ran {
-        let ran = self.run(line).await;
-        assert!(ran.code == code && ran.stderr.contains(cause), "{line}: {ran:?}");
-        ran
+    pub async fn run_failing(&self, line: &str, code: i32, cause: &str) -> CommandOutput {
+        let output = self.run(line).await;
+        assert!(output.code == code && output.stderr.contains(cause), "{line}: {output:?}");
+        output
     }
 
     /// Returns the command line that mirrors this cluster.
-    pub fn mirror(&self, flags: &str) -> String {
+    pub fn mirror_command(&self, flags: &str) -> String {
         format!("mirror --from {} {flags}", self.address())
     }
 
@@ -154,7 +158,7 @@ impl Site {
     }
 
     /// Waits until compaction has removed all overwritten values and all tombstones.
-    pub async fn until_compacted(&self, topic: &str, partition: usize) {
+    pub async fn wait_for_compaction(&self, topic: &str, partition: usize) {
         eventually("the partition is compacted", async || {
             let history =
                 self.get(&format!("/v1/topics/{topic}/partitions/{partition}/history")).await;
@@ -169,8 +173,10 @@ impl Site {
         if status == StatusCode::NOT_FOUND {
             return None;
         }
-        let set = view["config"].as_array().unwrap().iter().filter(|it| it["is_default"] == false);
-        let config = set.map(|it| (it["name"].as_str().unwrap(), it["value"].clone())).collect();
+        let overrides =
+            view["config"].as_array().unwrap().iter().filter(|it| it["is_default"] == false);
+        let config =
+            overrides.map(|it| (it["name"].as_str().unwrap(), it["value"].clone())).collect();
         let id = view["id"].as_str().unwrap().to_owned();
         let mut topic = Topic { id, config, partitions: Vec::new(), groups: BTreeMap::new() };
         for partition in 0..view["partitions"].as_array().unwrap().len() {
@@ -200,17 +206,17 @@ impl Site {
                 .get(&format!("/v1/topics/{topic}/partitions/{partition}/records?{query}"))
                 .await;
             records.extend(page["records"].as_array().unwrap().iter().cloned());
-            let [start, end, after] = ["log_start_offset", "high_watermark", "next_offset"]
+            let [start, end, next_offset] = ["log_start_offset", "high_watermark", "next_offset"]
                 .map(|it| page[it].as_u64().unwrap());
-            if after >= end {
+            if next_offset >= end {
                 return Partition { start, end, records };
             }
-            next = after.to_string();
+            next = next_offset.to_string();
         }
     }
 
     /// Waits until a partition of this cluster ends at an offset.
-    pub async fn until_end(&self, topic: &str, partition: usize, end: u64) {
+    pub async fn wait_for_end_offset(&self, topic: &str, partition: usize, end: u64) {
         eventually("the records are copied", async || {
             let view =
                 self.cluster.get(self.running_node(), &format!("/v1/topics/{topic}")).await?;
@@ -220,7 +226,7 @@ impl Site {
     }
 
     /// Waits until the status of a mirrored topic satisfies a condition, and returns it.
-    pub async fn until_status(&self, topic: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    pub async fn wait_for_status(&self, topic: &str, condition: impl Fn(&Value) -> bool) -> Value {
         eventually("the mirror has the expected status", async || {
             let views = self.get("/v1/mirrors").await["topics"].take();
             views.as_array()?.iter().find(|view| view["topic"] == topic && condition(view)).cloned()
@@ -236,19 +242,19 @@ impl Site {
             self.command(&format!("recover metadata --data {data} --lost 2,3 --cluster {id}"));
         self.cluster.kill(1);
         self.cluster.kill(2);
-        assert_eq!(Ran::of(metadata).await.code, 0);
+        assert_eq!(CommandOutput::capture(metadata).await.code, 0);
         self.cluster.start_node(0);
         let apply = format!("recover apply --cluster {id}");
         eventually("the partitions are recovered", async || {
             (self.run(&apply).await.code == 0).then_some(())
         })
         .await;
-        self.cluster.until_healthy().await;
+        self.cluster.wait_until_healthy().await;
     }
 }
 
-impl Ran {
-    pub async fn of(mut command: Command) -> Self {
+impl CommandOutput {
+    pub async fn capture(mut command: Command) -> Self {
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
         let stdout = String::from_utf8(output.stdout).unwrap();
         let values: Vec<Value> =
@@ -261,24 +267,24 @@ impl Ran {
         }
     }
 
-    pub fn plans(&self, words: &str) -> bool {
-        self.plan.iter().any(|line| line.contains(words))
+    pub fn plan_contains(&self, text: &str) -> bool {
+        self.plan.iter().any(|line| line.contains(text))
     }
 }
 
-impl Running {
-    pub async fn until_ended(&mut self) -> Option<i32> {
+impl BackgroundCommand {
+    pub async fn wait_for_exit(&mut self) -> Option<i32> {
         eventually("the command ends", async || self.0.try_wait().unwrap()).await.code()
     }
 
     pub async fn terminate(mut self) -> Option<i32> {
         let pid = rustix::process::Pid::from_child(&self.0);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        self.until_ended().await
+        self.wait_for_exit().await
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         drop(self.0.kill());
         self.0.wait().unwrap();
@@ -287,7 +293,7 @@ impl Drop for Running {
 
 impl Partition {
     /// Returns the last record of each key that has a value, which compaction does not change.
-    pub fn live(&self) -> BTreeMap<String, Value> {
+    pub fn live_records(&self) -> BTreeMap<String, Value> {
         let last =
             self.records.iter().map(|it| (it["key"].as_str().unwrap().to_owned(), it.clone()));
         let mut live: BTreeMap<String, Value> = last.collect();
@@ -304,7 +310,7 @@ impl Topic {
         if self.config["cleanup.policy"] == "compact" {
             for partition in &mut partitions {
                 (partition.start, partition.records) =
-                    (0, partition.live().into_values().collect());
+                    (0, partition.live_records().into_values().collect());
             }
         }
         (self.config.clone(), partitions)
@@ -319,7 +325,7 @@ pub async fn assert_copied(source: &Site, target: &Site, name: &str) {
 }
 
 /// Returns a directory for backups, and its path.
-pub fn directory() -> (tempfile::TempDir, String) {
+pub fn backup_dir() -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap().to_owned();
     (dir, path)
@@ -328,10 +334,10 @@ pub fn directory() -> (tempfile::TempDir, String) {
 /// Returns the record files below a directory.
 pub fn record_files(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let below =
+    let expand =
         |path: std::path::PathBuf| if path.is_dir() { record_files(&path) } else { vec![path] };
     let mut files: Vec<_> =
-        entries.flat_map(below).filter(|it| it.extension().unwrap() == "log").collect();
+        entries.flat_map(expand).filter(|it| it.extension().unwrap() == "log").collect();
     files.sort();
     files
 }

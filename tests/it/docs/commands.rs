@@ -1,7 +1,7 @@
 //! Runs the shell examples of the manual against real clusters.
 
 use super::{pages, read};
-use crate::cluster::moves::nodes;
+use crate::cluster::moves::options_with_nodes;
 use crate::harness::demo::Demo;
 use crate::harness::{Cluster, eventually};
 use std::path::Path;
@@ -21,7 +21,7 @@ fn commands(page: &str) -> Vec<String> {
 
 #[test]
 fn every_documented_command_parses() {
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut count = 0;
     for (path, page) in pages() {
         for line in commands(&page) {
@@ -36,13 +36,13 @@ fn every_documented_command_parses() {
                     .unwrap();
                 count += 1;
                 if !status.success() {
-                    let why = String::from_utf8_lossy(&stderr).into_owned();
-                    wrong.push(format!("{path}: ottla {command}: {why}"));
+                    let reason = String::from_utf8_lossy(&stderr).into_owned();
+                    failures.push(format!("{path}: ottla {command}: {reason}"));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(count > 20, "only {count} commands were found");
 }
 
@@ -72,7 +72,7 @@ const FIRST_LINE: &str =
 /// Adapts a documented command to the test. Returns `None` for the commands that build the binary, start the demo and
 /// select the cluster, because the test does that itself.
 fn adapt(command: &str) -> Option<String> {
-    if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|done| command.starts_with(done)) {
+    if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|prefix| command.starts_with(prefix)) {
         return None;
     }
     Some(match command {
@@ -84,7 +84,7 @@ fn adapt(command: &str) -> Option<String> {
         // The example hosts do not exist, so only the settings are checked.
         _ if command.starts_with("ottla server") => format!("{command} --check"),
         _ if command.starts_with("ottla mirror --from") => format!("{command} --once"),
-        _ if command.starts_with("ottla bench") => shortened(command),
+        _ if command.starts_with("ottla bench") => shorten_bench(command),
         // Without the flag, the consumer would never exit.
         _ if command.contains("ottla consume") && !command.contains("--no-follow") => {
             format!("{command} --no-follow")
@@ -94,19 +94,19 @@ fn adapt(command: &str) -> Option<String> {
 }
 
 /// Shortens a benchmark command to a few seconds.
-fn shortened(command: &str) -> String {
-    let mut words: Vec<&str> = command.split(' ').collect();
-    for at in 1..words.len() {
-        words[at] = match words[at - 1] {
+fn shorten_bench(command: &str) -> String {
+    let mut args: Vec<&str> = command.split(' ').collect();
+    for index in 1..args.len() {
+        args[index] = match args[index - 1] {
             "--duration" => "1s",
             "--records" => "10000",
             "--times" => "1",
             "--size" => "16MiB",
-            _ => words[at],
+            _ => args[index],
         };
     }
-    let has_end = words.contains(&"--duration") || ["work", "failover"].contains(&words[2]);
-    words.join(" ") + if has_end { "" } else { " --duration 1s" }
+    let is_bounded = args.contains(&"--duration") || ["work", "failover"].contains(&args[2]);
+    args.join(" ") + if is_bounded { "" } else { " --duration 1s" }
 }
 
 /// Returns the adapted commands of the pages.
@@ -117,11 +117,11 @@ fn script(pages: &[&str]) -> Vec<String> {
 /// Runs commands in a shell and returns their output. The `OTTLA` variable can select another binary.
 fn run_script(
     commands: &[String],
-    before: &str,
+    setup: &str,
     replacements: &[(&str, &str)],
     environment: &[(&str, &str)],
 ) -> String {
-    let mut script = format!("{FIRST_LINE}\n{before}\n{}", commands.join("\n"));
+    let mut script = format!("{FIRST_LINE}\n{setup}\n{}", commands.join("\n"));
     for (documented, actual) in replacements {
         script = script.replace(documented, actual);
     }
@@ -147,7 +147,7 @@ fn the_examples_work() {
     let (demo, folder) = (Demo::start(), tempfile::tempdir().unwrap());
     let [other, mirror] =
         [(); 2].map(|()| Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]));
-    let http = |at: usize| demo.nodes[at]["http"].as_str().unwrap();
+    let http = |node: usize| demo.nodes[node]["http"].as_str().unwrap();
     let backups = folder.path().join("backups").display().to_string();
     let data = format!("{}/", demo.data.path().display());
     let replacements = [
@@ -160,12 +160,12 @@ fn the_examples_work() {
         ("/mnt/backups", &backups),
         ("ottla-demo/", &data),
     ];
-    for (pages, shown) in SCRIPTS {
-        let before =
+    for (pages, expected) in SCRIPTS {
+        let setup =
             "ottla topic create users --if-not-exists; ottla topic create copy --if-not-exists";
         let output =
-            run_script(&script(pages), before, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
-        assert!(output.contains(shown), "{pages:?}: {shown}: {output}");
+            run_script(&script(pages), setup, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+        assert!(output.contains(expected), "{pages:?}: {expected}: {output}");
     }
 }
 
@@ -178,24 +178,24 @@ fn the_security_examples_work() {
         ("OTTLA_CA", &file("ca.crt")),
         ("OTTLA_CREDENTIALS", &file("admin.password")),
     ];
-    let before = "echo a-new-password > new";
+    let setup = "echo a-new-password > new";
     let pages = [
         "docs/operate/security.md",
         "docs/operate/authentication.md",
         "docs/operate/authorization.md",
         "docs/operate/quotas.md",
     ];
-    let output = run_script(&script(&pages), before, &[], &environment);
+    let output = run_script(&script(&pages), setup, &[], &environment);
     assert!(output.contains("alice:") && output.contains("allowed"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scaling_and_recovery_examples_work() {
-    let mut cluster = Cluster::start(nodes(5)).await;
+    let mut cluster = Cluster::start(options_with_nodes(5)).await;
     cluster.create_topic("orders", 2, serde_json::json!({})).await;
     // Broker 6 registers and then stays down.
     cluster.join();
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     cluster.kill(5);
     let view = eventually("broker 6 is reported down", async || {
         cluster.get(0, "/v1/cluster").await.filter(|view| view["brokers"][5]["alive"] == false)
@@ -213,12 +213,12 @@ async fn the_scaling_and_recovery_examples_work() {
         run_script(commands, plan, &replacements, &[("OTTLA_SERVER", &server)])
     };
     let mut moves = script(&["docs/operate/scaling.md", "docs/operate/recovery.md"]);
-    let mut taken = |words| moves.extract_if(.., |it| it.contains(words)).collect::<Vec<_>>();
-    let (metadata, partitions) = (taken("recover metadata"), taken("recover"));
+    let mut extract = |pattern| moves.extract_if(.., |it| it.contains(pattern)).collect::<Vec<_>>();
+    let (metadata, partitions) = (extract("recover metadata"), extract("recover"));
 
     assert!(run(&moves).contains("the preferred leader of orders-0"));
-    for at in [3, 4, 0] {
-        cluster.kill(at);
+    for node in [3, 4, 0] {
+        cluster.kill(node);
     }
     run(&metadata);
     cluster.start_node(0);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 /// Returns the link targets of a page.
 fn links(page: &str) -> Vec<&str> {
-    let after = page.split("](").skip(1);
-    after.filter_map(|rest| rest.split_once(')').map(|(target, _)| target)).collect()
+    let tails = page.split("](").skip(1);
+    tails.filter_map(|rest| rest.split_once(')').map(|(target, _)| target)).collect()
 }
 
 /// Returns the anchors of the headings of a page.
@@ -14,15 +14,15 @@ fn anchors(page: &str) -> BTreeSet<String> {
     let headings = page.lines().filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| {
         let text = heading.trim_start_matches('#').trim().to_lowercase();
-        let kept = text.chars().filter(|c| c.is_alphanumeric() || [' ', '-', '_'].contains(c));
-        kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+        let chars = text.chars().filter(|c| c.is_alphanumeric() || [' ', '-', '_'].contains(c));
+        chars.map(|c| if c == ' ' { '-' } else { c }).collect()
     };
     headings.map(anchor).collect()
 }
 
-/// Returns the rows of the table whose header is `head`.
-fn rows<'a>(page: &'a str, head: &str) -> Vec<Vec<&'a str>> {
-    let table = page.split_once(head).unwrap().1;
+/// Returns the rows of the table whose header is `header`.
+fn rows<'a>(page: &'a str, header: &str) -> Vec<Vec<&'a str>> {
+    let table = page.split_once(header).unwrap().1;
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     rows.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
@@ -41,13 +41,15 @@ fn each_guarantee_names_existing_tests_and_planted_bugs() {
     let rows = rows(&page, "| promise | test | planted bugs |");
     assert!(rows.len() > 10, "only {} promises were found", rows.len());
     for row in rows {
-        let [promise, shown_by, bugs] = row.as_slice() else { panic!("a row of {}", row.len()) };
-        assert!(names(shown_by).count() > 0 && names(bugs).count() > 0, "{promise}");
-        for test in names(shown_by) {
-            assert!(tests.contains(&format!("fn {test}(")), "{promise}: no test {test}");
+        let [guarantee, test_names, bugs] = row.as_slice() else {
+            panic!("a row of {}", row.len())
+        };
+        assert!(names(test_names).count() > 0 && names(bugs).count() > 0, "{guarantee}");
+        for test in names(test_names) {
+            assert!(tests.contains(&format!("fn {test}(")), "{guarantee}: no test {test}");
         }
         for bug in names(bugs) {
-            assert!(storage::sabotage::Bug::named(bug).is_some(), "{promise}: no bug {bug}");
+            assert!(storage::sabotage::Bug::named(bug).is_some(), "{guarantee}: no bug {bug}");
         }
     }
 }
@@ -62,9 +64,9 @@ fn links_resolve() {
             let target =
                 if file.is_empty() { path.clone() } else { path.parent().unwrap().join(file) };
             let text = std::fs::read_to_string(&target);
-            let is_there = target.exists()
+            let resolves = target.exists()
                 && (anchor.is_empty() || text.is_ok_and(|text| anchors(&text).contains(anchor)));
-            if !is_there {
+            if !resolves {
                 broken.push(format!("{}: {link}", path.display()));
             }
         }

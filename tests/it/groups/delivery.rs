@@ -2,9 +2,10 @@
 //! are redelivered, and their offsets are not committed.
 
 use crate::consumers::{
-    Member, at, committed, create, deadline, group, joining, produce, topics, values,
+    Member, committed, create_topic, deadline, group, join_request, produce, topic_partition,
+    topics, values,
 };
-use crate::http::cluster::deaf::Ways;
+use crate::http::cluster::deaf::PeerProxies;
 use crate::http::cluster::{Cluster, eventually, header};
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The wait time of a long poll.
-const LONG: Duration = Duration::from_secs(3);
+const LONG_POLL_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns the index of the node that coordinates the group.
 async fn coordinator(cluster: &Cluster, name: &str) -> usize {
@@ -23,15 +24,18 @@ async fn coordinator(cluster: &Cluster, name: &str) -> usize {
     usize::try_from(view.coordinator).unwrap() - 1
 }
 
-/// Returns a partition of `t` whose leader is not node `than`, and the index of that leader.
-async fn led_elsewhere(cluster: &Cluster, than: usize) -> (u32, usize) {
+/// Returns a partition of `t` whose leader is not node `excluded`, and the index of that leader.
+async fn partition_led_elsewhere(cluster: &Cluster, excluded: usize) -> (u32, usize) {
     eventually("a partition is led elsewhere", async || {
         for partition in 0..6 {
-            let at = at("t", partition);
-            let tail =
-                cluster.broker(0).replicas().tail(&at.topic, at.partition, Freshness::Leader).await;
+            let candidate = topic_partition("t", partition);
+            let tail = cluster
+                .broker(0)
+                .replicas()
+                .tail(&candidate.topic, candidate.partition, Freshness::Leader)
+                .await;
             let leader = usize::try_from(tail.ok()?.leader.0).ok()? - 1;
-            if leader != than {
+            if leader != excluded {
                 return Some((partition, leader));
             }
         }
@@ -41,108 +45,112 @@ async fn led_elsewhere(cluster: &Cluster, than: usize) -> (u32, usize) {
 }
 
 /// Starts three nodes whose responses to each other can be dropped, and creates the topic `t`.
-async fn cluster() -> (Cluster, Ways) {
+async fn cluster() -> (Cluster, PeerProxies) {
     let mut cluster = Cluster::prepare(3, |config| {
         // Use long election timeouts so that a busy machine causes no coordinator failover, which would redeliver
         // uncommitted records.
         config.election_min = Duration::from_secs(3);
         config.election_max = Duration::from_secs(5);
     });
-    let ways = Ways::between(&mut cluster).await;
+    let proxies = PeerProxies::install(&mut cluster).await;
     for node in 0..3 {
         cluster.start_node(node).await;
     }
-    cluster.until_ready().await;
-    create(cluster.broker(0), "t", 6).await;
-    (cluster, ways)
+    cluster.wait_until_ready().await;
+    create_topic(cluster.broker(0), "t", 6).await;
+    (cluster, proxies)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_poll_with_unconfirmed_delivery_does_not_advance_the_position() {
-    let (cluster, ways) = cluster().await;
+    let (cluster, proxies) = cluster().await;
     let session_timeout = Some(Duration::from_mins(2));
-    let join = JoinGroup { session_timeout, ..joining("g", topics(&["t"])) };
+    let join = JoinGroup { session_timeout, ..join_request("g", topics(&["t"])) };
     let mut member = Member::join(cluster.broker(0), join).await;
-    member.poll_until("all partitions are assigned", |has| has.len() == 6).await;
+    member.poll_until("all partitions are assigned", |assigned| assigned.len() == 6).await;
     let coordinator = coordinator(&cluster, "g").await;
-    let (partition, leader) = led_elsewhere(&cluster, coordinator).await;
+    let (partition, leader) = partition_led_elsewhere(&cluster, coordinator).await;
     let other = (0..3).find(|node| *node != coordinator && *node != leader).unwrap();
     member.broker = cluster.broker(other).clone();
     // Send no delivery number, like a REST Proxy v2 client, which cannot send one.
     member.received = None;
-    let mut waiting = member.clone();
-    let poll = tokio::spawn(async move { waiting.try_poll(LONG).await });
-    let at_leader = cluster.broker(leader);
-    eventually("the fetch waits", async || (at_leader.metrics().fetches > 0).then_some(())).await;
-    ways.lose_answers_of(coordinator);
-    produce(cluster.broker(leader), &at("t", partition), &["a"]).await;
+    let mut poller = member.clone();
+    let poll = tokio::spawn(async move { poller.try_poll(LONG_POLL_WAIT).await });
+    let leader_broker = cluster.broker(leader);
+    eventually("the fetch waits", async || (leader_broker.metrics().fetches > 0).then_some(()))
+        .await;
+    proxies.drop_responses_from(coordinator);
+    produce(cluster.broker(leader), &topic_partition("t", partition), &["a"]).await;
     let error = poll.await.unwrap().unwrap_err();
     assert!(error.row().retriable, "{error}");
-    ways.heal(coordinator);
+    proxies.heal(coordinator);
 
-    let again = eventually("the record is redelivered", async || {
+    let redelivered = eventually("the record is redelivered", async || {
         member.received = None;
-        let given = member.try_poll(Duration::from_secs(1)).await.ok()?;
-        (!given.is_empty()).then_some(given)
+        let records = member.try_poll(Duration::from_secs(1)).await.ok()?;
+        (!records.is_empty()).then_some(records)
     })
     .await;
-    assert_eq!(values(&again), ["a"]);
+    assert_eq!(values(&redelivered), ["a"]);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_takes_effect_even_if_its_response_is_lost() {
-    let (cluster, ways) = cluster().await;
-    Member::join(cluster.broker(0), joining("g", topics(&["t"]))).await.leave().await;
+    let (cluster, proxies) = cluster().await;
+    Member::join(cluster.broker(0), join_request("g", topics(&["t"]))).await.leave().await;
     let coordinator = coordinator(&cluster, "g").await;
     let other = cluster.broker((coordinator + 1) % 3).clone();
-    ways.lose_answers_of(coordinator);
-    let deleting =
+    proxies.drop_responses_from(coordinator);
+    let deletion =
         tokio::spawn(async move { other.groups().delete(&group("g"), deadline()).await });
-    let there = cluster.broker(coordinator).groups();
+    let groups = cluster.broker(coordinator).groups();
     eventually("the group is gone", async || {
-        let error = there.describe(&group("g")).await.err()?;
+        let error = groups.describe(&group("g")).await.err()?;
         (error.kind == ErrorKind::UnknownGroup).then_some(())
     })
     .await;
-    ways.heal(coordinator);
-    deleting.await.unwrap().unwrap();
+    proxies.heal(coordinator);
+    deletion.await.unwrap().unwrap();
     cluster.stop().await;
 }
 
 /// A group member that uses either the native HTTP API or REST Proxy v2.
-struct Http<'a> {
+struct HttpMember<'a> {
     cluster: &'a Cluster,
     path: String,
     /// The member's path in the native API.
-    native: String,
+    native_path: String,
     accept: &'static str,
     /// The query parameter that makes a poll wait for records.
-    wait: &'static str,
+    wait_query: &'static str,
 }
 
-impl<'a> Http<'a> {
+impl<'a> HttpMember<'a> {
     async fn native(cluster: &'a Cluster, name: &str) -> Self {
-        let wanted = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
+        let body = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
         let path = format!("/v1/groups/{name}/members");
         // Status 409 means that an earlier attempt created the member, but its response was lost.
-        done(&[201, 409], || cluster.client(0).ask(Method::POST, &path).json(&wanted)).await;
+        send_until_status(&[201, 409], || {
+            cluster.client(0).request(Method::POST, &path).json(&body)
+        })
+        .await;
         let path = format!("{path}/m");
-        let native = path.clone();
-        Self { cluster, path, native, accept: "application/json", wait: "wait_ms=30000" }
+        let native_path = path.clone();
+        Self { cluster, path, native_path, accept: "application/json", wait_query: "wait_ms=30000" }
     }
 
     async fn v2(cluster: &'a Cluster, name: &str) -> Self {
         const V2: &str = "application/vnd.kafka.v2+json";
-        let wanted = json!({ "name": "i", "format": "json", "auto.offset.reset": "earliest" });
+        let settings = json!({ "name": "i", "format": "json", "auto.offset.reset": "earliest" });
         let post = |path: &str, body: &Value| cluster.client(0).post(path, V2, body.to_string());
-        done(&[200, 409], || post(&format!("/consumers/{name}"), &wanted)).await;
+        send_until_status(&[200, 409], || post(&format!("/consumers/{name}"), &settings)).await;
         let path = format!("/consumers/{name}/instances/i");
         let topics = json!({ "topics": ["t"] });
-        done(&[204], || post(&format!("{path}/subscription"), &topics)).await;
-        let native = format!("/v1/groups/{name}/members/i");
+        send_until_status(&[204], || post(&format!("{path}/subscription"), &topics)).await;
+        let native_path = format!("/v1/groups/{name}/members/i");
         let accept = "application/vnd.kafka.json.v2+json";
-        Self { cluster, path, native, accept, wait: "timeout=30000" }
+        Self { cluster, path, native_path, accept, wait_query: "timeout=30000" }
     }
 
     /// Polls through `node` on a new connection, and returns the record values, or `None` if the poll failed.
@@ -166,7 +174,7 @@ impl<'a> Http<'a> {
     }
 
     /// Polls until records arrive, and returns their values.
-    async fn next(&self, node: usize) -> Vec<Value> {
+    async fn next_records(&self, node: usize) -> Vec<Value> {
         eventually("records arrive", async || {
             self.poll(node).await.filter(|values| !values.is_empty())
         })
@@ -174,36 +182,39 @@ impl<'a> Http<'a> {
     }
 
     /// Polls, reads only the beginning of the response, and closes the connection.
-    async fn poll_half(&self, node: usize) {
+    async fn poll_and_disconnect(&self, node: usize) {
         let mut stream = TcpStream::connect(self.cluster.address(node)).await.unwrap();
         let request = format!(
             "GET {}/records?{} HTTP/1.1\r\nHost: localhost\r\nAccept: {}\r\n\r\n",
-            self.path, self.wait, self.accept
+            self.path, self.wait_query, self.accept
         );
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut beginning = [0; 1000];
-        stream.read_exact(&mut beginning).await.unwrap();
-        let beginning = String::from_utf8_lossy(&beginning);
-        assert!(beginning.starts_with("HTTP/1.1 200") && beginning.contains("xxxx"), "{beginning}");
+        let mut prefix = [0; 1000];
+        stream.read_exact(&mut prefix).await.unwrap();
+        let prefix = String::from_utf8_lossy(&prefix);
+        assert!(prefix.starts_with("HTTP/1.1 200") && prefix.contains("xxxx"), "{prefix}");
     }
 
     async fn leave(&self, node: usize) {
-        done(&[204, 404], || self.cluster.client(node).ask(Method::DELETE, &self.path)).await;
+        send_until_status(&[204, 404], || {
+            self.cluster.client(node).request(Method::DELETE, &self.path)
+        })
+        .await;
     }
 
     /// Returns the coordinator's Raft term, which is encoded in delivery numbers. This polls, so call it only when no
     /// records are pending.
     async fn term(&self) -> u64 {
-        let path = format!("{}/records", self.native);
-        let response = done(&[200], || self.cluster.client(0).get(&path)).await;
+        let path = format!("{}/records", self.native_path);
+        let response = send_until_status(&[200], || self.cluster.client(0).get(&path)).await;
         header(&response, "delivery").parse::<u64>().unwrap() >> 32
     }
 }
 
 /// Repeats a request until the response has one of the `expected` statuses.
-async fn done(expected: &[u16], ask: impl Fn() -> RequestBuilder) -> Response {
+async fn send_until_status(expected: &[u16], request: impl Fn() -> RequestBuilder) -> Response {
     eventually("the request has an expected status", async || {
-        let response = ask().send().await.unwrap();
+        let response = request().send().await.unwrap();
         let status = response.status().as_u16();
         assert!(expected.contains(&status) || status >= 500, "{status}");
         expected.contains(&status).then_some(response)
@@ -213,9 +224,9 @@ async fn done(expected: &[u16], ask: impl Fn() -> RequestBuilder) -> Response {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partially_read_response_is_redelivered() {
-    let (cluster, _ways) = cluster().await;
-    let native = Http::native(&cluster, "native").await;
-    let v2 = Http::v2(&cluster, "v2").await;
+    let (cluster, _proxies) = cluster().await;
+    let native = HttpMember::native(&cluster, "native").await;
+    let v2 = HttpMember::v2(&cluster, "v2").await;
     for (name, member) in [("native", &native), ("v2", &v2)] {
         eventually("all partitions are assigned", async || {
             let view = cluster.client(0).json(&format!("/v1/groups/{name}")).await;
@@ -224,14 +235,14 @@ async fn a_partially_read_response_is_redelivered() {
         })
         .await;
     }
-    let long = "x".repeat(800 << 10);
-    produce(cluster.broker(0), &at("t", 0), &[&json!(long).to_string()]).await;
+    let large_value = "x".repeat(800 << 10);
+    produce(cluster.broker(0), &topic_partition("t", 0), &[&json!(large_value).to_string()]).await;
     for (name, member) in [("native", &native), ("v2", &v2)] {
         // Poll both through the node that sent the previous response and through another node, which has to query it.
         for node in [1, 2, 1] {
-            member.poll_half(node).await;
+            member.poll_and_disconnect(node).await;
         }
-        assert_eq!(member.next(2).await.len(), 1);
+        assert_eq!(member.next_records(2).await.len(), 1);
         assert_eq!(member.poll(1).await, Some(Vec::new()), "received records are not redelivered");
         assert_eq!(committed(cluster.broker(0), name).await[&("t".to_owned(), 0)], Some(1));
     }
@@ -240,14 +251,15 @@ async fn a_partially_read_response_is_redelivered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leaving_member_commits_only_fully_delivered_records() {
-    let (cluster, _ways) = cluster().await;
-    let long = json!("x".repeat(800 << 10)).to_string();
-    produce(cluster.broker(0), &at("t", 3), &[&long]).await;
-    for (name, node, arrives) in [("a", 0, true), ("b", 0, false), ("c", 1, true), ("d", 1, false)]
+    let (cluster, _proxies) = cluster().await;
+    let large_value = json!("x".repeat(800 << 10)).to_string();
+    produce(cluster.broker(0), &topic_partition("t", 3), &[&large_value]).await;
+    for (name, node, is_delivered) in
+        [("a", 0, true), ("b", 0, false), ("c", 1, true), ("d", 1, false)]
     {
-        let member = Http::v2(&cluster, name).await;
-        if arrives {
-            member.next(1).await;
+        let member = HttpMember::v2(&cluster, name).await;
+        if is_delivered {
+            member.next_records(1).await;
         } else {
             // The partition must be in the target assignment first. The member acquires it with its next poll.
             eventually("the target assignment has all partitions", async || {
@@ -256,11 +268,11 @@ async fn a_leaving_member_commits_only_fully_delivered_records() {
                 (target == 6).then_some(())
             })
             .await;
-            member.poll_half(1).await;
+            member.poll_and_disconnect(1).await;
         }
         member.leave(node).await;
         let stored = committed(cluster.broker(0), name).await;
-        let expected = arrives.then_some(Some(1));
+        let expected = is_delivered.then_some(Some(1));
         assert_eq!(stored.get(&("t".to_owned(), 3)).copied(), expected, "{name}");
     }
     cluster.stop().await;
@@ -268,41 +280,45 @@ async fn a_leaving_member_commits_only_fully_delivered_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_delivered_once_whichever_node_is_polled() {
-    let (cluster, _ways) = cluster().await;
-    let members = [Http::v2(&cluster, "v2").await, Http::native(&cluster, "native").await];
+    let (cluster, _proxies) = cluster().await;
+    let members =
+        [HttpMember::v2(&cluster, "v2").await, HttpMember::native(&cluster, "native").await];
     let terms = [members[0].term().await, members[1].term().await];
     for (member, term) in members.iter().zip(terms) {
-        let place = at("t", 0);
-        let first =
-            cluster.broker(0).replicas().tail(&place.topic, place.partition, Freshness::Leader);
+        let partition = topic_partition("t", 0);
+        let first = cluster.broker(0).replicas().tail(
+            &partition.topic,
+            partition.partition,
+            Freshness::Leader,
+        );
         let first = first.await.unwrap().high_watermark;
-        let mut given: Vec<Value> = Vec::new();
+        let mut received: Vec<Value> = Vec::new();
         let mut expected: Vec<u64> = (0..first).collect();
         for number in first..first + 30 {
-            produce(cluster.broker(0), &at("t", 0), &[&number.to_string()]).await;
+            produce(cluster.broker(0), &topic_partition("t", 0), &[&number.to_string()]).await;
             expected.push(number);
             let node = usize::try_from(number % 3).unwrap();
-            while given.last().map(number_of) != Some(number) {
+            while received.last().map(parse_number) != Some(number) {
                 // A poll that fails delivers no records.
-                given.extend(member.poll(node).await.unwrap_or_default());
+                received.extend(member.poll(node).await.unwrap_or_default());
             }
         }
-        let mut given: Vec<u64> = given.iter().map(number_of).collect();
+        let mut received: Vec<u64> = received.iter().map(parse_number).collect();
         if member.term().await != term {
             // A new coordinator redelivers uncommitted records, so drop the duplicates.
             let mut last = None;
-            given.retain(|number| {
+            received.retain(|number| {
                 let is_new = last.is_none_or(|last| *number > last);
                 last = if is_new { Some(*number) } else { last };
                 is_new
             });
         }
-        assert_eq!(given, expected);
+        assert_eq!(received, expected);
     }
     cluster.stop().await;
 }
 
 /// Parses a record value as a number. The native API returns the value as a string.
-fn number_of(value: &Value) -> u64 {
+fn parse_number(value: &Value) -> u64 {
     value.as_u64().unwrap_or_else(|| value.as_str().unwrap().parse().unwrap())
 }

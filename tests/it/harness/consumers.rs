@@ -14,183 +14,183 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// The request timeout, which bounds the wait for a paused node.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between retries, and between heartbeats of a member that fetches records itself.
-const PACE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const SESSION_MS: u64 = 2500;
 
 /// An HTTP client that fails over between the nodes in round-robin order.
 #[derive(Clone)]
-pub struct Nodes {
+pub struct FailoverClient {
     http: reqwest::Client,
     addresses: Vec<String>,
-    turn: usize,
+    current: usize,
 }
 
 /// The status and JSON body of a response.
-pub struct Told {
+pub struct JsonResponse {
     pub status: u16,
     pub body: Value,
 }
 
-impl Nodes {
-    pub fn of(cluster: &Cluster, turn: usize) -> Self {
+impl FailoverClient {
+    pub fn new(cluster: &Cluster, current: usize) -> Self {
         client::prepare_tls();
-        let http = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
+        let http = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).build().unwrap();
         let addresses = cluster.nodes.iter().map(|node| node.http.clone()).collect();
-        Self { http, addresses, turn }
+        Self { http, addresses, current }
     }
 
     /// Sends a request to the current node. If it does not respond, or responds with 429 or 5xx, returns `None` and
     /// switches to the next node.
-    pub async fn ask(
+    pub async fn request(
         &mut self,
         method: reqwest::Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Option<Told> {
-        let address = &self.addresses[self.turn % self.addresses.len()];
+    ) -> Option<JsonResponse> {
+        let address = &self.addresses[self.current % self.addresses.len()];
         let mut request = self.http.request(method, format!("http://{address}{path}"));
         if let Some(body) = body {
             request = request.json(body);
         }
-        let told = async {
-            let answer = request.send().await.ok()?;
-            let status = answer.status().as_u16();
-            let text = answer.text().await.ok()?;
-            Some(Told { status, body: serde_json::from_str(&text).unwrap_or(Value::Null) })
+        let result = async {
+            let response = request.send().await.ok()?;
+            let status = response.status().as_u16();
+            let text = response.text().await.ok()?;
+            Some(JsonResponse { status, body: serde_json::from_str(&text).unwrap_or(Value::Null) })
         };
-        let told = told.await.filter(|told| told.status < 500 && told.status != 429);
-        if told.is_none() {
-            self.turn += 1;
-            sleep(PACE).await;
+        let result = result.await.filter(|result| result.status < 500 && result.status != 429);
+        if result.is_none() {
+            self.current += 1;
+            sleep(RETRY_INTERVAL).await;
         }
-        told
+        result
     }
 
     pub async fn get(&mut self, path: &str) -> Option<Value> {
-        let told = self.ask(reqwest::Method::GET, path, None).await?;
-        (told.status == 200).then_some(told.body)
+        let response = self.request(reqwest::Method::GET, path, None).await?;
+        (response.status == 200).then_some(response.body)
     }
 }
 
 /// The history of a group's deliveries and commits.
 #[derive(Default)]
-pub struct Book {
-    rows: Mutex<Rows>,
+pub struct DeliveryTracker {
+    state: Mutex<TrackerState>,
 }
 
 #[derive(Default)]
-struct Rows {
+struct TrackerState {
     /// The delivered values of each partition, in offset order and without gaps.
-    given: BTreeMap<u64, Vec<String>>,
+    delivered: BTreeMap<u64, Vec<String>>,
     /// The member that read each (partition, generation).
     readers: BTreeMap<(u64, u64), String>,
     /// The number of redelivered records.
-    repeated: usize,
+    redelivered: usize,
     /// The highest acknowledged commit of each partition.
     committed: BTreeMap<u64, u64>,
     fenced: usize,
 }
 
-impl Book {
+impl DeliveryTracker {
     /// Records a delivery to a member, and checks the delivery invariants.
-    fn note(&self, member: &str, generation: u64, partition: u64, record: &Value) {
+    fn record_delivery(&self, member: &str, generation: u64, partition: u64, record: &Value) {
         let (offset, value) =
             (record["offset"].as_u64().unwrap(), record["value"].as_str().unwrap());
-        let mut rows = self.rows.lock().unwrap();
-        let reader = rows.readers.entry((partition, generation)).or_insert_with(|| member.into());
+        let mut state = self.state.lock().unwrap();
+        let reader = state.readers.entry((partition, generation)).or_insert_with(|| member.into());
         assert_eq!(
             reader, member,
             "partition {partition} has one reader in generation {generation}"
         );
-        let given = rows.given.entry(partition).or_default();
+        let delivered = state.delivered.entry(partition).or_default();
         let offset = usize::try_from(offset).unwrap();
         assert!(
-            offset <= given.len(),
+            offset <= delivered.len(),
             "{member} received offset {offset} of partition {partition} before any member received offset {}",
-            given.len()
+            delivered.len()
         );
-        match given.get(offset) {
-            Some(known) => {
-                assert_eq!(known, value, "offset {offset} of partition {partition}");
-                rows.repeated += 1;
+        match delivered.get(offset) {
+            Some(previous) => {
+                assert_eq!(previous, value, "offset {offset} of partition {partition}");
+                state.redelivered += 1;
             }
-            None => given.push(value.to_owned()),
+            None => delivered.push(value.to_owned()),
         }
     }
 
-    fn note_committed(&self, partition: u64, offset: u64) {
-        let mut rows = self.rows.lock().unwrap();
-        let committed = rows.committed.entry(partition).or_default();
+    fn record_commit(&self, partition: u64, offset: u64) {
+        let mut state = self.state.lock().unwrap();
+        let committed = state.committed.entry(partition).or_default();
         *committed = (*committed).max(offset);
     }
 
-    fn note_fenced(&self) {
-        self.rows.lock().unwrap().fenced += 1;
+    fn record_fenced(&self) {
+        self.state.lock().unwrap().fenced += 1;
     }
 
     /// Returns the number of commits that were rejected because the member was fenced.
-    pub fn fenced(&self) -> usize {
-        self.rows.lock().unwrap().fenced
+    pub fn fenced_count(&self) -> usize {
+        self.state.lock().unwrap().fenced
     }
 
     /// Returns the number of distinct records delivered.
-    pub fn given(&self) -> usize {
-        self.rows.lock().unwrap().given.values().map(Vec::len).sum()
+    pub fn delivered_count(&self) -> usize {
+        self.state.lock().unwrap().delivered.values().map(Vec::len).sum()
     }
 
     /// Returns the number of redeliveries.
-    pub fn repeated(&self) -> usize {
-        self.rows.lock().unwrap().repeated
+    pub fn redelivered_count(&self) -> usize {
+        self.state.lock().unwrap().redelivered
     }
 
     /// Returns the delivered values of a partition.
     pub fn values(&self, partition: u64) -> Vec<String> {
-        self.rows.lock().unwrap().given.get(&partition).cloned().unwrap_or_default()
+        self.state.lock().unwrap().delivered.get(&partition).cloned().unwrap_or_default()
     }
 }
 
 /// A task that polls a group's committed offsets through all nodes. It checks that an offset never decreases, is never
 /// below an acknowledged commit, and never exceeds the delivered records.
-pub struct Watcher {
+pub struct OffsetWatcher {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-impl Watcher {
-    pub fn start(cluster: &Cluster, group: &'static str, book: Arc<Book>) -> Self {
+impl OffsetWatcher {
+    pub fn start(cluster: &Cluster, group: &'static str, tracker: Arc<DeliveryTracker>) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let mut nodes = Nodes::of(cluster, 0);
+        let mut nodes = FailoverClient::new(cluster, 0);
         let task = tokio::spawn(async move {
-            let mut last: BTreeMap<u64, u64> = BTreeMap::new();
+            let mut previous: BTreeMap<u64, u64> = BTreeMap::new();
             while !*stopped.borrow() {
-                let told = book.rows.lock().unwrap().committed.clone();
-                let read = nodes.get(&format!("/v1/groups/{group}/offsets")).await;
-                nodes.turn += 1;
-                let Some(read) = read else { continue };
-                let mut now = BTreeMap::new();
-                for row in read["offsets"].as_array().unwrap() {
+                let acknowledged = tracker.state.lock().unwrap().committed.clone();
+                let response = nodes.get(&format!("/v1/groups/{group}/offsets")).await;
+                nodes.current += 1;
+                let Some(response) = response else { continue };
+                let mut current = BTreeMap::new();
+                for row in response["offsets"].as_array().unwrap() {
                     if let Some(offset) = row["offset"].as_u64() {
-                        now.insert(row["partition"].as_u64().unwrap(), offset);
+                        current.insert(row["partition"].as_u64().unwrap(), offset);
                     }
                 }
-                for (partition, before) in last.iter().chain(&told) {
-                    let offset = now.get(partition);
+                for (partition, before) in previous.iter().chain(&acknowledged) {
+                    let offset = current.get(partition);
                     assert!(
                         offset >= Some(before),
                         "{group}: partition {partition} went back from {before} to {offset:?}"
                     );
                 }
-                for (partition, offset) in &now {
-                    let given = book.values(*partition).len() as u64;
+                for (partition, offset) in &current {
+                    let delivered = tracker.values(*partition).len() as u64;
                     assert!(
-                        *offset <= given,
-                        "{group}: offset {offset} of partition {partition} is committed, but only {given} records were delivered"
+                        *offset <= delivered,
+                        "{group}: offset {offset} of partition {partition} is committed, but only {delivered} records were delivered"
                     );
                 }
-                last = now;
-                sleep(PACE).await;
+                previous = current;
+                sleep(RETRY_INTERVAL).await;
             }
         });
         Self { stop, task }
@@ -204,7 +204,7 @@ impl Watcher {
 
 /// A command for a member's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum MemberCommand {
     Run,
     /// Pause at the current step, like a process that received SIGSTOP.
     Pause,
@@ -214,24 +214,24 @@ pub enum Wish {
 
 /// A group member that runs as a background task.
 pub struct Member {
-    wish: watch::Sender<Wish>,
+    command: watch::Sender<MemberCommand>,
     /// The member ID assigned by the coordinator; empty until the member has joined.
     pub id: watch::Receiver<String>,
     task: JoinHandle<()>,
 }
 
 /// The state of a member's task.
-struct Life {
-    nodes: Nodes,
+struct MemberTask {
+    nodes: FailoverClient,
     group: &'static str,
     topic: &'static str,
-    book: Arc<Book>,
-    wish: watch::Receiver<Wish>,
-    name: watch::Sender<String>,
+    tracker: Arc<DeliveryTracker>,
+    command: watch::Receiver<MemberCommand>,
+    member_id: watch::Sender<String>,
 }
 
 /// An error indicating that the membership has ended and the member must rejoin.
-struct Over;
+struct MembershipEnded;
 
 impl Member {
     /// Starts a member that fetches records itself, commits each page, and sends heartbeats.
@@ -239,9 +239,9 @@ impl Member {
         cluster: &Cluster,
         group: &'static str,
         topic: &'static str,
-        book: &Arc<Book>,
+        tracker: &Arc<DeliveryTracker>,
     ) -> Self {
-        Self::start(cluster, group, topic, book, Life::fetch)
+        Self::start(cluster, group, topic, tracker, MemberTask::fetch)
     }
 
     /// Starts a member that polls, and whose offsets the server commits.
@@ -249,56 +249,63 @@ impl Member {
         cluster: &Cluster,
         group: &'static str,
         topic: &'static str,
-        book: &Arc<Book>,
+        tracker: &Arc<DeliveryTracker>,
     ) -> Self {
-        Self::start(cluster, group, topic, book, Life::poll)
+        Self::start(cluster, group, topic, tracker, MemberTask::poll)
     }
 
     fn start<F: Future<Output = ()> + Send + 'static>(
         cluster: &Cluster,
         group: &'static str,
         topic: &'static str,
-        book: &Arc<Book>,
-        course: impl FnOnce(Life) -> F,
+        tracker: &Arc<DeliveryTracker>,
+        run: impl FnOnce(MemberTask) -> F,
     ) -> Self {
-        let (wish, wished) = watch::channel(Wish::Run);
-        let (name, id) = watch::channel(String::new());
-        let turn = group.len();
-        let nodes = Nodes::of(cluster, turn);
-        let life = Life { nodes, group, topic, book: Arc::clone(book), wish: wished, name };
-        Self { wish, id, task: tokio::spawn(course(life)) }
+        let (command, commands) = watch::channel(MemberCommand::Run);
+        let (member_id, id) = watch::channel(String::new());
+        let first_node = group.len();
+        let nodes = FailoverClient::new(cluster, first_node);
+        let state = MemberTask {
+            nodes,
+            group,
+            topic,
+            tracker: Arc::clone(tracker),
+            command: commands,
+            member_id,
+        };
+        Self { command, id, task: tokio::spawn(run(state)) }
     }
 
-    pub fn wish(&self, wish: Wish) {
-        self.wish.send_replace(wish);
+    pub fn send(&self, wish: MemberCommand) {
+        self.command.send_replace(wish);
     }
 
     /// Aborts the member without leaving the group, like `kill -9`.
     pub async fn crash(self) {
         self.task.abort();
-        if let Err(ended) = self.task.await {
-            assert!(ended.is_cancelled(), "a member failed: {ended}");
+        if let Err(error) = self.task.await {
+            assert!(error.is_cancelled(), "a member failed: {error}");
         }
     }
 
     /// Makes the member leave the group, and waits until it has left.
     pub async fn leave(self) {
-        self.wish(Wish::Leave);
+        self.send(MemberCommand::Leave);
         self.task.await.unwrap();
     }
 }
 
-impl Life {
-    fn path(&self, id: &str, rest: &str) -> String {
-        format!("/v1/groups/{}/members/{id}{rest}", self.group)
+impl MemberTask {
+    fn path(&self, id: &str, suffix: &str) -> String {
+        format!("/v1/groups/{}/members/{id}{suffix}", self.group)
     }
 
     /// Waits while the member is paused. Returns false if the member should leave.
-    async fn goes_on(&mut self) -> bool {
-        let mut wish = self.wish.clone();
+    async fn should_continue(&mut self) -> bool {
+        let mut command = self.command.clone();
         // An error means that the test is over.
-        let wished = wish.wait_for(|wish| *wish != Wish::Pause).await;
-        wished.is_ok_and(|wish| *wish == Wish::Run)
+        let current = command.wait_for(|command| *command != MemberCommand::Pause).await;
+        current.is_ok_and(|command| *command == MemberCommand::Run)
     }
 
     async fn join(&mut self, delivery: &str) -> (String, Value) {
@@ -308,19 +315,19 @@ impl Life {
         });
         let path = format!("/v1/groups/{}/members", self.group);
         loop {
-            let told = self.nodes.ask(reqwest::Method::POST, &path, Some(&body)).await;
-            if let Some(told) = told {
-                assert_eq!(told.status, 201, "{}", told.body);
-                let id = told.body["member_id"].as_str().unwrap().to_owned();
-                self.name.send_replace(id.clone());
-                return (id, told.body);
+            let response = self.nodes.request(reqwest::Method::POST, &path, Some(&body)).await;
+            if let Some(response) = response {
+                assert_eq!(response.status, 201, "{}", response.body);
+                let id = response.body["member_id"].as_str().unwrap().to_owned();
+                self.member_id.send_replace(id.clone());
+                return (id, response.body);
             }
         }
     }
 
     async fn leave(&mut self, id: &str) {
         let path = self.path(id, "");
-        while self.nodes.ask(reqwest::Method::DELETE, &path, None).await.is_none() {}
+        while self.nodes.request(reqwest::Method::DELETE, &path, None).await.is_none() {}
     }
 
     async fn poll(mut self) {
@@ -328,20 +335,25 @@ impl Life {
             let (id, _) = self.join("server").await;
             // Nothing was received yet.
             let mut delivery = 0;
-            while self.goes_on().await {
+            while self.should_continue().await {
                 let path = self.path(&id, &format!("/records?wait_ms=500&delivery={delivery}"));
-                let told = self.nodes.ask(reqwest::Method::GET, &path, None).await;
-                if !self.goes_on().await {
+                let response = self.nodes.request(reqwest::Method::GET, &path, None).await;
+                if !self.should_continue().await {
                     break;
                 }
-                let Some(Told { status, body }) = told else { continue };
+                let Some(JsonResponse { status, body }) = response else { continue };
                 if status == 404 {
                     continue 'membership;
                 }
                 assert_eq!(status, 200, "{body}");
                 let generation = body["generation"].as_u64().unwrap();
                 for record in body["records"].as_array().unwrap() {
-                    self.book.note(&id, generation, record["partition"].as_u64().unwrap(), record);
+                    self.tracker.record_delivery(
+                        &id,
+                        generation,
+                        record["partition"].as_u64().unwrap(),
+                        record,
+                    );
                 }
                 delivery = body["delivery"].as_u64().unwrap();
             }
@@ -360,58 +372,60 @@ impl Life {
     }
 
     /// Fetches under one member ID until the member should leave or its membership ends.
-    async fn fetch_as(&mut self, id: &str, mut generation: u64) -> Result<(), Over> {
+    async fn fetch_as(&mut self, id: &str, mut generation: u64) -> Result<(), MembershipEnded> {
         // The latest generation that the member is known to have acknowledged.
         let mut epoch = generation;
-        let mut next: BTreeMap<u64, u64> = BTreeMap::new();
-        while self.goes_on().await {
+        let mut positions: BTreeMap<u64, u64> = BTreeMap::new();
+        while self.should_continue().await {
             let body = json!({"generation": generation});
             let path = self.path(id, "/heartbeat");
-            let Some(told) = self.nodes.ask(reqwest::Method::POST, &path, Some(&body)).await else {
+            let Some(response) =
+                self.nodes.request(reqwest::Method::POST, &path, Some(&body)).await
+            else {
                 continue;
             };
-            let share = checked(told)?;
-            if share["generation"].as_u64() == Some(generation) {
+            let assignment = check_membership(response)?;
+            if assignment["generation"].as_u64() == Some(generation) {
                 epoch = generation;
             }
-            generation = share["generation"].as_u64().unwrap();
-            let assigned: BTreeSet<u64> = partitions(&share["assigned"]);
-            next.retain(|partition, _| assigned.contains(partition));
+            generation = assignment["generation"].as_u64().unwrap();
+            let assigned: BTreeSet<u64> = partitions(&assignment["assigned"]);
+            positions.retain(|partition, _| assigned.contains(partition));
             for partition in assigned {
-                let from = match next.get(&partition) {
+                let from = match positions.get(&partition) {
                     Some(from) => *from,
-                    None => match self.begin(partition).await {
-                        Some(begin) => begin,
+                    None => match self.start_offset(partition).await {
+                        Some(start) => start,
                         None => continue,
                     },
                 };
-                let Some(records) = self.page(partition, from).await else { continue };
-                if !self.goes_on().await {
+                let Some(records) = self.fetch_page(partition, from).await else { continue };
+                if !self.should_continue().await {
                     return Ok(());
                 }
                 for record in &records {
-                    self.book.note(id, epoch, partition, record);
+                    self.tracker.record_delivery(id, epoch, partition, record);
                 }
                 let to = from + records.len() as u64;
                 if to > from {
                     self.commit(id, epoch, partition, to).await?;
                 }
-                next.insert(partition, to);
+                positions.insert(partition, to);
             }
-            sleep(PACE).await;
+            sleep(RETRY_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Returns the group's committed offset in a partition, or 0 if it has none.
-    async fn begin(&mut self, partition: u64) -> Option<u64> {
+    async fn start_offset(&mut self, partition: u64) -> Option<u64> {
         let (group, topic) = (self.group, self.topic);
         let path = format!("/v1/groups/{group}/offsets?partitions={topic}:{partition}");
-        let read = self.nodes.get(&path).await?;
-        Some(read["offsets"][0]["offset"].as_u64().unwrap_or(0))
+        let response = self.nodes.get(&path).await?;
+        Some(response["offsets"][0]["offset"].as_u64().unwrap_or(0))
     }
 
-    async fn page(&mut self, partition: u64, from: u64) -> Option<Vec<Value>> {
+    async fn fetch_page(&mut self, partition: u64, from: u64) -> Option<Vec<Value>> {
         let topic = self.topic;
         let path = format!(
             "/v1/topics/{topic}/partitions/{partition}/records?offset={from}&max_records=100"
@@ -427,32 +441,32 @@ impl Life {
         generation: u64,
         partition: u64,
         offset: u64,
-    ) -> Result<(), Over> {
+    ) -> Result<(), MembershipEnded> {
         let path = format!("/v1/groups/{}/offsets", self.group);
         let row = json!({"topic": self.topic, "partition": partition, "offset": offset});
         let body = json!({"offsets": [row], "member_id": id, "generation": generation});
         loop {
-            let told = self.nodes.ask(reqwest::Method::PUT, &path, Some(&body)).await;
-            let Some(told) = told else { continue };
-            if told.status == 204 {
-                self.book.note_committed(partition, offset);
+            let response = self.nodes.request(reqwest::Method::PUT, &path, Some(&body)).await;
+            let Some(response) = response else { continue };
+            if response.status == 204 {
+                self.tracker.record_commit(partition, offset);
                 return Ok(());
             }
-            self.book.note_fenced();
-            return checked(told).map(drop);
+            self.tracker.record_fenced();
+            return check_membership(response).map(drop);
         }
     }
 }
 
-/// Returns the body of a successful response, or `Over` if the status indicates that the membership has ended.
-fn checked(told: Told) -> Result<Value, Over> {
-    match told.status {
-        200 => Ok(told.body),
-        404 | 409 => Err(Over),
-        status => panic!("{status}: {}", told.body),
+/// Returns the body of a successful response, or `MembershipEnded` if the status indicates that the membership has ended.
+fn check_membership(response: JsonResponse) -> Result<Value, MembershipEnded> {
+    match response.status {
+        200 => Ok(response.body),
+        404 | 409 => Err(MembershipEnded),
+        status => panic!("{status}: {}", response.body),
     }
 }
 
-fn partitions(places: &Value) -> BTreeSet<u64> {
-    places.as_array().unwrap().iter().map(|place| place["partition"].as_u64().unwrap()).collect()
+fn partitions(entries: &Value) -> BTreeSet<u64> {
+    entries.as_array().unwrap().iter().map(|entry| entry["partition"].as_u64().unwrap()).collect()
 }

@@ -55,7 +55,7 @@ impl Demo {
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    pub fn said(&self, args: &[&str]) -> String {
+    pub fn stdout_of(&self, args: &[&str]) -> String {
         let output = self.ottla(args);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{args:?}: {stderr}");
@@ -63,8 +63,8 @@ impl Demo {
     }
 
     pub fn json(&self, args: &[&str]) -> Value {
-        let said = self.said(&[args, &["--format", "json"]].concat());
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("{args:?}: {said}: {error}"))
+        let stdout = self.stdout_of(&[args, &["--format", "json"]].concat());
+        serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{args:?}: {stdout}: {error}"))
     }
 
     /// Runs `ottla produce` with `lines` on standard input.

@@ -11,35 +11,35 @@ use tokio::time::{Instant, sleep};
 
 /// The outcome that a producer observed for one value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
+pub enum WriteResult {
     /// Appended at this offset.
     Acknowledged(u64),
     /// Definitely not appended.
-    Refused,
+    Rejected,
     /// Possibly appended: the outcome is unknown.
     Unknown,
 }
 
 /// Every value that was sent, with its outcome.
 #[derive(Default)]
-pub struct Ledger {
-    told: Mutex<BTreeMap<(u32, String), Told>>,
+pub struct WriteHistory {
+    outcomes: Mutex<BTreeMap<(u32, String), WriteResult>>,
     acknowledged_at: Mutex<BTreeMap<u32, Vec<Instant>>>,
 }
 
-impl Ledger {
+impl WriteHistory {
     /// Returns the number of values with an unknown outcome.
-    pub fn unknown(&self) -> usize {
-        let told = self.told.lock().unwrap();
-        told.values().filter(|told| **told == Told::Unknown).count()
+    pub fn unknown_count(&self) -> usize {
+        let outcome = self.outcomes.lock().unwrap();
+        outcome.values().filter(|outcome| **outcome == WriteResult::Unknown).count()
     }
 
-    pub fn acknowledged(&self) -> usize {
-        self.told
+    pub fn acknowledged_count(&self) -> usize {
+        self.outcomes
             .lock()
             .unwrap()
             .values()
-            .filter(|told| matches!(told, Told::Acknowledged(_)))
+            .filter(|outcome| matches!(outcome, WriteResult::Acknowledged(_)))
             .count()
     }
 
@@ -50,41 +50,45 @@ impl Ledger {
         gaps.max().unwrap_or_default()
     }
 
-    fn note(&self, partition: u32, value: String, told: Told) {
-        if matches!(told, Told::Acknowledged(_)) {
+    fn record(&self, partition: u32, value: String, outcome: WriteResult) {
+        if matches!(outcome, WriteResult::Acknowledged(_)) {
             let mut times = self.acknowledged_at.lock().unwrap();
             times.entry(partition).or_default().push(Instant::now());
         }
-        let before = self.told.lock().unwrap().insert((partition, value), told);
-        assert_eq!(before, None, "a value is sent once");
+        let previous = self.outcomes.lock().unwrap().insert((partition, value), outcome);
+        assert_eq!(previous, None, "a value is sent once");
     }
 
     /// Checks the log: acknowledged records are at their acknowledged offsets, rejected records are absent, no record
     /// is duplicated, every record was sent, and offsets are contiguous.
     pub fn check(&self, partition: u32, log: &[(u64, String)]) {
-        let told = self.told.lock().unwrap();
+        let outcome = self.outcomes.lock().unwrap();
         for (expected, (offset, _)) in log.iter().enumerate() {
             assert_eq!(*offset, expected as u64, "offsets of partition {partition} are contiguous");
         }
-        let at: HashMap<&str, u64> =
+        let offsets: HashMap<&str, u64> =
             log.iter().map(|(offset, value)| (&**value, *offset)).collect();
-        assert_eq!(at.len(), log.len(), "no record of partition {partition} is duplicated");
+        assert_eq!(offsets.len(), log.len(), "no record of partition {partition} is duplicated");
         let mut sent = HashSet::new();
-        for ((_, value), told) in told.iter().filter(|((p, _), _)| *p == partition) {
+        for ((_, value), outcome) in outcome.iter().filter(|((p, _), _)| *p == partition) {
             sent.insert(&**value);
-            match told {
-                Told::Acknowledged(offset) => assert_eq!(
-                    at.get(&**value),
+            match outcome {
+                WriteResult::Acknowledged(offset) => assert_eq!(
+                    offsets.get(&**value),
                     Some(offset),
                     "record {value} of partition {partition} is at its acknowledged offset"
                 ),
-                Told::Refused => {
-                    assert_eq!(at.get(&**value), None, "rejected record {value} is not in the log");
+                WriteResult::Rejected => {
+                    assert_eq!(
+                        offsets.get(&**value),
+                        None,
+                        "rejected record {value} is not in the log"
+                    );
                 }
-                Told::Unknown => {}
+                WriteResult::Unknown => {}
             }
         }
-        for (value, offset) in &at {
+        for (value, offset) in &offsets {
             assert!(sent.contains(value), "record {value} at {offset} was never sent");
         }
     }
@@ -92,7 +96,7 @@ impl Ledger {
 
 /// Producers that run in the background until they are stopped.
 pub struct Load {
-    pub ledger: Arc<Ledger>,
+    pub history: Arc<WriteHistory>,
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -102,19 +106,20 @@ impl Load {
     /// node after a failure.
     pub fn start(cluster: &Cluster, topic: &str, partitions: u32) -> Self {
         let all: Vec<usize> = (0..cluster.nodes.len()).collect();
-        Self::through(cluster, &all, topic, partitions)
+        Self::start_through(cluster, &all, topic, partitions)
     }
 
     /// Starts one producer per partition that sends only to the given nodes.
-    pub fn through(cluster: &Cluster, nodes: &[usize], topic: &str, partitions: u32) -> Self {
-        let ledger = Arc::new(Ledger::default());
+    pub fn start_through(cluster: &Cluster, nodes: &[usize], topic: &str, partitions: u32) -> Self {
+        let history = Arc::new(WriteHistory::default());
         let stop = Arc::new(AtomicBool::new(false));
-        let nodes: Vec<String> = nodes.iter().map(|at| cluster.nodes[*at].http.clone()).collect();
+        let nodes: Vec<String> =
+            nodes.iter().map(|index| cluster.nodes[*index].http.clone()).collect();
         let tasks = (0..partitions)
             .map(|partition| {
                 let path =
                     format!("/v1/topics/{topic}/partitions/{partition}/records?timeout_ms=3000");
-                let (ledger, stop) = (Arc::clone(&ledger), Arc::clone(&stop));
+                let (history, stop) = (Arc::clone(&history), Arc::clone(&stop));
                 let (client, nodes) = (cluster.client.clone(), nodes.clone());
                 tokio::spawn(async move {
                     let mut round = partition as usize;
@@ -122,10 +127,10 @@ impl Load {
                     while !stop.load(Ordering::Relaxed) {
                         let value = format!("p{partition}-{number}");
                         let url = format!("http://{}{path}", nodes[round % nodes.len()]);
-                        let told = send(&client, &url, &value).await;
-                        ledger.note(partition, value, told);
+                        let outcome = send(&client, &url, &value).await;
+                        history.record(partition, value, outcome);
                         number += 1;
-                        if !matches!(told, Told::Acknowledged(_)) {
+                        if !matches!(outcome, WriteResult::Acknowledged(_)) {
                             round += 1;
                             sleep(Duration::from_millis(10)).await;
                         }
@@ -133,43 +138,43 @@ impl Load {
                 })
             })
             .collect();
-        Self { ledger, stop, tasks }
+        Self { history, stop, tasks }
     }
 
-    /// Waits until `more` further records were acknowledged.
-    pub async fn until_more(&self, more: usize) {
-        let goal = self.ledger.acknowledged() + more;
+    /// Waits until `count` further records were acknowledged.
+    pub async fn wait_for_acks(&self, count: usize) {
+        let target = self.history.acknowledged_count() + count;
         super::eventually("more records are acknowledged", async || {
-            (self.ledger.acknowledged() >= goal).then_some(())
+            (self.history.acknowledged_count() >= target).then_some(())
         })
         .await;
     }
 
     /// Stops the producers and returns the recorded outcomes.
-    pub async fn stop(self) -> Arc<Ledger> {
+    pub async fn stop(self) -> Arc<WriteHistory> {
         self.stop.store(true, Ordering::Relaxed);
         for task in self.tasks {
             task.await.unwrap();
         }
-        self.ledger
+        self.history
     }
 }
 
-async fn send(client: &reqwest::Client, url: &str, value: &str) -> Told {
+async fn send(client: &reqwest::Client, url: &str, value: &str) -> WriteResult {
     let body = json!({"records": [{"value": value}]});
-    let answer = match client.post(url).json(&body).send().await {
-        Ok(answer) => answer,
-        Err(error) if error.is_connect() => return Told::Refused,
-        Err(_) => return Told::Unknown,
+    let response = match client.post(url).json(&body).send().await {
+        Ok(response) => response,
+        Err(error) if error.is_connect() => return WriteResult::Rejected,
+        Err(_) => return WriteResult::Unknown,
     };
-    let status = answer.status();
-    let Ok(said) = answer.json::<Value>().await else { return Told::Unknown };
+    let status = response.status();
+    let Ok(result) = response.json::<Value>().await else { return WriteResult::Unknown };
     if status == 200 {
-        return Told::Acknowledged(said["offsets"][0]["offset"].as_u64().unwrap());
+        return WriteResult::Acknowledged(result["offsets"][0]["offset"].as_u64().unwrap());
     }
-    match said["outcome"].as_str() {
-        Some("not_appended") => Told::Refused,
-        Some("unknown") => Told::Unknown,
-        _ => panic!("{status}: {said}: an error must report the outcome of the write"),
+    match result["outcome"].as_str() {
+        Some("not_appended") => WriteResult::Rejected,
+        Some("unknown") => WriteResult::Unknown,
+        _ => panic!("{status}: {result}: an error must report the outcome of the write"),
     }
 }

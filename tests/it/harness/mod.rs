@@ -21,19 +21,21 @@ use tokio::time::{Instant, sleep, timeout};
 /// The timeout of every wait in a test. It is long enough for a heavily loaded machine.
 pub const DEADLINE: Duration = Duration::from_mins(5);
 /// The polling interval for conditions that have no event to wait for.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until `condition` returns a value. Panics with `what` at the deadline.
-pub async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
+/// Waits until `condition` returns a value. Panics with `description` at the deadline.
+pub async fn eventually<T>(description: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     let waiting = async {
         loop {
             if let Some(value) = condition().await {
                 return value;
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {what}"))
+    timeout(DEADLINE, waiting)
+        .await
+        .unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {description}"))
 }
 
 /// Generates one test for each listed function and storage engine.
@@ -97,14 +99,14 @@ pub fn free_addresses(count: usize) -> Vec<String> {
     let [a, b, c] = rand::random::<[u8; 3]>();
     let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
     // Hold all listeners until all ports are known, so that the ports are distinct.
-    let held: Vec<TcpListener> =
+    let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind((host, 0)).unwrap()).collect();
-    held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
+    listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
 }
 
 impl Node {
     fn new(id: u64, addresses: &[String], dir: &Path) -> Self {
-        let [http, peer, kafka] = [0, 1, 2].map(|at| addresses[at].clone());
+        let [http, peer, kafka] = [0, 1, 2].map(|index| addresses[index].clone());
         Self { id, http, peer, kafka, data: dir.join(format!("node-{id}")), child: None }
     }
 }
@@ -113,10 +115,10 @@ impl Cluster {
     /// Starts the nodes and waits until the cluster reports that it is healthy.
     pub async fn start(options: Options) -> Self {
         let mut cluster = Self::prepare(options);
-        for at in 0..cluster.nodes.len() {
-            cluster.start_node(at);
+        for index in 0..cluster.nodes.len() {
+            cluster.start_node(index);
         }
-        cluster.until_healthy().await;
+        cluster.wait_until_healthy().await;
         cluster
     }
 
@@ -133,13 +135,13 @@ impl Cluster {
 
     /// Starts one more node, which joins through the first.
     pub fn join(&mut self) {
-        let at = self.nodes.len();
-        self.nodes.push(Node::new(at as u64 + 1, &free_addresses(3), self.dir.path()));
-        self.start_node(at);
+        let index = self.nodes.len();
+        self.nodes.push(Node::new(index as u64 + 1, &free_addresses(3), self.dir.path()));
+        self.start_node(index);
     }
 
     /// The `--initial` list of the cluster.
-    pub fn initial(&self) -> String {
+    pub fn initial_members(&self) -> String {
         let mut list = String::new();
         for node in self.nodes.iter().take(self.options.nodes) {
             write!(list, "{}{}={}", if list.is_empty() { "" } else { "," }, node.id, node.peer)
@@ -149,8 +151,8 @@ impl Cluster {
     }
 
     /// Returns the command that starts a node, for tests that modify it or expect it to fail.
-    pub fn command(&self, at: usize) -> Command {
-        let node = &self.nodes[at];
+    pub fn command(&self, index: usize) -> Command {
+        let node = &self.nodes[index];
         let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
         command
             .arg("server")
@@ -159,8 +161,8 @@ impl Cluster {
             .args(["--http", &node.http])
             .args(["--peer", &node.peer])
             .args(["--kafka", &node.kafka])
-            .arg(if at < self.options.nodes {
-                format!("--initial={}", self.initial())
+            .arg(if index < self.options.nodes {
+                format!("--initial={}", self.initial_members())
             } else {
                 format!("--join={}", self.nodes[0].peer)
             })
@@ -172,41 +174,44 @@ impl Cluster {
         command
     }
 
-    pub fn start_node(&mut self, at: usize) {
-        let command = self.command(at);
-        self.start_node_as(at, command);
+    pub fn start_node(&mut self, index: usize) {
+        let command = self.command(index);
+        self.start_node_with(index, command);
     }
 
     /// Starts a node with a custom command.
-    pub fn start_node_as(&mut self, at: usize, mut command: Command) {
-        std::fs::create_dir_all(&self.nodes[at].data).unwrap();
-        let log =
-            std::fs::OpenOptions::new().create(true).append(true).open(self.log_path(at)).unwrap();
+    pub fn start_node_with(&mut self, index: usize, mut command: Command) {
+        std::fs::create_dir_all(&self.nodes[index].data).unwrap();
+        let log = std::fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(self.log_path(index))
+            .unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        assert!(self.nodes[at].child.is_none(), "node {} is already running", at + 1);
-        self.nodes[at].child = Some(command.spawn().unwrap());
+        assert!(self.nodes[index].child.is_none(), "node {} is already running", index + 1);
+        self.nodes[index].child = Some(command.spawn().unwrap());
     }
 
-    pub fn log_path(&self, at: usize) -> PathBuf {
-        self.dir.path().join(format!("node-{}.log", at + 1))
+    pub fn log_path(&self, index: usize) -> PathBuf {
+        self.dir.path().join(format!("node-{}.log", index + 1))
     }
 
     /// Returns the current contents of a node's log file.
-    pub fn log_text(&self, at: usize) -> String {
-        std::fs::read_to_string(self.log_path(at)).unwrap_or_default()
+    pub fn log_text(&self, index: usize) -> String {
+        std::fs::read_to_string(self.log_path(index)).unwrap_or_default()
     }
 
     /// Kills a node with SIGKILL.
-    pub fn kill(&mut self, at: usize) {
-        let mut child = self.nodes[at].child.take().expect("the node runs");
+    pub fn kill(&mut self, index: usize) {
+        let mut child = self.nodes[index].child.take().expect("the node runs");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
     /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads have stopped.
-    pub async fn pause(&self, at: usize) {
-        self.signal(at, rustix::process::Signal::STOP);
-        let child = self.nodes[at].child.as_ref().expect("the node runs");
+    pub async fn pause(&self, index: usize) {
+        self.signal(index, rustix::process::Signal::STOP);
+        let child = self.nodes[index].child.as_ref().expect("the node runs");
         let threads = format!("/proc/{}/task", child.id());
         eventually("every thread has stopped", async || {
             let states = std::fs::read_dir(&threads).ok()?.map(|thread| {
@@ -219,95 +224,106 @@ impl Cluster {
     }
 
     /// Resumes a paused node with SIGCONT.
-    pub fn resume(&self, at: usize) {
-        self.signal(at, rustix::process::Signal::CONT);
+    pub fn resume(&self, index: usize) {
+        self.signal(index, rustix::process::Signal::CONT);
     }
 
-    fn signal(&self, at: usize, signal: rustix::process::Signal) {
-        let child = self.nodes[at].child.as_ref().expect("the node runs");
+    fn signal(&self, index: usize, signal: rustix::process::Signal) {
+        let child = self.nodes[index].child.as_ref().expect("the node runs");
         rustix::process::kill_process(rustix::process::Pid::from_child(child), signal).unwrap();
     }
 
     /// Sends SIGTERM without waiting for the node to exit.
-    pub fn ask_to_stop(&self, at: usize) {
-        self.signal(at, rustix::process::Signal::TERM);
+    pub fn send_sigterm(&self, index: usize) {
+        self.signal(index, rustix::process::Signal::TERM);
     }
 
     /// Sends SIGTERM and waits for a clean exit.
-    pub async fn terminate(&mut self, at: usize) {
-        self.ask_to_stop(at);
-        let mut child = self.nodes[at].child.take().expect("the node runs");
+    pub async fn terminate(&mut self, index: usize) {
+        self.send_sigterm(index);
+        let mut child = self.nodes[index].child.take().expect("the node runs");
         let status =
             eventually("a node exits after SIGTERM", async || child.try_wait().unwrap()).await;
-        assert!(status.success(), "node {} exited with {status}:\n{}", at + 1, self.log_text(at));
+        assert!(
+            status.success(),
+            "node {} exited with {status}:\n{}",
+            index + 1,
+            self.log_text(index)
+        );
     }
 
     /// Waits until a node exits on its own.
-    pub async fn until_ended(&mut self, at: usize) -> std::process::ExitStatus {
-        let mut child = self.nodes[at].child.take().expect("the node runs");
+    pub async fn wait_for_exit(&mut self, index: usize) -> std::process::ExitStatus {
+        let mut child = self.nodes[index].child.take().expect("the node runs");
         eventually("the node exits", async || child.try_wait().unwrap()).await
     }
 
-    pub fn runs(&self, at: usize) -> bool {
-        self.nodes[at].child.is_some()
+    pub fn is_running(&self, index: usize) -> bool {
+        self.nodes[index].child.is_some()
     }
 
     /// Returns the process ID of a running node.
-    pub fn process_id(&self, at: usize) -> u32 {
-        self.nodes[at].child.as_ref().expect("the node runs").id()
+    pub fn process_id(&self, index: usize) -> u32 {
+        self.nodes[index].child.as_ref().expect("the node runs").id()
     }
 
-    pub fn url(&self, at: usize, path: &str) -> String {
-        format!("{}://{}{path}", self.scheme, self.nodes[at].http)
+    pub fn url(&self, index: usize, path: &str) -> String {
+        format!("{}://{}{path}", self.scheme, self.nodes[index].http)
     }
 
-    pub async fn get(&self, at: usize, path: &str) -> Option<Value> {
-        let answer = self.client.get(self.url(at, path)).send().await.ok()?;
-        if !answer.status().is_success() {
+    pub async fn get(&self, index: usize, path: &str) -> Option<Value> {
+        let response = self.client.get(self.url(index, path)).send().await.ok()?;
+        if !response.status().is_success() {
             return None;
         }
-        answer.json().await.ok()
+        response.json().await.ok()
     }
 
     /// Waits until every running node reports that the cluster is healthy.
-    pub async fn until_healthy(&self) {
-        for at in (0..self.nodes.len()).filter(|at| self.runs(*at)) {
+    pub async fn wait_until_healthy(&self) {
+        for index in (0..self.nodes.len()).filter(|index| self.is_running(*index)) {
             let mut last = Value::Null;
             let waiting = async {
                 loop {
-                    if let Some(health) = self.get(at, "/v1/cluster/health").await {
+                    if let Some(health) = self.get(index, "/v1/cluster/health").await {
                         if health["healthy"] == true {
                             return;
                         }
                         last = health;
                     }
-                    sleep(LOOK_AGAIN).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             };
-            let in_time = timeout(DEADLINE, waiting).await.is_ok();
-            assert!(in_time, "node {} is not healthy: {last}\n{}", at + 1, self.log_text(at));
+            let is_healthy = timeout(DEADLINE, waiting).await.is_ok();
+            assert!(
+                is_healthy,
+                "node {} is not healthy: {last}\n{}",
+                index + 1,
+                self.log_text(index)
+            );
         }
     }
 
     pub async fn create_topic(&self, name: &str, partitions: u32, config: Value) {
         let body = json!({"partitions": partitions, "replication_factor": 3, "config": config});
-        let at = (0..self.nodes.len()).find(|at| self.runs(*at)).expect("a node runs");
-        let answer = self
+        let index =
+            (0..self.nodes.len()).find(|index| self.is_running(*index)).expect("a node runs");
+        let response = self
             .client
-            .put(self.url(at, &format!("/v1/topics/{name}")))
+            .put(self.url(index, &format!("/v1/topics/{name}")))
             .json(&body)
             .send()
             .await
             .unwrap();
-        let status = answer.status();
-        let text = answer.text().await.unwrap();
+        let status = response.status();
+        let text = response.text().await.unwrap();
         assert_eq!(status, 201, "{text}");
     }
 
     /// Returns the topic description from the first running node that provides it.
     pub async fn describe(&self, topic: &str) -> Option<Value> {
-        for at in (0..self.nodes.len()).filter(|at| self.runs(*at)) {
-            if let Some(view) = self.get(at, &format!("/v1/topics/{topic}")).await {
+        for index in (0..self.nodes.len()).filter(|index| self.is_running(*index)) {
+            if let Some(view) = self.get(index, &format!("/v1/topics/{topic}")).await {
                 return Some(view);
             }
         }
@@ -326,12 +342,12 @@ impl Cluster {
 
     /// Waits until every running node is ready and every replica of the topic is in sync. The in-sync state alone is
     /// not enough: it can be a second old, and so predate the kill of a node.
-    pub async fn until_in_sync(&self, topic: &str) {
+    pub async fn wait_until_in_sync(&self, topic: &str) {
         eventually("every node is ready and every replica is in sync", async || {
-            let running = (0..self.nodes.len()).filter(|at| self.runs(*at));
-            for at in running {
-                let answer = self.client.get(self.url(at, "/readyz")).send().await.ok()?;
-                answer.status().is_success().then_some(())?;
+            let running = (0..self.nodes.len()).filter(|index| self.is_running(*index));
+            for index in running {
+                let response = self.client.get(self.url(index, "/readyz")).send().await.ok()?;
+                response.status().is_success().then_some(())?;
             }
             let view = self.describe(topic).await?;
             view["partitions"]
@@ -345,8 +361,8 @@ impl Cluster {
         .await;
     }
 
-    /// Reads all records of a partition through node `at`, as (offset, value).
-    pub async fn read_all(&self, at: usize, topic: &str, partition: u32) -> Vec<(u64, String)> {
+    /// Reads all records of a partition through node `index`, as (offset, value).
+    pub async fn read_all(&self, index: usize, topic: &str, partition: u32) -> Vec<(u64, String)> {
         let mut records = Vec::new();
         let mut from = "earliest".to_owned();
         let started = Instant::now();
@@ -355,21 +371,21 @@ impl Cluster {
             let path = format!(
                 "/v1/topics/{topic}/partitions/{partition}/records?offset={from}&read=linearizable&max_bytes=4194304"
             );
-            let answer = match self.client.get(self.url(at, &path)).send().await {
-                Ok(answer) if answer.status() == 200 => answer,
-                Ok(answer) => {
-                    let status = answer.status();
-                    let text = answer.text().await.unwrap_or_default();
+            let response = match self.client.get(self.url(index, &path)).send().await {
+                Ok(response) if response.status() == 200 => response,
+                Ok(response) => {
+                    let status = response.status();
+                    let text = response.text().await.unwrap_or_default();
                     assert!(status.is_server_error(), "{path}: {status}: {text}");
-                    sleep(LOOK_AGAIN).await;
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 Err(error) => panic!("{path}: {error:?}\n{}", self.logs()),
             };
             let number =
-                |name: &str| -> u64 { answer.headers()[name].to_str().unwrap().parse().unwrap() };
+                |name: &str| -> u64 { response.headers()[name].to_str().unwrap().parse().unwrap() };
             let (next, end) = (number("next-offset"), number("high-watermark"));
-            let page: Value = answer.json().await.unwrap();
+            let page: Value = response.json().await.unwrap();
             for record in page["records"].as_array().expect("a page holds records") {
                 let value = &record["value"];
                 let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -383,26 +399,26 @@ impl Cluster {
     }
 
     /// Returns the disk space allocated under a node's data directory, in bytes.
-    pub fn disk_bytes(&self, at: usize) -> u64 {
-        allocated(&self.nodes[at].data)
+    pub fn disk_bytes(&self, index: usize) -> u64 {
+        allocated_bytes(&self.nodes[index].data)
     }
 
     /// Returns the logs of all nodes, for diagnosing a failed test.
     pub fn logs(&self) -> String {
-        let logs =
-            (0..self.nodes.len()).map(|at| format!("--- node {}\n{}\n", at + 1, self.log_text(at)));
+        let logs = (0..self.nodes.len())
+            .map(|index| format!("--- node {}\n{}\n", index + 1, self.log_text(index)));
         logs.collect::<Vec<_>>().concat()
     }
 }
 
-fn allocated(path: &Path) -> u64 {
+fn allocated_bytes(path: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt as _;
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
     entries
         .flatten()
         .map(|entry| match entry.metadata() {
-            Ok(found) if found.is_dir() => allocated(&entry.path()),
-            Ok(found) => found.blocks() * 512,
+            Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+            Ok(metadata) => metadata.blocks() * 512,
             Err(_) => 0,
         })
         .sum()

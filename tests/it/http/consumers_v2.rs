@@ -21,27 +21,27 @@ struct Step {
     headers: Vec<String>,
     data: Option<&'static str>,
     status: u16,
-    answer: Option<Value>,
+    expected_body: Option<Value>,
 }
 
 /// Returns the quick start from Confluent's documentation, plus the commit from its API reference.
-fn documented(address: SocketAddr) -> Vec<Step> {
+fn documented_steps(address: SocketAddr) -> Vec<Step> {
     let instance = "/consumers/my_json_consumer/instances/my_consumer_instance";
-    let step = |method, path: &str, headers: &[String], data, status, answer| Step {
+    let step = |method, path: &str, headers: &[String], data, status, expected_body| Step {
         method,
         path: path.to_owned(),
         headers: headers.to_vec(),
         data,
         status,
-        answer,
+        expected_body,
     };
-    let content = |media: &str| format!("Content-Type: {media}");
+    let content_type = |media: &str| format!("Content-Type: {media}");
     let accept = |media: &str| format!("Accept: {media}");
     vec![
         step(
             "POST",
             "/topics/jsontest",
-            &[content(V2_JSON), accept(V2)],
+            &[content_type(V2_JSON), accept(V2)],
             Some(r#"{"records":[{"value":{"foo":"bar"}}]}"#),
             200,
             Some(json!({
@@ -53,7 +53,7 @@ fn documented(address: SocketAddr) -> Vec<Step> {
         step(
             "POST",
             "/consumers/my_json_consumer",
-            &[content(V2)],
+            &[content_type(V2)],
             Some(
                 r#"{"name": "my_consumer_instance", "format": "json", "auto.offset.reset": "earliest"}"#,
             ),
@@ -66,7 +66,7 @@ fn documented(address: SocketAddr) -> Vec<Step> {
         step(
             "POST",
             &format!("{instance}/subscription"),
-            &[content(V2)],
+            &[content_type(V2)],
             Some(r#"{"topics":["jsontest"]}"#),
             204,
             None,
@@ -84,7 +84,7 @@ fn documented(address: SocketAddr) -> Vec<Step> {
         step(
             "POST",
             &format!("{instance}/offsets"),
-            &[content(V2)],
+            &[content_type(V2)],
             Some(r#"{"offsets":[{"topic":"jsontest","partition":0,"offset":0}]}"#),
             200,
             Some(json!([])),
@@ -92,33 +92,33 @@ fn documented(address: SocketAddr) -> Vec<Step> {
         step(
             "GET",
             &format!("{instance}/offsets"),
-            &[content(V2)],
+            &[content_type(V2)],
             Some(r#"{"partitions":[{"topic":"jsontest","partition":0}]}"#),
             200,
             Some(json!({
                 "offsets": [{ "topic": "jsontest", "partition": 0, "offset": 1, "metadata": "" }]
             })),
         ),
-        step("DELETE", instance, &[content(V2)], None, 204, None),
+        step("DELETE", instance, &[content_type(V2)], None, 204, None),
         step("GET", &format!("{instance}/records"), &[accept(V2_JSON)], None, 404, None),
     ]
 }
 
 impl Step {
     fn check(&self, status: u16, body: &str) {
-        let what = format!("{} {}: {status} {body}", self.method, self.path);
-        assert_eq!(status, self.status, "{what}");
+        let context = format!("{} {}: {status} {body}", self.method, self.path);
+        assert_eq!(status, self.status, "{context}");
         if status == 204 {
-            assert!(body.is_empty(), "{what}");
+            assert!(body.is_empty(), "{context}");
         }
-        let Some(expected) = &self.answer else { return };
-        let mut found: Value = serde_json::from_str(body).unwrap();
+        let Some(expected) = &self.expected_body else { return };
+        let mut actual: Value = serde_json::from_str(body).unwrap();
         // Ottla adds a timestamp to each record.
-        for record in found.as_array_mut().into_iter().flatten() {
+        for record in actual.as_array_mut().into_iter().flatten() {
             let timestamp = record.as_object_mut().unwrap().remove("timestamp");
-            assert!(timestamp.is_some_and(|ms| ms.as_i64() > Some(1_700_000_000_000)), "{what}");
+            assert!(timestamp.is_some_and(|ms| ms.as_i64() > Some(1_700_000_000_000)), "{context}");
         }
-        assert_eq!(&found, expected, "{what}");
+        assert_eq!(&actual, expected, "{context}");
     }
 
     /// Runs the step with `curl`. Returns `None` if `curl` is not installed.
@@ -143,7 +143,7 @@ impl Step {
     }
 
     /// Sends the same bytes as `curl` over a socket, and returns the status and body of the response.
-    async fn bytes(&self, address: SocketAddr) -> (u16, String) {
+    async fn send_raw(&self, address: SocketAddr) -> (u16, String) {
         let Self { method, path, headers, data, .. } = self;
         let mut request =
             format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: curl/8.5.0\r\n");
@@ -160,11 +160,14 @@ impl Step {
         request += data.unwrap_or("");
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        assert!(!head.to_ascii_lowercase().contains("transfer-encoding"), "{head}");
-        (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (response_headers, body) = response.split_once("\r\n\r\n").unwrap();
+        assert!(
+            !response_headers.to_ascii_lowercase().contains("transfer-encoding"),
+            "{response_headers}"
+        );
+        (response_headers.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
     }
 }
 
@@ -173,17 +176,17 @@ async fn the_documented_exchange_works_unchanged() {
     let cluster = Cluster::start(1).await;
     let address = cluster.address(0);
     let client = cluster.client(0);
-    for by_curl in [true, false] {
-        client.topic("jsontest", json!({ "partitions": 1 })).await;
-        for step in documented(address) {
-            let answered =
-                if by_curl { step.curl(address) } else { Some(step.bytes(address).await) };
+    for use_curl in [true, false] {
+        client.create_topic("jsontest", json!({ "partitions": 1 })).await;
+        for step in documented_steps(address) {
+            let response =
+                if use_curl { step.curl(address) } else { Some(step.send_raw(address).await) };
             // Without curl only the second round runs, which sends the same requests.
-            let Some((status, body)) = answered else { break };
+            let Some((status, body)) = response else { break };
             step.check(status, &body);
         }
         for path in ["/v1/groups/my_json_consumer", "/v1/topics/jsontest"] {
-            let deleted = client.ask(Method::DELETE, path).send().await.unwrap();
+            let deleted = client.request(Method::DELETE, path).send().await.unwrap();
             assert!(matches!(deleted.status().as_u16(), 204 | 404));
         }
         eventually("the topic is gone", async || {
@@ -233,18 +236,19 @@ impl Instance {
 }
 
 async fn produce(client: &Client, topic: &str, values: std::ops::Range<i64>) {
-    let records: Vec<Value> =
-        values.map(|at| json!({ "value": at, "partition": 0, "timestamp": at * 1000 })).collect();
-    let sent = client.ask(Method::POST, &format!("/v1/topics/{topic}/records"));
-    let sent = sent.json(&json!({ "records": records })).send().await.unwrap();
-    assert_eq!(sent.status(), 200);
+    let records: Vec<Value> = values
+        .map(|value| json!({ "value": value, "partition": 0, "timestamp": value * 1000 }))
+        .collect();
+    let response = client.request(Method::POST, &format!("/v1/topics/{topic}/records"));
+    let response = response.json(&json!({ "records": records })).send().await.unwrap();
+    assert_eq!(response.status(), 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_instance_works_on_any_node_and_outlives_its_creating_node() {
     let mut cluster = Cluster::start(3).await;
-    let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
-    clients[0].topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
+    let clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
+    clients[0].create_topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
     let options =
         json!({ "format": "json", "auto.offset.reset": "earliest", "auto.commit.enable": "false" });
     let instance = Instance::create(&clients[0], "g", options).await;
@@ -266,7 +270,7 @@ async fn a_consumer_instance_works_on_any_node_and_outlives_its_creating_node() 
         let response = clients[2].get(&format!("{}/records", instance.0)).send().await.unwrap();
         let page: Value = response.json().await.unwrap();
         let values: Vec<Value> =
-            page.as_array()?.iter().map(|each| each["value"].clone()).collect();
+            page.as_array()?.iter().map(|record| record["value"].clone()).collect();
         (!values.is_empty()).then_some(values)
     })
     .await;
@@ -279,7 +283,7 @@ async fn each_route_of_an_instance_does_what_is_documented() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     for topic in ["t", "tt", "u"] {
-        client.topic(topic, json!({ "partitions": 1 })).await;
+        client.create_topic(topic, json!({ "partitions": 1 })).await;
     }
     produce(&client, "t", 0..10).await;
     let instance = Instance::create(&client, "g", json!({ "auto.offset.reset": "earliest" })).await;
@@ -292,14 +296,14 @@ async fn each_route_of_an_instance_does_what_is_documented() {
         (topics == json!({ "topics": ["t", "tt"] })).then_some(())
     })
     .await;
-    let unsubscribed = client.ask(Method::DELETE, &format!("{}/subscription", instance.0));
+    let unsubscribed = client.request(Method::DELETE, &format!("{}/subscription", instance.0));
     assert_eq!(unsubscribed.send().await.unwrap().status(), 204);
 
     // With a manual assignment, the instance can seek immediately.
-    let place = json!({ "topic": "t", "partition": 0 });
-    let places = json!({ "partitions": [place] });
-    assert_eq!(instance.post(&client, "/assignments", places.clone()).await.0, 204);
-    assert_eq!(instance.get(&client, "/assignments").await, places);
+    let partition = json!({ "topic": "t", "partition": 0 });
+    let partitions = json!({ "partitions": [partition] });
+    assert_eq!(instance.post(&client, "/assignments", partitions.clone()).await.0, 204);
+    assert_eq!(instance.get(&client, "/assignments").await, partitions);
     let (status, body) = instance.post(&client, "/subscription", json!({ "topics": ["u"] })).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40903)));
     let seeks = [
@@ -313,31 +317,31 @@ async fn each_route_of_an_instance_does_what_is_documented() {
             json!({ "timestamps": [{ "topic": "t", "partition": 0, "timestamp": "1970-01-01T00:00:05Z" }] }),
             "NQ==",
         ),
-        ("/positions/beginning", places.clone(), "MA=="),
+        ("/positions/beginning", partitions.clone(), "MA=="),
     ];
     for (path, body, first) in seeks {
         assert_eq!(instance.post(&client, path, body).await.0, 204, "{path}");
         assert_eq!(instance.values(&client).await[0], first, "binary is base64");
     }
-    assert_eq!(instance.post(&client, "/positions/end", places).await.0, 204);
+    assert_eq!(instance.post(&client, "/positions/end", partitions).await.0, 204);
     assert_eq!(instance.get(&client, "/records?timeout=0").await, json!([]));
-    let elsewhere = json!({ "offsets": [{ "topic": "u", "partition": 0, "offset": 0 }] });
-    let (status, body) = instance.post(&client, "/positions", elsewhere).await;
+    let unassigned = json!({ "offsets": [{ "topic": "u", "partition": 0, "offset": 0 }] });
+    let (status, body) = instance.post(&client, "/positions", unassigned).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40903)));
 
     // Both commit formats: Confluent's gives the offset of the last record, and Redpanda's gives the next offset.
     let offset = json!([{ "topic": "t", "partition": 0, "offset": 4, "metadata": "m" }]);
     let (status, body) = instance.post(&client, "/offsets", json!({ "offsets": offset })).await;
     assert_eq!((status, body), (200, json!([])));
-    let read = async || {
+    let committed = async || {
         let offsets = instance.get(&client, "/offsets?partitions=t:0,u:0").await;
         offsets["offsets"].clone()
     };
     let row =
         |offset: u64| json!([{ "topic": "t", "partition": 0, "offset": offset, "metadata": "m" }]);
-    assert_eq!(read().await, row(5));
+    assert_eq!(committed().await, row(5));
     assert_eq!(instance.post(&client, "/offsets", json!({ "partitions": offset })).await.0, 204);
-    assert_eq!(read().await, row(4));
+    assert_eq!(committed().await, row(4));
     cluster.stop().await;
 }
 
@@ -345,11 +349,12 @@ async fn each_route_of_an_instance_does_what_is_documented() {
 async fn a_consumer_instance_honors_its_format_and_auto_commit_settings() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": 1 })).await;
+    client.create_topic("t", json!({ "partitions": 1 })).await;
     let headers = json!({ "h": "x" });
     let record = json!({ "records": [{ "key": "k", "value": "plain", "headers": headers }] });
-    let sent = client.ask(Method::POST, "/v1/topics/t/records").json(&record).send().await.unwrap();
-    assert_eq!(sent.status(), 200);
+    let produced =
+        client.request(Method::POST, "/v1/topics/t/records").json(&record).send().await.unwrap();
+    assert_eq!(produced.status(), 200);
     let options = json!({
         "name": "c", "format": "json", "auto.offset.reset": "earliest", "auto.commit.enable": true,
         "fetch.min.bytes": 1, "consumer.request.timeout.ms": 5000,
@@ -370,10 +375,10 @@ async fn a_consumer_instance_honors_its_format_and_auto_commit_settings() {
     assert_eq!(instance.get(&client, "/records?timeout=0").await, json!([]));
     let offsets = instance.get(&client, "/offsets").await;
     assert_eq!(offsets["offsets"][0]["offset"], 1, "the previous delivery was committed");
-    let deleted = client.ask(Method::DELETE, &instance.0).send().await.unwrap();
+    let deleted = client.request(Method::DELETE, &instance.0).send().await.unwrap();
     assert_eq!(deleted.status(), 204);
-    let again = client.ask(Method::DELETE, &instance.0).send().await.unwrap();
-    let body: Value = again.json().await.unwrap();
+    let repeated = client.request(Method::DELETE, &instance.0).send().await.unwrap();
+    let body: Value = repeated.json().await.unwrap();
     assert_eq!(body["error_code"], 40403);
     cluster.stop().await;
 }

@@ -1,7 +1,7 @@
 //! Group streams, where an HTTP connection is a group member for as long as it is open.
 
-use crate::http::cluster::events::Events;
-use crate::http::cluster::{Client, Cluster, Interface, eventually, header};
+use crate::http::cluster::events::EventReader;
+use crate::http::cluster::{Client, Cluster, HttpServer, eventually, header};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use server::http::Limits;
@@ -14,9 +14,9 @@ async fn produce(client: &Client, partitions: u64, values: std::ops::Range<u64>)
     let records: Vec<Value> = values
         .map(|value| json!({ "partition": value % partitions, "value": value.to_string() }))
         .collect();
-    let request = client.ask(Method::POST, "/v1/topics/t/records");
-    let sent = request.json(&json!({ "records": records })).send().await.unwrap();
-    assert_eq!(sent.status(), StatusCode::OK);
+    let request = client.request(Method::POST, "/v1/topics/t/records");
+    let response = request.json(&json!({ "records": records })).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
 }
 
 async fn members(client: &Client) -> Vec<Value> {
@@ -28,7 +28,7 @@ async fn members(client: &Client) -> Vec<Value> {
     group["members"].as_array().unwrap().clone()
 }
 
-async fn nobody(client: &Client) {
+async fn wait_for_empty_group(client: &Client) {
     eventually("the connections' members are gone", async || {
         members(client).await.is_empty().then_some(())
     })
@@ -36,7 +36,7 @@ async fn nobody(client: &Client) {
 }
 
 /// Returns the member ID from the stream's `member` event.
-async fn member_of(events: &mut Events) -> String {
+async fn read_member_id(events: &mut EventReader) -> String {
     loop {
         let block = events.next().await.unwrap();
         if block.event.as_deref() == Some("member") {
@@ -46,7 +46,7 @@ async fn member_of(events: &mut Events) -> String {
 }
 
 /// Returns the event ID and value of the next record, skipping other events.
-async fn record(events: &mut Events) -> (String, String) {
+async fn next_record(events: &mut EventReader) -> (String, String) {
     loop {
         let block = events.next().await.expect("a record arrives");
         if let (None, Some(data)) = (&block.event, &block.data) {
@@ -55,129 +55,131 @@ async fn record(events: &mut Events) -> (String, String) {
     }
 }
 
-async fn one_node(partitions: u64) -> (Cluster, Client) {
+async fn start_one_node(partitions: u64) -> (Cluster, Client) {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": partitions })).await;
+    client.create_topic("t", json!({ "partitions": partitions })).await;
     (cluster, client)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
-    let (cluster, client) = one_node(2).await;
-    let mut one = Events::open(client.get(STREAM)).await;
-    let mut two = Events::open(client.get(STREAM)).await;
-    let (first, second) = (member_of(&mut one).await, member_of(&mut two).await);
+    let (cluster, client) = start_one_node(2).await;
+    let mut one = EventReader::open(client.get(STREAM)).await;
+    let mut two = EventReader::open(client.get(STREAM)).await;
+    let (first, second) = (read_member_id(&mut one).await, read_member_id(&mut two).await);
     assert_ne!(first, second);
     eventually("each member has one partition", async || {
         let members = members(&client).await;
-        let all = members.iter().all(|each| each["assigned"].as_array().unwrap().len() == 1);
-        (members.len() == 2 && all).then_some(())
+        let is_balanced =
+            members.iter().all(|member| member["assigned"].as_array().unwrap().len() == 1);
+        (members.len() == 2 && is_balanced).then_some(())
     })
     .await;
     produce(&client, 2, 0..2).await;
-    let seen = BTreeSet::from([record(&mut one).await.1, record(&mut two).await.1]);
+    let seen = BTreeSet::from([next_record(&mut one).await.1, next_record(&mut two).await.1]);
     assert_eq!(seen, BTreeSet::from(["0".to_owned(), "1".to_owned()]));
 
     // The client can commit with the stream's member ID.
     let path = format!("/v1/groups/g/members/{second}/offsets");
-    let response = client.ask(Method::POST, &path).send().await.unwrap();
+    let response = client.request(Method::POST, &path).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     drop(one);
     eventually("the closed connection's member has left", async || {
         let members = members(&client).await;
-        let alone = members.len() == 1 && members[0]["member_id"] == second;
-        (alone && members[0]["assigned"].as_array().unwrap().len() == 2).then_some(())
+        let is_alone = members.len() == 1 && members[0]["member_id"] == second;
+        (is_alone && members[0]["assigned"].as_array().unwrap().len() == 2).then_some(())
     })
     .await;
     // The unacknowledged record of the departed member is redelivered.
-    assert!(seen.contains(&record(&mut two).await.1));
+    assert!(seen.contains(&next_record(&mut two).await.1));
     drop(two);
-    nobody(&client).await;
+    wait_for_empty_group(&client).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_with_no_confirmed_delivery_survives_coordinator_failure() {
     let mut cluster = Cluster::start(3).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
     // Join a member, so that the group has a coordinator.
     let path = "/v1/groups/g/members";
-    let somebody = cluster.client(0).ask(Method::POST, path).json(&json!({})).send().await.unwrap();
-    assert_eq!(somebody.status(), StatusCode::CREATED);
+    let joined =
+        cluster.client(0).request(Method::POST, path).json(&json!({})).send().await.unwrap();
+    assert_eq!(joined.status(), StatusCode::CREATED);
     let group = cluster.client(0).json("/v1/groups/g").await;
     let coordinator = usize::try_from(group["coordinator"].as_u64().unwrap()).unwrap() - 1;
     let client = cluster.client((coordinator + 1) % 3);
-    let mut events = Events::open(client.get(STREAM)).await;
+    let mut events = EventReader::open(client.get(STREAM)).await;
     produce(&client, 1, 0..3).await;
     for value in ["0", "1", "2"] {
-        assert_eq!(record(&mut events).await.1, value);
+        assert_eq!(next_record(&mut events).await.1, value);
     }
     cluster.stop_node(coordinator).await;
     eventually("writes are accepted again", async || {
         let records = json!({ "records": [{ "partition": 0, "value": "3" }] });
-        let request = client.ask(Method::POST, "/v1/topics/t/records").json(&records);
+        let request = client.request(Method::POST, "/v1/topics/t/records").json(&records);
         (request.send().await.ok()?.status() == StatusCode::OK).then_some(())
     })
     .await;
-    assert_eq!(record(&mut events).await.1, "3");
+    assert_eq!(next_record(&mut events).await.1, "3");
     drop(events);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reconnecting_with_a_last_event_id_acknowledges_the_records_up_to_it() {
-    let (cluster, client) = one_node(1).await;
+    let (cluster, client) = start_one_node(1).await;
     produce(&client, 1, 0..6).await;
-    let mut events = Events::open(client.get(STREAM)).await;
-    let mut last = String::new();
+    let mut events = EventReader::open(client.get(STREAM)).await;
+    let mut last_id = String::new();
     for expected in 0..3 {
-        let (id, value) = record(&mut events).await;
+        let (id, value) = next_record(&mut events).await;
         assert_eq!((id.as_str(), value), (&*format!("t/0:{expected}"), expected.to_string()));
-        last = id;
+        last_id = id;
     }
     drop(events);
-    nobody(&client).await;
+    wait_for_empty_group(&client).await;
     let committed = async || {
         let offsets = client.json("/v1/groups/g/offsets?partitions=t:0").await;
         offsets["offsets"][0]["offset"].clone()
     };
     assert_eq!(committed().await, Value::Null, "sent records are not committed");
 
-    let again = client.get(STREAM).header("last-event-id", last.as_str());
-    let mut events = Events::open(again).await;
+    let resumed = client.get(STREAM).header("last-event-id", last_id.as_str());
+    let mut events = EventReader::open(resumed).await;
     assert_eq!(events.next().await.unwrap().id.as_deref(), Some("t/0:2"));
-    assert_eq!(record(&mut events).await, ("t/0:3".to_owned(), "3".to_owned()));
+    assert_eq!(next_record(&mut events).await, ("t/0:3".to_owned(), "3".to_owned()));
     assert_eq!(committed().await, 3);
     drop(events);
-    nobody(&client).await;
+    wait_for_empty_group(&client).await;
 
     // An older event ID does not rewind the group.
-    let late = client.get(&format!("{STREAM}&last_event_id=t/0:0"));
-    let mut events = Events::open(late).await;
-    assert_eq!(record(&mut events).await.1, "3");
+    let stale = client.get(&format!("{STREAM}&last_event_id=t/0:0"));
+    let mut events = EventReader::open(stale).await;
+    assert_eq!(next_record(&mut events).await.1, "3");
     assert_eq!(committed().await, 3);
     drop(events);
-    nobody(&client).await;
+    wait_for_empty_group(&client).await;
 
     // An event ID beyond the end of the log is ignored.
-    let far = client.get(&format!("{STREAM}&last_event_id=t/0:99"));
-    let mut events = Events::open(far).await;
-    assert_eq!(record(&mut events).await.1, "3");
+    let out_of_range = client.get(&format!("{STREAM}&last_event_id=t/0:99"));
+    let mut events = EventReader::open(out_of_range).await;
+    assert_eq!(next_record(&mut events).await.1, "3");
     assert_eq!(committed().await, 3);
-    for wrong in ["t", "t/0", "0:1", "t/x:1", "t/0:1,t/0:2"] {
-        let refused = client.get(STREAM).header("last-event-id", wrong).send().await.unwrap();
-        assert_eq!(refused.status(), StatusCode::BAD_REQUEST, "{wrong}");
+    for invalid_id in ["t", "t/0", "0:1", "t/x:1", "t/0:1,t/0:2"] {
+        let response = client.get(STREAM).header("last-event-id", invalid_id).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST, "{invalid_id}");
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_can_auto_commit_records_written_to_the_connection() {
-    let (cluster, client) = one_node(2).await;
+    let (cluster, client) = start_one_node(2).await;
     produce(&client, 2, 0..10).await;
-    let lines = client.get(&format!("{STREAM}&auto_commit=true&client_id=tail"));
-    let response = lines.header("accept", "application/x-ndjson").send().await.unwrap();
+    let request = client.get(&format!("{STREAM}&auto_commit=true&client_id=tail"));
+    let response = request.header("accept", "application/x-ndjson").send().await.unwrap();
     assert!(header(&response, "member-id").starts_with("tail-"));
     eventually("all records are committed", async || {
         let offsets = client.json("/v1/groups/g/offsets?partitions=t:0,t:1").await;
@@ -186,10 +188,10 @@ async fn a_stream_can_auto_commit_records_written_to_the_connection() {
     })
     .await;
     drop(response);
-    nobody(&client).await;
+    wait_for_empty_group(&client).await;
     let limits = Limits { heartbeat: Duration::from_millis(50), ..Limits::DEFAULT };
-    let interface = Interface::open(cluster.broker(0), limits).await;
-    let mut events = Events::open(interface.client().get(STREAM)).await;
+    let server = HttpServer::start(cluster.broker(0), limits).await;
+    let mut events = EventReader::open(server.client().get(STREAM)).await;
     let mut comments = 0;
     while comments < 3 {
         let block = events.next().await.unwrap();
@@ -197,45 +199,46 @@ async fn a_stream_can_auto_commit_records_written_to_the_connection() {
         comments += u32::from(block.comment.is_some());
     }
     // A node that shuts down sends an end event and removes its members first.
-    interface.shutdown.cancel();
+    server.shutdown.cancel();
     let mut last = None;
     while let Some(block) = events.next().await {
         last = Some(block);
     }
     assert_eq!(last.unwrap().data, Some(json!({ "reason": "shutting_down" })));
-    interface.close().await;
-    nobody(&client).await;
+    server.stop().await;
+    wait_for_empty_group(&client).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_stream_continues_after_the_coordinator_node_fails() {
     let mut cluster = Cluster::start(3).await;
-    let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
-    clients[0].topic("t", json!({ "partitions": 2, "replication_factor": 3 })).await;
+    let clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
+    clients[0].create_topic("t", json!({ "partitions": 2, "replication_factor": 3 })).await;
     produce(&clients[0], 2, 0..2).await;
     let request = |client: &Client| client.get(STREAM);
-    let mut events = Events::open(request(&clients[0])).await;
-    let mut seen = BTreeSet::from([record(&mut events).await.1, record(&mut events).await.1]);
+    let mut events = EventReader::open(request(&clients[0])).await;
+    let mut seen =
+        BTreeSet::from([next_record(&mut events).await.1, next_record(&mut events).await.1]);
     let group = clients[0].json("/v1/groups/g").await;
     let coordinator = usize::try_from(group["coordinator"].as_u64().unwrap()).unwrap() - 1;
-    let other = (0..3).find(|at| *at != coordinator).unwrap();
+    let other = (0..3).find(|index| *index != coordinator).unwrap();
     drop(events);
-    nobody(&clients[other]).await;
+    wait_for_empty_group(&clients[other]).await;
 
-    let mut events = Events::open(request(&clients[other])).await;
-    seen.insert(record(&mut events).await.1);
+    let mut events = EventReader::open(request(&clients[other])).await;
+    seen.insert(next_record(&mut events).await.1);
     cluster.stop_node(coordinator).await;
     eventually("the topic can be written again", async || {
         let body = json!({ "records": [
             { "partition": 0, "value": "2" }, { "partition": 1, "value": "3" }
         ] });
-        let request = clients[other].ask(Method::POST, "/v1/topics/t/records").json(&body);
+        let request = clients[other].request(Method::POST, "/v1/topics/t/records").json(&body);
         (request.send().await.unwrap().status() == StatusCode::OK).then_some(())
     })
     .await;
     while seen.len() < 4 {
-        seen.insert(record(&mut events).await.1);
+        seen.insert(next_record(&mut events).await.1);
     }
     cluster.stop().await;
 }

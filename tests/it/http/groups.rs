@@ -12,9 +12,9 @@ struct Member {
 }
 
 impl Member {
-    async fn join(client: &Client, group: &str, wanted: Value) -> Self {
+    async fn join(client: &Client, group: &str, settings: Value) -> Self {
         let path = format!("/v1/groups/{group}/members");
-        let response = client.ask(Method::POST, &path).json(&wanted).send().await.unwrap();
+        let response = client.request(Method::POST, &path).json(&settings).send().await.unwrap();
         let status = response.status();
         let location = response.headers().get("location").cloned();
         let body: Value = response.json().await.unwrap();
@@ -31,22 +31,22 @@ impl Member {
 
     /// Polls until it has received `count` records, and returns them as (partition, value).
     async fn read(&self, client: &Client, count: usize) -> Vec<(u64, String)> {
-        let mut read = Vec::new();
-        while read.len() < count {
-            read.extend(records(&self.poll(client, "wait_ms=5000").await));
+        let mut received = Vec::new();
+        while received.len() < count {
+            received.extend(records(&self.poll(client, "wait_ms=5000").await));
         }
-        read
+        received
     }
 
     async fn leave(&self, client: &Client) {
-        let left = client.ask(Method::DELETE, &self.path).send().await.unwrap();
-        assert_eq!(left.status(), StatusCode::NO_CONTENT);
+        let response = client.request(Method::DELETE, &self.path).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::NO_CONTENT);
     }
 
     async fn assigned(&self, client: &Client) -> Vec<u64> {
         let view = client.json(&self.path).await;
         let assigned = view["assigned"].as_array().unwrap();
-        assigned.iter().map(|place| place["partition"].as_u64().unwrap()).collect()
+        assigned.iter().map(|entry| entry["partition"].as_u64().unwrap()).collect()
     }
 }
 
@@ -63,13 +63,13 @@ async fn produce(client: &Client, topic: &str, partitions: u64, values: std::ops
     let records: Vec<Value> = values
         .map(|value| json!({ "partition": value % partitions, "value": value.to_string() }))
         .collect();
-    let request = client.ask(Method::POST, &format!("/v1/topics/{topic}/records"));
-    let sent = request.json(&json!({ "records": records })).send().await.unwrap();
-    assert_eq!(sent.status(), StatusCode::OK);
+    let request = client.request(Method::POST, &format!("/v1/topics/{topic}/records"));
+    let response = request.json(&json!({ "records": records })).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
 }
 
 async fn send(client: &Client, method: Method, path: &str, body: Value) -> (u16, Value) {
-    let response = client.ask(method, path).json(&body).send().await.unwrap();
+    let response = client.request(method, path).json(&body).send().await.unwrap();
     let status = response.status().as_u16();
     let text = response.text().await.unwrap();
     (status, serde_json::from_str(&text).unwrap_or(Value::Null))
@@ -84,14 +84,14 @@ fn committed(offsets: &Value) -> BTreeMap<u64, u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_share_partitions_through_any_node_and_take_over_when_one_leaves() {
     let cluster = Cluster::start(3).await;
-    let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
-    clients[0].topic("t", json!({ "partitions": 6, "replication_factor": 3 })).await;
+    let clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
+    clients[0].create_topic("t", json!({ "partitions": 6, "replication_factor": 3 })).await;
     produce(&clients[0], "t", 6, 0..60).await;
-    let wanted = json!({ "topics": ["t"], "auto_offset_reset": "earliest", "client_id": "w" });
-    let one = Member::join(&clients[0], "g", wanted.clone()).await;
-    let two = Member::join(&clients[1], "g", wanted.clone()).await;
+    let settings = json!({ "topics": ["t"], "auto_offset_reset": "earliest", "client_id": "w" });
+    let one = Member::join(&clients[0], "g", settings.clone()).await;
+    let two = Member::join(&clients[1], "g", settings.clone()).await;
     assert!(one.id.starts_with("w-") && one.id != two.id);
-    let shared = eventually("each member has half of the partitions", async || {
+    let assignments = eventually("each member has half of the partitions", async || {
         for (member, client) in [(&one, &clients[1]), (&two, &clients[2])] {
             member.poll(client, "max_records=1&max_bytes=1").await;
         }
@@ -99,27 +99,27 @@ async fn members_share_partitions_through_any_node_and_take_over_when_one_leaves
         halves.iter().all(|half| half.len() == 3).then_some(halves)
     })
     .await;
-    let all: BTreeSet<u64> = shared.concat().into_iter().collect();
-    assert_eq!(all.len(), 6, "each partition has exactly one owner: {shared:?}");
+    let all: BTreeSet<u64> = assignments.concat().into_iter().collect();
+    assert_eq!(all.len(), 6, "each partition has exactly one owner: {assignments:?}");
 
     // When a member leaves, the other one receives its unprocessed records.
     one.leave(&clients[1]).await;
     let mut seen = BTreeSet::new();
-    let rest = eventually("everything was read", async || {
+    let final_lag = eventually("everything was read", async || {
         let page = two.poll(&clients[2], "wait_ms=1000").await;
         seen.extend(records(&page).into_iter().map(|(_, value)| value));
         let lag = clients[0].json("/v1/groups/g/lag").await;
         (lag["lag"] == 0).then_some(lag)
     })
     .await;
-    assert_eq!(rest["partitions"].as_array().unwrap().len(), 6);
+    assert_eq!(final_lag["partitions"].as_array().unwrap().len(), 6);
     assert_eq!(two.assigned(&clients[1]).await.len(), 6);
 
     // Another group receives all records independently.
-    let other = Member::join(&clients[2], "h", wanted).await;
-    let read = other.read(&clients[0], 60).await;
-    let values: BTreeSet<&String> = read.iter().map(|(_, value)| value).collect();
-    assert_eq!((read.len(), values.len()), (60, 60));
+    let other = Member::join(&clients[2], "h", settings).await;
+    let received = other.read(&clients[0], 60).await;
+    let values: BTreeSet<&String> = received.iter().map(|(_, value)| value).collect();
+    assert_eq!((received.len(), values.len()), (60, 60));
 
     let groups = clients[1].json("/v1/groups").await;
     let names: Vec<&Value> =
@@ -139,33 +139,35 @@ async fn members_share_partitions_through_any_node_and_take_over_when_one_leaves
     cluster.stop().await;
 }
 
-async fn one_node(partitions: u64) -> (Cluster, Client) {
+async fn start_one_node(partitions: u64) -> (Cluster, Client) {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": partitions })).await;
+    client.create_topic("t", json!({ "partitions": partitions })).await;
     (cluster, client)
 }
 
-fn earliest() -> Value {
+fn earliest_settings() -> Value {
     json!({ "topics": ["t"], "auto_offset_reset": "earliest" })
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delivery_lost_in_transit_is_redelivered() {
-    let (cluster, client) = one_node(1).await;
+    let (cluster, client) = start_one_node(1).await;
     produce(&client, "t", 1, 0..10).await;
-    let member = Member::join(&client, "g", earliest()).await;
+    let member = Member::join(&client, "g", earliest_settings()).await;
     let first = member.poll(&client, "wait_ms=5000&max_records=4").await;
     assert_eq!(records(&first).len(), 4);
-    let number = |page: &Value| page["delivery"].as_u64().unwrap();
-    let second = member.poll(&client, &format!("max_records=3&delivery={}", number(&first))).await;
+    let delivery = |page: &Value| page["delivery"].as_u64().unwrap();
+    let second =
+        member.poll(&client, &format!("max_records=3&delivery={}", delivery(&first))).await;
     assert_eq!(records(&second)[0].1, "4");
     assert_eq!(second["partitions"][0]["next_offset"], 7);
     // Simulate a lost response: the client acknowledges only the first delivery.
-    let again = member.poll(&client, &format!("max_records=9&delivery={}", number(&first))).await;
-    assert_eq!(records(&again)[0].1, "4");
-    assert_eq!(records(&again).len(), 6);
-    assert!(number(&again) > number(&second));
+    let redelivered =
+        member.poll(&client, &format!("max_records=9&delivery={}", delivery(&first))).await;
+    assert_eq!(records(&redelivered)[0].1, "4");
+    assert_eq!(records(&redelivered).len(), 6);
+    assert!(delivery(&redelivered) > delivery(&second));
 
     // Check the other response formats and the response headers.
     for (accept, expected) in [
@@ -173,15 +175,16 @@ async fn a_delivery_lost_in_transit_is_redelivered() {
         ("application/vnd.kafka.json.v2+json", "\"value\":0"),
         ("application/vnd.kafka.binary.v2+json", "\"value\":\"MA==\""),
     ] {
-        let back = json!({ "positions": [{ "topic": "t", "partition": 0, "offset": "earliest" }] });
+        let rewind =
+            json!({ "positions": [{ "topic": "t", "partition": 0, "offset": "earliest" }] });
         let (status, _) =
-            send(&client, Method::POST, &format!("{}/positions", member.path), back).await;
+            send(&client, Method::POST, &format!("{}/positions", member.path), rewind).await;
         assert_eq!(status, 204);
         let request = client.get(&format!("{}/records?max_records=1", member.path));
         let response = request.header("accept", accept).send().await.unwrap();
         assert_eq!(header(&response, "content-type"), accept);
         assert_eq!(header(&response, "cache-control"), "no-store");
-        assert!(header(&response, "delivery").parse::<u64>().unwrap() > number(&again));
+        assert!(header(&response, "delivery").parse::<u64>().unwrap() > delivery(&redelivered));
         assert_eq!(header(&response, "generation"), first["generation"].to_string());
         let text = response.text().await.unwrap();
         assert!(text.contains(expected), "{accept}: {text}");
@@ -191,10 +194,11 @@ async fn a_delivery_lost_in_transit_is_redelivered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
-    let (cluster, client) = one_node(2).await;
+    let (cluster, client) = start_one_node(2).await;
     produce(&client, "t", 2, 0..20).await;
-    let by_hand = json!({ "topics": ["t"], "auto_offset_reset": "earliest", "auto_commit": false });
-    let member = Member::join(&client, "g", by_hand.clone()).await;
+    let manual_commit =
+        json!({ "topics": ["t"], "auto_offset_reset": "earliest", "auto_commit": false });
+    let member = Member::join(&client, "g", manual_commit.clone()).await;
     assert_eq!(member.read(&client, 20).await.len(), 20);
     member.poll(&client, "").await;
     let offsets = client.json("/v1/groups/g/offsets").await;
@@ -202,7 +206,7 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
 
     // An empty body commits all delivered records.
     let path = format!("{}/offsets", member.path);
-    let response = client.ask(Method::POST, &path).send().await.unwrap();
+    let response = client.request(Method::POST, &path).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     let offsets = client.json("/v1/groups/g/offsets").await;
     assert_eq!(committed(&offsets), BTreeMap::from([(0, 10), (1, 10)]));
@@ -250,12 +254,13 @@ async fn offsets_are_committed_by_members_or_by_clients_of_an_empty_group() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_offsets_can_be_reset_and_the_reset_previewed() {
-    let (cluster, client) = one_node(1).await;
-    let records: Vec<Value> =
-        (0..10).map(|at| json!({ "value": at.to_string(), "timestamp": at * 1000 })).collect();
-    let sent =
-        client.ask(Method::POST, "/v1/topics/t/records").json(&json!({ "records": records }));
-    assert_eq!(sent.send().await.unwrap().status(), StatusCode::OK);
+    let (cluster, client) = start_one_node(1).await;
+    let records: Vec<Value> = (0..10)
+        .map(|index| json!({ "value": index.to_string(), "timestamp": index * 1000 }))
+        .collect();
+    let request =
+        client.request(Method::POST, "/v1/topics/t/records").json(&json!({ "records": records }));
+    assert_eq!(request.send().await.unwrap().status(), StatusCode::OK);
     let reset = |body: Value| send(&client, Method::POST, "/v1/groups/g/reset", body);
     let rows = [
         (json!("latest"), 10),
@@ -268,113 +273,113 @@ async fn group_offsets_can_be_reset_and_the_reset_previewed() {
         (json!({ "timestamp": "1970-01-01T00:00:08Z" }), 8),
         (json!({ "duration": "PT1H" }), 10),
     ];
-    let mut before = Value::Null;
+    let mut previous = Value::Null;
     for (to, expected) in rows {
         for dry_run in [true, false] {
             let (status, body) =
                 reset(json!({ "to": to, "topics": ["t"], "dry_run": dry_run })).await;
-            let row = json!({ "topic": "t", "partition": 0, "from": before, "to": expected });
+            let row = json!({ "topic": "t", "partition": 0, "from": previous, "to": expected });
             assert_eq!(status, 200, "{to}: {body}");
             assert_eq!(body, json!({ "dry_run": dry_run, "offsets": [row] }), "{to}");
         }
-        before = json!(expected);
+        previous = json!(expected);
     }
-    let member = Member::join(&client, "g", earliest()).await;
+    let member = Member::join(&client, "g", earliest_settings()).await;
     let (status, body) = reset(json!({ "to": "earliest" })).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40908)), "the group is not empty");
     member.leave(&client).await;
-    for wrong in [json!({}), json!({ "to": "newest" }), json!({ "to": { "duration": "P1M" } })] {
-        assert_eq!(reset(wrong.clone()).await.0, 400, "{wrong}");
+    for invalid in [json!({}), json!({ "to": "newest" }), json!({ "to": { "duration": "P1M" } })] {
+        assert_eq!(reset(invalid.clone()).await.0, 400, "{invalid}");
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_client_delivery_rebalances_by_acknowledging_generations() {
-    let (cluster, client) = one_node(4).await;
-    let wanted = json!({ "topics": ["t"], "delivery": "client", "session_timeout_ms": 60000 });
-    let one = Member::join(&client, "g", wanted.clone()).await;
-    let beat = async |member: &Member, generation: Value| {
+    let (cluster, client) = start_one_node(4).await;
+    let settings = json!({ "topics": ["t"], "delivery": "client", "session_timeout_ms": 60000 });
+    let one = Member::join(&client, "g", settings.clone()).await;
+    let heartbeat = async |member: &Member, generation: Value| {
         let path = format!("{}/heartbeat", member.path);
         send(&client, Method::POST, &path, json!({ "generation": generation, "wait_ms": 100 }))
             .await
     };
-    let settled = async |member: &Member, count: usize| {
-        let mut known = Value::Null;
+    let wait_for_assignment = async |member: &Member, count: usize| {
+        let mut last_generation = Value::Null;
         eventually("the member has its assignment", async || {
-            let (status, share) = beat(member, known.clone()).await;
-            assert_eq!(status, 200, "{share}");
-            known = share["generation"].clone();
-            (share["assigned"].as_array().unwrap().len() == count
-                && share["revoke"].as_array().unwrap().is_empty())
-            .then_some(share)
+            let (status, assignment) = heartbeat(member, last_generation.clone()).await;
+            assert_eq!(status, 200, "{assignment}");
+            last_generation = assignment["generation"].clone();
+            (assignment["assigned"].as_array().unwrap().len() == count
+                && assignment["revoke"].as_array().unwrap().is_empty())
+            .then_some(assignment)
         })
         .await
     };
-    let alone = settled(&one, 4).await;
-    let two = Member::join(&client, "g", wanted).await;
+    let initial = wait_for_assignment(&one, 4).await;
+    let two = Member::join(&client, "g", settings).await;
     // A member can still commit a partition that is being revoked, until it acknowledges the new generation.
-    let told = eventually("two partitions are being revoked", async || {
-        let (_, share) = beat(&one, alone["generation"].clone()).await;
-        (share["revoke"].as_array().unwrap().len() == 2).then_some(share)
+    let revoking = eventually("two partitions are being revoked", async || {
+        let (_, assignment) = heartbeat(&one, initial["generation"].clone()).await;
+        (assignment["revoke"].as_array().unwrap().len() == 2).then_some(assignment)
     })
     .await;
-    let given = told["revoke"][0]["partition"].clone();
-    let row = json!({ "topic": "t", "partition": given, "offset": 0 });
+    let revoked = revoking["revoke"][0]["partition"].clone();
+    let row = json!({ "topic": "t", "partition": revoked, "offset": 0 });
     let commit = |generation: &Value| {
         let body =
             json!({ "offsets": [row.clone()], "member_id": one.id, "generation": generation });
         send(&client, Method::PUT, "/v1/groups/g/offsets", body)
     };
-    assert_eq!(commit(&alone["generation"]).await.0, 204);
-    let (_, half) = beat(&one, told["generation"].clone()).await;
-    assert_eq!(half["assigned"].as_array().unwrap().len(), 2);
-    let (status, body) = commit(&alone["generation"]).await;
+    assert_eq!(commit(&initial["generation"]).await.0, 204);
+    let (_, acknowledged) = heartbeat(&one, revoking["generation"].clone()).await;
+    assert_eq!(acknowledged["assigned"].as_array().unwrap().len(), 2);
+    let (status, body) = commit(&initial["generation"]).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40905)), "fenced: {body}");
-    let theirs = settled(&two, 2).await;
-    assert_eq!(theirs["generation"], told["generation"]);
-    let (status, body) = beat(&one, alone["generation"].clone()).await;
+    let second_assignment = wait_for_assignment(&two, 2).await;
+    assert_eq!(second_assignment["generation"], revoking["generation"]);
+    let (status, body) = heartbeat(&one, initial["generation"].clone()).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40905)));
     // A member that fetches records itself cannot poll.
     let (status, _) = send(&client, Method::GET, &format!("{}/records", one.path), json!({})).await;
     assert_eq!(status, 400);
 
     // Changing the subscription changes the assignment.
-    client.topic("u", json!({ "partitions": 1 })).await;
+    client.create_topic("u", json!({ "partitions": 1 })).await;
     let (status, view) =
         send(&client, Method::PATCH, &one.path, json!({ "topic_pattern": "u.*" })).await;
     assert_eq!((status, &view["topic_pattern"]), (200, &json!("u.*")));
-    settled(&one, 1).await;
-    settled(&two, 4).await;
+    wait_for_assignment(&one, 1).await;
+    wait_for_assignment(&two, 4).await;
     assert_eq!(send(&client, Method::PATCH, &one.path, json!({})).await.0, 400);
 
     // The exclude pattern applies to both existing and later topics.
-    client.topic("u-test", json!({ "partitions": 5 })).await;
-    let wanted = json!({ "topic_pattern": "u.*", "exclude_pattern": ".*-test" });
-    let (status, view) = send(&client, Method::PATCH, &one.path, wanted).await;
+    client.create_topic("u-test", json!({ "partitions": 5 })).await;
+    let settings = json!({ "topic_pattern": "u.*", "exclude_pattern": ".*-test" });
+    let (status, view) = send(&client, Method::PATCH, &one.path, settings).await;
     let patterns = (&view["topic_pattern"], &view["exclude_pattern"]);
     assert_eq!((status, patterns), (200, (&json!("u.*"), &json!(".*-test"))));
-    client.topic("u-more", json!({ "partitions": 2 })).await;
-    settled(&one, 3).await;
-    let wrong = json!({ "topics": ["u"], "exclude_pattern": "u" });
-    assert_eq!(send(&client, Method::PATCH, &one.path, wrong).await.0, 400);
+    client.create_topic("u-more", json!({ "partitions": 2 })).await;
+    wait_for_assignment(&one, 3).await;
+    let invalid = json!({ "topics": ["u"], "exclude_pattern": "u" });
+    assert_eq!(send(&client, Method::PATCH, &one.path, invalid).await.0, 400);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejoining_static_member_keeps_its_assignment_and_fences_the_old_instance() {
-    let (cluster, client) = one_node(2).await;
+    let (cluster, client) = start_one_node(2).await;
     produce(&client, "t", 2, 0..4).await;
-    let wanted =
+    let settings =
         json!({ "topics": ["t"], "auto_offset_reset": "earliest", "instance_id": "pod-0" });
-    let before = Member::join(&client, "g", wanted.clone()).await;
-    assert_eq!(before.read(&client, 4).await.len(), 4);
-    before.poll(&client, "").await;
+    let old_instance = Member::join(&client, "g", settings.clone()).await;
+    assert_eq!(old_instance.read(&client, 4).await.len(), 4);
+    old_instance.poll(&client, "").await;
     let generation = client.json("/v1/groups/g").await["generation"].clone();
-    let after = Member::join(&client, "g", wanted).await;
-    assert_eq!(after.assigned(&client).await.len(), 2);
+    let new_instance = Member::join(&client, "g", settings).await;
+    assert_eq!(new_instance.assigned(&client).await.len(), 2);
     assert_eq!(client.json("/v1/groups/g").await["generation"], generation, "no rebalance");
-    let fenced = client.get(&format!("{}/records", before.path)).send().await.unwrap();
+    let fenced = client.get(&format!("{}/records", old_instance.path)).send().await.unwrap();
     let body: Value = fenced.json().await.unwrap();
     assert_eq!(body["error_code"], 40906, "{body}");
     cluster.stop().await;
@@ -382,13 +387,14 @@ async fn a_rejoining_static_member_keeps_its_assignment_and_fences_the_old_insta
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_can_seek_to_any_offset_in_its_assigned_partitions() {
-    let (cluster, client) = one_node(1).await;
-    let records_in: Vec<Value> =
-        (0..10).map(|at| json!({ "value": at.to_string(), "timestamp": at * 1000 })).collect();
-    let sent =
-        client.ask(Method::POST, "/v1/topics/t/records").json(&json!({ "records": records_in }));
-    assert_eq!(sent.send().await.unwrap().status(), StatusCode::OK);
-    let member = Member::join(&client, "g", earliest()).await;
+    let (cluster, client) = start_one_node(1).await;
+    let input: Vec<Value> = (0..10)
+        .map(|index| json!({ "value": index.to_string(), "timestamp": index * 1000 }))
+        .collect();
+    let request =
+        client.request(Method::POST, "/v1/topics/t/records").json(&json!({ "records": input }));
+    assert_eq!(request.send().await.unwrap().status(), StatusCode::OK);
+    let member = Member::join(&client, "g", earliest_settings()).await;
     assert_eq!(member.read(&client, 10).await.len(), 10);
     let path = format!("{}/positions", member.path);
     for (to, expected) in [
@@ -404,10 +410,10 @@ async fn a_member_can_seek_to_any_offset_in_its_assigned_partitions() {
     }
     let positions = client.json(&path).await;
     assert_eq!(positions["positions"], json!([{ "topic": "t", "partition": 0, "offset": 10 }]));
-    let elsewhere = json!({ "positions": [{ "topic": "u", "partition": 0, "offset": 0 }] });
-    let (status, body) = send(&client, Method::POST, &path, elsewhere).await;
+    let unassigned = json!({ "positions": [{ "topic": "u", "partition": 0, "offset": 0 }] });
+    let (status, body) = send(&client, Method::POST, &path, unassigned).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40907)));
-    let from_the_end = json!({ "positions": [{ "topic": "t", "partition": 0, "offset": "-3" }] });
-    assert_eq!(send(&client, Method::POST, &path, from_the_end).await.0, 400);
+    let relative = json!({ "positions": [{ "topic": "t", "partition": 0, "offset": "-3" }] });
+    assert_eq!(send(&client, Method::POST, &path, relative).await.0, 400);
     cluster.stop().await;
 }

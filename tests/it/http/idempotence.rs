@@ -13,25 +13,25 @@ const NDJSON: &str = "application/x-ndjson";
 const OCTETS: &str = "application/octet-stream";
 const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 /// The number of batches in the test with concurrent requests.
-const COUNT: i32 = 60;
+const CONCURRENT_BATCHES: i32 = 60;
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 
-async fn one_node(partitions: u32) -> (Cluster, Client) {
+async fn start_one_node(partitions: u32) -> (Cluster, Client) {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": partitions })).await;
+    client.create_topic("t", json!({ "partitions": partitions })).await;
     (cluster, client)
 }
 
 /// Builds a request with one record from producer `p`.
-fn send(client: &Client, epoch: i16, seq: i32, value: &str) -> RequestBuilder {
+fn produce_request(client: &Client, epoch: i16, seq: i32, value: &str) -> RequestBuilder {
     let body = json!({ "records": [{ "value": value }] }).to_string();
     let request = client.post(RECORDS, JSON, body).header("producer-id", "p");
     request.header("producer-epoch", epoch.to_string()).header("producer-seq", seq.to_string())
 }
 
 /// Returns the first offset of a response, and whether the response is marked as a duplicate.
-async fn told(response: Response) -> (u64, bool) {
+async fn offset_and_duplicate(response: Response) -> (u64, bool) {
     let duplicate = response.headers().get("duplicate").is_some_and(|value| value == "true");
     let status = response.status();
     let body: Value = response.json().await.unwrap();
@@ -57,12 +57,12 @@ fn batch(compression: Compression, values: &[&str]) -> RecordBatch {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_produce_is_appended_once_in_every_format() {
-    let (cluster, client) = one_node(1).await;
-    let made = client.post("/v1/producers", JSON, "").send().await.unwrap();
-    assert_eq!(made.status(), StatusCode::CREATED);
-    let made: Value = made.json().await.unwrap();
-    assert_eq!(made["epoch"], 0);
-    let id = made["producer_id"].as_i64().unwrap();
+    let (cluster, client) = start_one_node(1).await;
+    let created = client.post("/v1/producers", JSON, "").send().await.unwrap();
+    assert_eq!(created.status(), StatusCode::CREATED);
+    let created: Value = created.json().await.unwrap();
+    assert_eq!(created["epoch"], 0);
+    let id = created["producer_id"].as_i64().unwrap();
     let bodies: [(&str, Bytes); 5] = [
         (JSON, r#"{"records":[{"value":"a"},{"value":"b"}]}"#.into()),
         (NDJSON, "{\"value\":\"a\"}\n{\"value\":\"b\"}\n".into()),
@@ -71,34 +71,35 @@ async fn a_retried_produce_is_appended_once_in_every_format() {
         (BATCHES, batch(Compression::Zstd, &["a", "b"]).into_bytes()),
     ];
     let (mut seq, mut offset) = (0, 0);
-    for (number, (media, body)) in bodies.into_iter().enumerate() {
+    for (index, (media, body)) in bodies.into_iter().enumerate() {
         let records = if media == OCTETS { 1 } else { 2 };
         let by_id = || {
             let request = client.post(RECORDS, media, body.clone());
             request.header("producer-id", id.to_string()).header("producer-seq", seq.to_string())
         };
-        let key = format!("{number}");
+        let key = format!("{index}");
         let by_key = || client.post(RECORDS, media, body.clone()).header("idempotency-key", &key);
-        for again in [false, true] {
-            let answer = by_id().send().await.unwrap();
-            assert_eq!(header(&answer, "durability"), "quorum-fsync");
-            assert!(header(&answer, "leader").starts_with("1; url="));
-            assert_eq!(told(answer).await, (offset, again), "{media}");
+        for is_retry in [false, true] {
+            let response = by_id().send().await.unwrap();
+            assert_eq!(header(&response, "durability"), "quorum-fsync");
+            assert!(header(&response, "leader").starts_with("1; url="));
+            assert_eq!(offset_and_duplicate(response).await, (offset, is_retry), "{media}");
         }
-        for again in [false, true] {
-            let answer = told(by_key().send().await.unwrap()).await;
-            assert_eq!(answer, (offset + records, again), "{media}");
+        for is_retry in [false, true] {
+            let response = offset_and_duplicate(by_key().send().await.unwrap()).await;
+            assert_eq!(response, (offset + records, is_retry), "{media}");
         }
         seq += records;
         offset += 2 * records;
     }
     // A client that builds its own batches puts the producer ID in the batch header.
     for compression in [Compression::None, Compression::Gzip] {
-        let signed = batch(compression, &["c", "d"]).with_producer(id, 1, 0).into_bytes();
-        let both = batch(compression, &["e"]).with_producer(id, 1, 2).into_bytes();
-        let body: Bytes = [signed, both].concat().into();
-        let sent = told(client.post(RECORDS, BATCHES, body).send().await.unwrap()).await;
-        assert_eq!(sent, (offset, compression == Compression::Gzip), "{compression}");
+        let first_batch = batch(compression, &["c", "d"]).with_producer(id, 1, 0).into_bytes();
+        let second_batch = batch(compression, &["e"]).with_producer(id, 1, 2).into_bytes();
+        let body: Bytes = [first_batch, second_batch].concat().into();
+        let result =
+            offset_and_duplicate(client.post(RECORDS, BATCHES, body).send().await.unwrap()).await;
+        assert_eq!(result, (offset, compression == Compression::Gzip), "{compression}");
     }
     assert_eq!(values(&client, RECORDS).await.len() as u64, offset + 3);
     cluster.stop().await;
@@ -106,16 +107,21 @@ async fn a_retried_produce_is_appended_once_in_every_format() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_five_batches_are_deduplicated_and_an_older_one_is_rejected() {
-    let (cluster, client) = one_node(1).await;
+    let (cluster, client) = start_one_node(1).await;
     for seq in 0..7 {
-        let sent = told(send(&client, 0, seq, &seq.to_string()).send().await.unwrap()).await;
-        assert_eq!(sent, (seq as u64, false));
+        let result = offset_and_duplicate(
+            produce_request(&client, 0, seq, &seq.to_string()).send().await.unwrap(),
+        )
+        .await;
+        assert_eq!(result, (seq as u64, false));
     }
     for seq in 2..7 {
-        let sent = told(send(&client, 0, seq, "again").send().await.unwrap()).await;
-        assert_eq!(sent, (seq as u64, true));
+        let result =
+            offset_and_duplicate(produce_request(&client, 0, seq, "again").send().await.unwrap())
+                .await;
+        assert_eq!(result, (seq as u64, true));
     }
-    let stale = send(&client, 0, 1, "again").send().await.unwrap();
+    let stale = produce_request(&client, 0, 1, "again").send().await.unwrap();
     assert_eq!(stale.status(), StatusCode::CONFLICT);
     assert_eq!(header(&stale, "producer-expected-seq"), "7");
     assert_eq!(values(&client, RECORDS).await, ["0", "1", "2", "3", "4", "5", "6"]);
@@ -123,14 +129,20 @@ async fn the_last_five_batches_are_deduplicated_and_an_older_one_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_epoch_begins_at_0_and_fences_the_one_before() {
-    let (cluster, client) = one_node(1).await;
-    assert_eq!(told(send(&client, 0, 0, "a").send().await.unwrap()).await, (0, false));
-    let gap = send(&client, 1, 1, "b").send().await.unwrap();
+async fn a_new_epoch_starts_at_sequence_0_and_fences_the_previous_epoch() {
+    let (cluster, client) = start_one_node(1).await;
+    assert_eq!(
+        offset_and_duplicate(produce_request(&client, 0, 0, "a").send().await.unwrap()).await,
+        (0, false)
+    );
+    let gap = produce_request(&client, 1, 1, "b").send().await.unwrap();
     assert_eq!(gap.status(), StatusCode::CONFLICT);
     assert_eq!(header(&gap, "producer-expected-seq"), "0");
-    assert_eq!(told(send(&client, 1, 0, "c").send().await.unwrap()).await, (1, false));
-    let fenced = send(&client, 0, 1, "d").send().await.unwrap();
+    assert_eq!(
+        offset_and_duplicate(produce_request(&client, 1, 0, "c").send().await.unwrap()).await,
+        (1, false)
+    );
+    let fenced = produce_request(&client, 0, 1, "d").send().await.unwrap();
     assert_eq!(fenced.status(), StatusCode::FORBIDDEN);
     assert_eq!(header(&fenced, "producer-epoch"), "1");
     assert_eq!(values(&client, RECORDS).await, ["a", "c"]);
@@ -139,45 +151,51 @@ async fn a_new_epoch_begins_at_0_and_fences_the_one_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_flight_requests_are_appended_in_sequence_order_not_arrival_order() {
-    let (cluster, client) = one_node(1).await;
-    assert_eq!(told(send(&client, 0, 0, "0").send().await.unwrap()).await, (0, false));
+    let (cluster, client) = start_one_node(1).await;
+    assert_eq!(
+        offset_and_duplicate(produce_request(&client, 0, 0, "0").send().await.unwrap()).await,
+        (0, false)
+    );
     // Send windows of five batches in reverse order, with two concurrent copies of each batch.
-    for window in (1..COUNT).collect::<Vec<_>>().chunks(5) {
-        let sending = window.iter().rev().flat_map(|seq| [*seq, *seq]).map(async |seq| {
-            let (offset, duplicate) =
-                told(send(&client, 0, seq, &seq.to_string()).send().await.unwrap()).await;
+    for window in (1..CONCURRENT_BATCHES).collect::<Vec<_>>().chunks(5) {
+        let requests = window.iter().rev().flat_map(|seq| [*seq, *seq]).map(async |seq| {
+            let (offset, duplicate) = offset_and_duplicate(
+                produce_request(&client, 0, seq, &seq.to_string()).send().await.unwrap(),
+            )
+            .await;
             assert_eq!(offset, seq as u64);
             duplicate
         });
-        let duplicates = join_all(sending).await.into_iter().filter(|duplicate| *duplicate).count();
+        let duplicates =
+            join_all(requests).await.into_iter().filter(|duplicate| *duplicate).count();
         assert_eq!(duplicates, window.len(), "one copy of each batch is a duplicate");
     }
-    let expected: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
+    let expected: Vec<String> = (0..CONCURRENT_BATCHES).map(|number| number.to_string()).collect();
     assert_eq!(values(&client, RECORDS).await, expected);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idempotency_key_routes_keyless_records_to_the_same_partition() {
-    let (cluster, client) = one_node(8).await;
+    let (cluster, client) = start_one_node(8).await;
     let body = json!({ "records": [{}, {}, { "key": "k" }, { "partition": 3 }] });
     let mut first = Value::Null;
-    for again in [false, true] {
+    for is_retry in [false, true] {
         let request = client.post("/v1/topics/t/records", JSON, body.to_string());
-        let answer = request.header("idempotency-key", "order-17").send().await.unwrap();
-        assert_eq!(answer.status(), StatusCode::OK);
-        assert_eq!(answer.headers().contains_key("duplicate"), again);
-        let mut said: Value = answer.json().await.unwrap();
-        for offset in said["offsets"].as_array_mut().unwrap() {
+        let response = request.header("idempotency-key", "order-17").send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers().contains_key("duplicate"), is_retry);
+        let mut result: Value = response.json().await.unwrap();
+        for offset in result["offsets"].as_array_mut().unwrap() {
             let marked = offset.as_object_mut().unwrap().remove("duplicate");
-            assert_eq!(marked, again.then_some(Value::Bool(true)));
+            assert_eq!(marked, is_retry.then_some(Value::Bool(true)));
         }
-        assert_eq!(said["offsets"][0]["partition"], said["offsets"][1]["partition"]);
-        assert_eq!(said["offsets"][3]["partition"], 3);
-        if again {
-            assert_eq!(said, first);
+        assert_eq!(result["offsets"][0]["partition"], result["offsets"][1]["partition"]);
+        assert_eq!(result["offsets"][3]["partition"], 3);
+        if is_retry {
+            assert_eq!(result, first);
         }
-        first = said;
+        first = result;
     }
     cluster.stop().await;
 }
@@ -186,39 +204,43 @@ async fn an_idempotency_key_routes_keyless_records_to_the_same_partition() {
 async fn retrying_a_partially_failed_request_appends_only_the_rest() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client(2);
-    client.topic("t", json!({ "partitions": 6, "replication_factor": 1 })).await;
+    client.create_topic("t", json!({ "partitions": 6, "replication_factor": 1 })).await;
     let view = client.json("/v1/topics/t").await;
     let led_by = |node: u64| {
-        let all = view["partitions"].as_array().unwrap();
-        let found = all.iter().find(|partition| partition["leader"] == node);
+        let partitions = view["partitions"].as_array().unwrap();
+        let found = partitions.iter().find(|partition| partition["leader"] == node);
         found.expect("leaders are spread")["partition"].as_u64().unwrap()
     };
-    let (there, here) = (led_by(2), led_by(3));
+    let (remote, local) = (led_by(2), led_by(3));
     cluster.stop_node(1).await;
     let body = json!({ "records": [
-        { "partition": here, "value": "x" }, { "partition": there, "value": "y" },
+        { "partition": local, "value": "x" }, { "partition": remote, "value": "y" },
     ]});
-    let sent = async |timeout_ms: u64| {
+    let produce = async |timeout_ms: u64| {
         let path = format!("/v1/topics/t/records?timeout_ms={timeout_ms}");
         let request = client.post(&path, JSON, body.to_string());
-        let answer = request.header("idempotency-key", "k").send().await.unwrap();
-        let status = answer.status();
-        (status, answer.headers().contains_key("duplicate"), answer.json::<Value>().await.unwrap())
+        let response = request.header("idempotency-key", "k").send().await.unwrap();
+        let status = response.status();
+        (
+            status,
+            response.headers().contains_key("duplicate"),
+            response.json::<Value>().await.unwrap(),
+        )
     };
-    let (status, duplicate, said) = sent(5000).await;
-    assert_eq!((status, duplicate), (StatusCode::MULTI_STATUS, false), "{said}");
-    assert_eq!(said["offsets"][0], json!({ "partition": here, "offset": 0 }));
-    assert_eq!(said["offsets"][1]["outcome"], "not_appended");
+    let (status, duplicate, result) = produce(5000).await;
+    assert_eq!((status, duplicate), (StatusCode::MULTI_STATUS, false), "{result}");
+    assert_eq!(result["offsets"][0], json!({ "partition": local, "offset": 0 }));
+    assert_eq!(result["offsets"][1]["outcome"], "not_appended");
     cluster.start_node(1).await;
-    let said = eventually("the rest is appended", async || {
-        let (status, duplicate, said) = sent(5000).await;
+    let result = eventually("the rest is appended", async || {
+        let (status, duplicate, result) = produce(5000).await;
         assert!(!duplicate, "only part of the request is a duplicate");
-        (status == StatusCode::OK).then_some(said)
+        (status == StatusCode::OK).then_some(result)
     })
     .await;
-    let old = json!({ "partition": here, "offset": 0, "duplicate": true });
-    assert_eq!(said["offsets"], json!([old, { "partition": there, "offset": 0 }]));
-    for (partition, value) in [(here, "x"), (there, "y")] {
+    let deduplicated = json!({ "partition": local, "offset": 0, "duplicate": true });
+    assert_eq!(result["offsets"], json!([deduplicated, { "partition": remote, "offset": 0 }]));
+    for (partition, value) in [(local, "x"), (remote, "y")] {
         let path = format!("/v1/topics/t/partitions/{partition}/records");
         assert_eq!(values(&client, &path).await, [value]);
     }
@@ -227,23 +249,29 @@ async fn retrying_a_partially_failed_request_appends_only_the_rest() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_conditional_append_is_a_duplicate_not_a_failed_condition() {
-    let (cluster, client) = one_node(1).await;
-    for again in [false, true] {
-        let request = send(&client, 0, 0, "a").header("if-match", "\"-1\"");
-        assert_eq!(told(request.send().await.unwrap()).await, (0, again));
+    let (cluster, client) = start_one_node(1).await;
+    for is_retry in [false, true] {
+        let request = produce_request(&client, 0, 0, "a").header("if-match", "\"-1\"");
+        assert_eq!(offset_and_duplicate(request.send().await.unwrap()).await, (0, is_retry));
     }
-    let refused = send(&client, 0, 1, "b").header("if-match", "\"-1\"").send().await.unwrap();
-    assert_eq!(refused.status(), StatusCode::PRECONDITION_FAILED);
-    assert_eq!(told(send(&client, 0, 1, "b").send().await.unwrap()).await, (1, false));
+    let rejected =
+        produce_request(&client, 0, 1, "b").header("if-match", "\"-1\"").send().await.unwrap();
+    assert_eq!(rejected.status(), StatusCode::PRECONDITION_FAILED);
+    assert_eq!(
+        offset_and_duplicate(produce_request(&client, 0, 1, "b").send().await.unwrap()).await,
+        (1, false)
+    );
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_idempotence_cannot_be_guaranteed_is_rejected() {
-    let (cluster, client) = one_node(1).await;
-    client.topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
-    let long = json!({ "records": [{ "value": "x".repeat(700) }, { "value": "y".repeat(700) }] });
-    let two_batches = client.post("/v1/topics/small/partitions/0/records", JSON, long.to_string());
+    let (cluster, client) = start_one_node(1).await;
+    client.create_topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
+    let oversized =
+        json!({ "records": [{ "value": "x".repeat(700) }, { "value": "y".repeat(700) }] });
+    let two_batches =
+        client.post("/v1/topics/small/partitions/0/records", JSON, oversized.to_string());
     let acks = client.post(&format!("{RECORDS}?acks=leader"), JSON, r#"{"records":[{}]}"#);
     let reserved = batch(Compression::None, &["x"]).with_producer(1 << 62, 0, 0).into_bytes();
     let rows = [
@@ -255,11 +283,11 @@ async fn a_request_whose_idempotence_cannot_be_guaranteed_is_rejected() {
             "IDs are allocated by the cluster",
         ),
     ];
-    for (request, status, why) in rows {
-        let answer = request.send().await.unwrap();
-        assert_eq!(answer.status(), status);
-        let said: Value = answer.json().await.unwrap();
-        assert!(said["message"].as_str().unwrap().contains(why), "{said}");
+    for (request, status, expected) in rows {
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), status);
+        let error: Value = response.json().await.unwrap();
+        assert!(error["message"].as_str().unwrap().contains(expected), "{error}");
     }
     assert!(values(&client, RECORDS).await.is_empty());
     assert!(values(&client, "/v1/topics/small/partitions/0/records").await.is_empty());
@@ -269,13 +297,13 @@ async fn a_request_whose_idempotence_cannot_be_guaranteed_is_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn producer_ids_are_unique_within_a_cluster() {
     let cluster = Cluster::start(3).await;
-    let clients: Vec<Client> = (0..3).map(|at| cluster.client(at)).collect();
-    let asking = (0..30).map(async |number: usize| {
+    let clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
+    let requests = (0..30).map(async |number: usize| {
         let request = clients[number % 3].post("/v1/producers", JSON, "");
-        let made: Value = request.send().await.unwrap().json().await.unwrap();
-        made["producer_id"].as_i64().unwrap()
+        let created: Value = request.send().await.unwrap().json().await.unwrap();
+        created["producer_id"].as_i64().unwrap()
     });
-    let ids: BTreeSet<i64> = join_all(asking).await.into_iter().collect();
+    let ids: BTreeSet<i64> = join_all(requests).await.into_iter().collect();
     assert_eq!(ids.len(), 30);
     cluster.stop().await;
 }

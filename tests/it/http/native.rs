@@ -1,6 +1,6 @@
 //! Produce and fetch over HTTP against real nodes, in every supported format.
 
-use crate::http::cluster::{Client, Cluster, Interface, eventually, header};
+use crate::http::cluster::{Client, Cluster, HttpServer, eventually, header};
 use bytes::Bytes;
 use futures::StreamExt;
 use protocol::batch::{BatchBuilder, Compression, Record, RecordBatch};
@@ -18,10 +18,10 @@ const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 const V2_JSON: &str = "application/vnd.kafka.json.v2+json";
 const V2_BINARY: &str = "application/vnd.kafka.binary.v2+json";
 
-async fn one_node(topic: &str, partitions: u32) -> (Cluster, Client) {
+async fn start_one_node(topic: &str, partitions: u32) -> (Cluster, Client) {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic(topic, json!({ "partitions": partitions })).await;
+    client.create_topic(topic, json!({ "partitions": partitions })).await;
     (cluster, client)
 }
 
@@ -38,13 +38,13 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_round_trip_in_every_produce_format() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let native =
         r#"{"records":[{"key":"k","value":"é \"q\"","timestamp":17,"headers":{"h":"x"}}]}"#;
     let binary = r#"{"records":[{"value":"/wA=","value_encoding":"base64"},{"key":"gone"}]}"#;
     let lines = "{\"value\":{\"a\":1}}\n\n{\"value\":2}\n";
-    let sent: [(&str, Bytes, u64); 7] = [
+    let cases: [(&str, Bytes, u64); 7] = [
         (JSON, native.into(), 1),
         ("application/json; charset=utf-8", binary.into(), 2),
         ("application/x-ndjson", lines.into(), 2),
@@ -54,25 +54,26 @@ async fn records_round_trip_in_every_produce_format() {
         ("application/octet-stream", Bytes::new(), 1),
     ];
     let mut next = 0;
-    for (media, body, count) in sent {
+    for (media, body, count) in cases {
         let response = client.post(path, media, body).header("record-key", "rk");
         let response = response.header("record-header-trace", "abc").send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK, "{media}");
         assert_eq!(header(&response, "durability"), "quorum-fsync");
         assert!(header(&response, "leader").starts_with("1; url=\"http://127.0.0.1:"));
         let body: Value = response.json().await.unwrap();
-        let offsets: Vec<Value> =
-            (next..next + count).map(|at| json!({ "partition": 0, "offset": at })).collect();
+        let offsets: Vec<Value> = (next..next + count)
+            .map(|offset| json!({ "partition": 0, "offset": offset }))
+            .collect();
         assert_eq!(body, json!({ "offsets": offsets }), "{media}");
         next += count;
     }
     let page = client.json(path).await;
-    let record = |at: usize| {
-        let mut record = page["records"][at].clone();
-        assert_eq!(record["offset"], at);
+    let record = |offset: usize| {
+        let mut record = page["records"][offset].clone();
+        assert_eq!(record["offset"], offset);
         let fields = record.as_object_mut().unwrap();
         let timestamp = fields.remove("timestamp").unwrap().as_i64().unwrap();
-        assert!(if at == 0 { timestamp == 17 } else { timestamp > 1_700_000_000_000 });
+        assert!(if offset == 0 { timestamp == 17 } else { timestamp > 1_700_000_000_000 });
         for name in ["partition", "offset"] {
             fields.remove(name);
         }
@@ -90,17 +91,17 @@ async fn records_round_trip_in_every_produce_format() {
         json!({ "key": "rk", "value": "raw", "headers": trace }),
         json!({ "key": "rk", "value": "", "headers": trace }),
     ];
-    for (at, expected) in expected.into_iter().enumerate() {
-        assert_eq!(record(at), expected, "offset {at}");
+    for (offset, expected) in expected.into_iter().enumerate() {
+        assert_eq!(record(offset), expected, "offset {offset}");
     }
     assert_eq!(page["next_offset"], 9);
 
-    other_forms_of_fetch(&client, path).await;
+    check_other_fetch_formats(&client, path).await;
     cluster.stop().await;
 }
 
 /// Fetches the nine records of the produce test as raw values, as NDJSON, and in the v2 media types.
-async fn other_forms_of_fetch(client: &Client, path: &str) {
+async fn check_other_fetch_formats(client: &Client, path: &str) {
     let octets = |offset: u64| {
         let request = client.get(&format!("{path}?offset={offset}"));
         request.header("accept", "application/octet-stream").send()
@@ -115,29 +116,29 @@ async fn other_forms_of_fetch(client: &Client, path: &str) {
     assert_eq!(octets(9).await.unwrap().status(), StatusCode::NO_CONTENT);
 
     // NDJSON and the v2 media types.
-    let text = |media: &str| client.get(path).header("accept", media.to_owned()).send();
-    let lines = text("application/x-ndjson").await.unwrap().text().await.unwrap();
+    let fetch_as = |media: &str| client.get(path).header("accept", media.to_owned()).send();
+    let lines = fetch_as("application/x-ndjson").await.unwrap().text().await.unwrap();
     assert_eq!(lines.lines().count(), 9);
     for line in lines.lines() {
         serde_json::from_str::<Value>(line).unwrap();
     }
-    let v2: Value = text(V2_JSON).await.unwrap().json().await.unwrap();
+    let v2: Value = fetch_as(V2_JSON).await.unwrap().json().await.unwrap();
     assert_eq!(v2[5]["value"], json!({ "b": [2] }));
     assert_eq!(v2[7]["value"], "raw");
-    let v2: Value = text(V2_BINARY).await.unwrap().json().await.unwrap();
+    let v2: Value = fetch_as(V2_BINARY).await.unwrap().json().await.unwrap();
     assert_eq!((&v2[7]["value"], &v2[7]["topic"]), (&json!("cmF3"), &json!("t")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn raw_batches_pass_through_unchanged_and_content_encodings_are_decoded() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let mut sent = Vec::new();
     let mut payloads = Vec::new();
     for (compression, first) in [(Compression::Zstd, 0), (Compression::None, 2)] {
         let mut builder = BatchBuilder::new();
-        for at in first..first + 2 {
-            builder.push(at, None, Some(format!("value {at}").as_bytes()), []);
+        for index in first..first + 2 {
+            builder.push(index, None, Some(format!("value {index}").as_bytes()), []);
         }
         let batch = builder.finish(compression);
         payloads.push(batch.bytes().slice(21..));
@@ -146,14 +147,14 @@ async fn raw_batches_pass_through_unchanged_and_content_encodings_are_decoded() 
     let response = client.post(path, BATCHES, sent).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     let body: Value = response.json().await.unwrap();
-    let fate = |offset| json!({ "partition": 0, "offset": offset, "records": 2 });
-    assert_eq!(body, json!({ "offsets": [fate(0), fate(2)] }));
+    let result = |offset| json!({ "partition": 0, "offset": offset, "records": 2 });
+    assert_eq!(body, json!({ "offsets": [result(0), result(2)] }));
 
     let response = client.get(path).header("accept", BATCHES).send().await.unwrap();
     assert_eq!(header(&response, "next-offset"), "4");
     let batches = RecordBatch::split(response.bytes().await.unwrap()).unwrap();
-    let found: Vec<Bytes> = batches.iter().map(|batch| batch.bytes().slice(21..)).collect();
-    assert_eq!(found, payloads, "all bytes that the checksum covers are unchanged");
+    let stored: Vec<Bytes> = batches.iter().map(|batch| batch.bytes().slice(21..)).collect();
+    assert_eq!(stored, payloads, "all bytes that the checksum covers are unchanged");
     assert_eq!(batches[1].base_offset(), 2);
 
     let body = br#"{"records":[{"value":"coded"}]}"#;
@@ -174,60 +175,60 @@ async fn raw_batches_pass_through_unchanged_and_content_encodings_are_decoded() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keyless_records_share_a_partition_that_rotates_between_requests() {
-    let (cluster, client) = one_node("t", 4).await;
+    let (cluster, client) = start_one_node("t", 4).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let v3 = format!("/v3/clusters/{id}/topics/t/records:batch");
-    let partitions = async |path: &str, media: &str, body: Value| -> Vec<u64> {
-        let answer = client.post(path, media, body.to_string()).send().await.unwrap();
-        let answer: Value = answer.json().await.unwrap();
-        let fates = answer["offsets"].as_array().or_else(|| answer["successes"].as_array());
-        let partition = |fate: &Value| {
-            let named = fate.get("partition").or_else(|| fate.get("partition_id"));
-            named.and_then(Value::as_u64).unwrap_or_else(|| panic!("{path}: {answer}"))
+    let produce = async |path: &str, media: &str, body: Value| -> Vec<u64> {
+        let response = client.post(path, media, body.to_string()).send().await.unwrap();
+        let response: Value = response.json().await.unwrap();
+        let results = response["offsets"].as_array().or_else(|| response["successes"].as_array());
+        let partition = |result: &Value| {
+            let field = result.get("partition").or_else(|| result.get("partition_id"));
+            field.and_then(Value::as_u64).unwrap_or_else(|| panic!("{path}: {response}"))
         };
-        fates.unwrap().iter().map(partition).collect()
+        results.unwrap().iter().map(partition).collect()
     };
     let unkeyed = json!({ "records": [{ "value": 1 }, { "value": 2 }, { "value": 3 }] });
     let entries = json!({ "entries": [{ "id": "a" }, { "id": "b" }, { "id": "c" }] });
     let keyed = json!({ "records": [{ "key": "ada" }, { "key": "ada" }] });
     // Kafka's murmur2 of "ada", with four partitions.
-    let ada = u64::from((protocol::partitioner::murmur2(b"ada") & 0x7fff_ffff) % 4);
-    let mut turns = Vec::new();
+    let ada_partition = u64::from((protocol::partitioner::murmur2(b"ada") & 0x7fff_ffff) % 4);
+    let mut rotation = Vec::new();
     for (path, media, body) in [
         ("/v1/topics/t/records", JSON, &unkeyed),
         ("/topics/t", V2_JSON, &unkeyed),
         (&v3, JSON, &entries),
         ("/v1/topics/t/records", JSON, &unkeyed),
     ] {
-        let together = partitions(path, media, body.clone()).await;
-        assert_eq!(together, [together[0]; 3], "{path}");
-        turns.push(together[0]);
-        assert_eq!(partitions("/v1/topics/t/records", JSON, keyed.clone()).await, [ada; 2]);
+        let partitions = produce(path, media, body.clone()).await;
+        assert_eq!(partitions, [partitions[0]; 3], "{path}");
+        rotation.push(partitions[0]);
+        assert_eq!(produce("/v1/topics/t/records", JSON, keyed.clone()).await, [ada_partition; 2]);
     }
-    turns.sort_unstable();
-    assert_eq!(turns, [0, 1, 2, 3], "each request uses the next partition");
+    rotation.sort_unstable();
+    assert_eq!(rotation, [0, 1, 2, 3], "each request uses the next partition");
     let mixed = json!({ "records": [{ "value": 1 }, { "key": "ada" }, { "value": 2 }] });
-    let mixed = partitions("/v1/topics/t/records", JSON, mixed).await;
-    assert_eq!((mixed[0], mixed[1]), (mixed[2], ada));
+    let mixed = produce("/v1/topics/t/records", JSON, mixed).await;
+    assert_eq!((mixed[0], mixed[1]), (mixed[2], ada_partition));
 
     let body = json!({ "records": [{ "partition": 3, "value": 1 }, { "partition": 1 }] });
-    let request = client.ask(Method::POST, "/v1/topics/t/records").json(&body);
-    let answer: Value = request.send().await.unwrap().json().await.unwrap();
+    let request = client.request(Method::POST, "/v1/topics/t/records").json(&body);
+    let response: Value = request.send().await.unwrap().json().await.unwrap();
     assert_eq!(
-        (&answer["offsets"][0]["partition"], &answer["offsets"][1]["partition"]),
+        (&response["offsets"][0]["partition"], &response["offsets"][1]["partition"]),
         (&json!(3), &json!(1))
     );
 
     // Records that need several batches stay in order and get contiguous offsets.
-    client.topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
-    let many: Vec<String> = (0..100).map(|at| format!("{at:050}")).collect();
+    client.create_topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
+    let many: Vec<String> = (0..100).map(|index| format!("{index:050}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    let answer: Value = client.produce("small", &many).await.json().await.unwrap();
-    let offsets: Vec<u64> = answer["offsets"]
+    let response: Value = client.produce("small", &many).await.json().await.unwrap();
+    let offsets: Vec<u64> = response["offsets"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|fate| fate["offset"].as_u64().unwrap())
+        .map(|result| result["offset"].as_u64().unwrap())
         .collect();
     assert_eq!(offsets, (0..100).collect::<Vec<_>>());
     let page = client.json("/v1/topics/small/partitions/0/records").await;
@@ -237,29 +238,29 @@ async fn keyless_records_share_a_partition_that_rotates_between_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_append_can_depend_on_the_end_of_the_log() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
-    let tail = || client.ask(Method::HEAD, "/v1/topics/t/partitions/0").send();
-    let mut tag = header(&tail().await.unwrap(), "etag");
-    assert_eq!(tag, "\"-1\"");
-    for at in 0..3_u64 {
+    let tail = || client.request(Method::HEAD, "/v1/topics/t/partitions/0").send();
+    let mut etag = header(&tail().await.unwrap(), "etag");
+    assert_eq!(etag, "\"-1\"");
+    for offset in 0..3_u64 {
         let append = || {
             let request = client.post(path, "application/octet-stream", "x");
-            request.header("if-match", tag.clone()).send()
+            request.header("if-match", etag.clone()).send()
         };
         assert_eq!(append().await.unwrap().status(), StatusCode::OK);
-        let again = append().await.unwrap();
-        assert_eq!(again.status(), StatusCode::PRECONDITION_FAILED);
-        assert_eq!(header(&again, "high-watermark"), (at + 1).to_string());
-        tag = header(&tail().await.unwrap(), "etag");
-        assert_eq!(tag, format!("\"{at}\""));
+        let repeated = append().await.unwrap();
+        assert_eq!(repeated.status(), StatusCode::PRECONDITION_FAILED);
+        assert_eq!(header(&repeated, "high-watermark"), (offset + 1).to_string());
+        etag = header(&tail().await.unwrap(), "etag");
+        assert_eq!(etag, format!("\"{offset}\""));
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_produce_response_reports_the_durability_of_its_acks_level() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     for (acks, status, durability) in
         [("quorum", 200, "quorum-fsync"), ("leader", 200, "leader"), ("none", 202, "none")]
@@ -280,16 +281,17 @@ async fn a_produce_response_reports_the_durability_of_its_acks_level() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_offset_can_be_specified_in_several_ways() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let empty = client.json(&format!("{path}?offset=latest")).await;
     assert_eq!(
         empty,
         json!({ "records": [], "next_offset": 0, "high_watermark": 0, "log_start_offset": 0 })
     );
-    for at in 0..10 {
-        let body = json!({ "records": [{ "value": at.to_string(), "timestamp": at * 1000 }] });
-        let request = client.ask(Method::POST, path).json(&body);
+    for index in 0..10 {
+        let body =
+            json!({ "records": [{ "value": index.to_string(), "timestamp": index * 1000 }] });
+        let request = client.request(Method::POST, path).json(&body);
         assert_eq!(request.send().await.unwrap().status(), StatusCode::OK);
     }
     let rows = [
@@ -309,7 +311,7 @@ async fn a_read_offset_can_be_specified_in_several_ways() {
         assert_eq!((values(&page).len(), &page["next_offset"]), (0, &json!(10)), "{offset}");
     }
     // An offset below the log start offset is out of range.
-    let trim = client.ask(Method::POST, "/v1/topics/t/partitions/0/trim");
+    let trim = client.request(Method::POST, "/v1/topics/t/partitions/0/trim");
     let ends: Value =
         trim.json(&json!({ "offset": 6 })).send().await.unwrap().json().await.unwrap();
     assert_eq!(ends, json!({ "log_start_offset": 6, "high_watermark": 10 }));
@@ -325,7 +327,7 @@ async fn a_read_offset_can_be_specified_in_several_ways() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_what_the_logs_and_the_groups_do() {
-    let (cluster, client) = one_node("t", 2).await;
+    let (cluster, client) = start_one_node("t", 2).await;
     client.produce("t", &["a"]).await;
     let text = client.get("/metrics").send().await.unwrap().text().await.unwrap();
     let value = |name: &str| -> &str {
@@ -348,19 +350,19 @@ async fn metrics_count_what_the_logs_and_the_groups_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_poll_ends_with_the_first_record() {
-    let (cluster, client) = one_node("t", 2).await;
+    let (cluster, client) = start_one_node("t", 2).await;
     for path in
         ["/v1/topics/t/partitions/0/records?offset=latest", "/v1/topics/t/records?offset=latest"]
     {
-        let began = Instant::now();
+        let started = Instant::now();
         let page = client.json(&format!("{path}&wait_ms=300")).await;
         assert!(values(&page).is_empty());
-        assert!(began.elapsed() >= Duration::from_millis(300));
+        assert!(started.elapsed() >= Duration::from_millis(300));
 
-        let began = Instant::now();
+        let started = Instant::now();
         let path = format!("{path}&wait_ms=30000");
-        let waiting = client.json(&path);
-        let producing = async {
+        let fetch = client.json(&path);
+        let produce = async {
             eventually("the fetch is waiting", async || {
                 let metrics = client.get("/metrics").send().await.unwrap().text().await.unwrap();
                 metrics.contains("ottla_http_requests_in_flight 2").then_some(())
@@ -368,20 +370,20 @@ async fn a_long_poll_ends_with_the_first_record() {
             .await;
             client.produce("t", &["now"]).await
         };
-        let (page, _) = tokio::join!(waiting, producing);
+        let (page, _) = tokio::join!(fetch, produce);
         assert_eq!(values(&page), ["now"]);
-        assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn following_a_log_delivers_each_record_once_and_ends_on_shutdown() {
-    let (cluster, client) = one_node("t", 3).await;
+    let (cluster, client) = start_one_node("t", 3).await;
     let limits = Limits { heartbeat: Duration::from_millis(100), ..Limits::DEFAULT };
-    let interface = Interface::open(cluster.broker(0), limits).await;
+    let server = HttpServer::start(cluster.broker(0), limits).await;
     client.produce("t", &["before"]).await;
-    let request = interface.client().get("/v1/topics/t/records?follow=true");
+    let request = server.client().get("/v1/topics/t/records?follow=true");
     let response = request.header("accept", "application/x-ndjson").send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     let mut chunks = response.bytes_stream();
@@ -391,13 +393,13 @@ async fn following_a_log_delivers_each_record_once_and_ends_on_shutdown() {
     while sent < 50 || heartbeats < 2 || text.lines().count() < 51 {
         if sent < 50 {
             let body = json!({ "records": [{ "value": sent.to_string() }] });
-            client.ask(Method::POST, "/v1/topics/t/records").json(&body).send().await.unwrap();
+            client.request(Method::POST, "/v1/topics/t/records").json(&body).send().await.unwrap();
             sent += 1;
         }
         let chunk = chunks.next().await.unwrap().unwrap();
         if chunk == "\n" { heartbeats += 1 } else { text += std::str::from_utf8(&chunk).unwrap() }
     }
-    interface.shutdown.cancel();
+    server.shutdown.cancel();
     while let Some(chunk) = chunks.next().await {
         assert!(chunk.unwrap().iter().all(|byte| *byte == b'\n'), "no record is repeated");
     }
@@ -409,27 +411,28 @@ async fn following_a_log_delivers_each_record_once_and_ends_on_shutdown() {
         })
         .collect();
     values.sort_by_key(|value| value.parse::<i32>().unwrap_or(-1));
-    let expected: Vec<String> =
-        std::iter::once("before".to_owned()).chain((0..50).map(|at| at.to_string())).collect();
+    let expected: Vec<String> = std::iter::once("before".to_owned())
+        .chain((0..50).map(|index| index.to_string()))
+        .collect();
     assert_eq!(values, expected);
-    interface.close().await;
+    server.stop().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_pages_are_revalidated_and_the_log_tail_is_not_cached() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     client.produce("t", &["a", "b", "c"]).await;
     let page = client.get(&format!("{path}?offset=0&max_records=2")).send().await.unwrap();
     assert_eq!(header(&page, "cache-control"), "private, no-cache");
     assert_eq!(header(&page, "next-offset"), "2");
-    let tag = header(&page, "etag");
-    let again = client.get(&format!("{path}?offset=0&max_records=2"));
-    let again = again.header("if-none-match", tag.clone()).send().await.unwrap();
-    assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
-    assert_eq!(header(&again, "etag"), tag);
-    assert!(again.bytes().await.unwrap().is_empty());
+    let etag = header(&page, "etag");
+    let revalidated = client.get(&format!("{path}?offset=0&max_records=2"));
+    let revalidated = revalidated.header("if-none-match", etag.clone()).send().await.unwrap();
+    assert_eq!(revalidated.status(), StatusCode::NOT_MODIFIED);
+    assert_eq!(header(&revalidated, "etag"), etag);
+    assert!(revalidated.bytes().await.unwrap().is_empty());
     for (query, accept) in [
         ("?offset=1", JSON),
         ("?offset=earliest&max_records=1", JSON),
@@ -437,48 +440,49 @@ async fn full_pages_are_revalidated_and_the_log_tail_is_not_cached() {
         ("?offset=3", JSON),
     ] {
         let page = client.get(&format!("{path}{query}")).header("accept", accept);
-        let page = page.header("if-none-match", tag.clone()).send().await.unwrap();
+        let page = page.header("if-none-match", etag.clone()).send().await.unwrap();
         assert_eq!(page.status(), StatusCode::OK, "{query}");
         assert_eq!(header(&page, "cache-control"), "no-store", "{query}");
     }
     // The same records in another format have a different ETag.
-    let lines = client.get(&format!("{path}?offset=0&max_records=2"));
-    let lines = lines.header("accept", "application/x-ndjson").send().await.unwrap();
-    assert_ne!(header(&lines, "etag"), tag);
+    let ndjson = client.get(&format!("{path}?offset=0&max_records=2"));
+    let ndjson = ndjson.header("accept", "application/x-ndjson").send().await.unwrap();
+    assert_ne!(header(&ndjson, "etag"), etag);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn max_records_each_limits_the_records_per_partition_in_a_topic_page() {
-    let (cluster, client) = one_node("t", 2).await;
+    let (cluster, client) = start_one_node("t", 2).await;
     for (partition, records) in [(0, 5), (1, 3)] {
         let records: Vec<Value> =
-            (0..records).map(|at| json!({ "partition": partition, "value": at })).collect();
-        let request = client.ask(Method::POST, "/v1/topics/t/records");
+            (0..records).map(|index| json!({ "partition": partition, "value": index })).collect();
+        let request = client.request(Method::POST, "/v1/topics/t/records");
         let sent = request.json(&json!({ "records": records })).send().await.unwrap();
         assert_eq!(sent.status(), StatusCode::OK);
     }
     let page = client.json("/v1/topics/t/records?offsets=0:-4,1:-4&max_records_each=2").await;
     // The order of partitions is not guaranteed.
-    let number = |of: &Value, name: &str| of[name].as_u64().unwrap();
-    let all = |list: &str, name: &str| {
+    let number = |object: &Value, name: &str| object[name].as_u64().unwrap();
+    let pairs = |list: &str, name: &str| {
         let list = page[list].as_array().unwrap().iter();
-        let mut all: Vec<_> = list.map(|it| (number(it, "partition"), number(it, name))).collect();
-        all.sort_unstable();
-        all
+        let mut pairs: Vec<_> =
+            list.map(|it| (number(it, "partition"), number(it, name))).collect();
+        pairs.sort_unstable();
+        pairs
     };
-    assert_eq!(all("records", "offset"), [(0, 1), (0, 2), (1, 0), (1, 1)]);
-    assert_eq!(all("partitions", "next_offset"), [(0, 3), (1, 2)]);
-    let none = client.get("/v1/topics/t/records?max_records_each=0").send().await.unwrap();
-    assert_eq!(none.status(), StatusCode::BAD_REQUEST);
+    assert_eq!(pairs("records", "offset"), [(0, 1), (0, 2), (1, 0), (1, 1)]);
+    assert_eq!(pairs("partitions", "next_offset"), [(0, 3), (1, 2)]);
+    let response = client.get("/v1/topics/t/records?max_records_each=0").send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::BAD_REQUEST);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_can_be_created_altered_and_deleted() {
-    let (cluster, client) = one_node("t", 1).await;
+    let (cluster, client) = start_one_node("t", 1).await;
     let put = async |name: &str, body: Value| {
-        let request = client.ask(Method::PUT, &format!("/v1/topics/{name}"));
+        let request = client.request(Method::PUT, &format!("/v1/topics/{name}"));
         request.json(&body).send().await.unwrap().status()
     };
     assert_eq!(put("t", json!({ "partitions": 1 })).await, 200);
@@ -487,17 +491,17 @@ async fn topics_can_be_created_altered_and_deleted() {
     assert_eq!(put("u", json!({ "partitons": 2 })).await, 400);
     assert_eq!(client.get("/v1/topics/u").send().await.unwrap().status(), 404);
     let change = json!({ "partitions": 3, "config": { "flush.ms": "50" } });
-    let request = client.ask(Method::PATCH, "/v1/topics/t").json(&change);
+    let request = client.request(Method::PATCH, "/v1/topics/t").json(&change);
     let summary: Value = request.send().await.unwrap().json().await.unwrap();
     assert_eq!(summary["partitions"], 3);
     let setting = async || {
         let config = client.json("/v1/topics/t/config").await["config"].clone();
-        let all = config.as_array().unwrap();
-        let found = all.iter().find(|setting| setting["name"] == "flush.ms").unwrap();
+        let settings = config.as_array().unwrap();
+        let found = settings.iter().find(|setting| setting["name"] == "flush.ms").unwrap();
         (found["value"].clone(), found["is_default"].clone())
     };
     assert_eq!(setting().await, (json!("50"), json!(false)));
-    let request = client.ask(Method::PATCH, "/v1/topics/t/config");
+    let request = client.request(Method::PATCH, "/v1/topics/t/config");
     let response = request.json(&json!({ "flush.ms": null })).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(setting().await.1, json!(true));
@@ -506,7 +510,7 @@ async fn topics_can_be_created_altered_and_deleted() {
         (topic["partitions"][2]["leader"] == 1).then_some(())
     })
     .await;
-    let deleted = client.ask(Method::DELETE, "/v1/topics/t").send().await.unwrap();
+    let deleted = client.request(Method::DELETE, "/v1/topics/t").send().await.unwrap();
     assert_eq!(deleted.status(), StatusCode::NO_CONTENT);
     assert_eq!(client.json("/v1/topics").await, json!({ "topics": [] }));
     cluster.stop().await;
@@ -516,27 +520,27 @@ async fn topics_can_be_created_altered_and_deleted() {
 async fn any_node_serves_a_request_and_reports_the_leader() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": 3, "replication_factor": 3 })).await;
+    client.create_topic("t", json!({ "partitions": 3, "replication_factor": 3 })).await;
     for partition in 0..3 {
         let path = format!("/v1/topics/t/partitions/{partition}/records");
         let mut leaders = std::collections::BTreeSet::new();
-        for at in 0..3 {
-            let client = cluster.client(at);
-            let request = client.post(&path, "application/octet-stream", at.to_string());
+        for node in 0..3 {
+            let client = cluster.client(node);
+            let request = client.post(&path, "application/octet-stream", node.to_string());
             let response = request.send().await.unwrap();
             assert_eq!(response.status(), StatusCode::OK);
             leaders.insert(header(&response, "leader"));
             let page = client.json(&format!("{path}?read=linearizable")).await;
-            assert_eq!(values(&page).len(), at + 1, "acknowledged records are readable");
+            assert_eq!(values(&page).len(), node + 1, "acknowledged records are readable");
         }
         assert_eq!(leaders.len(), 1, "{leaders:?}");
         let leader = leaders.pop_first().unwrap();
         let (id, url) = leader.split_once("; url=").unwrap();
         let url = url.trim_matches('"');
-        for at in 0..3 {
-            let request = cluster.client(at).get(&path).header("prefer", "redirect");
+        for node in 0..3 {
+            let request = cluster.client(node).get(&path).header("prefer", "redirect");
             let response = request.send().await.unwrap();
-            if id == (at + 1).to_string() {
+            if id == (node + 1).to_string() {
                 assert_eq!(response.status(), StatusCode::OK);
             } else {
                 assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT);
@@ -550,7 +554,7 @@ async fn any_node_serves_a_request_and_reports_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_works_with_prior_knowledge() {
-    let (cluster, _client) = one_node("t", 1).await;
+    let (cluster, _client) = start_one_node("t", 1).await;
     let mut stream = tokio::net::TcpStream::connect(cluster.address(0)).await.unwrap();
     // The preface and empty settings (RFC 9113, 3.4 and 6.5): frames are length, type, flags, stream.
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -571,56 +575,56 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compressed_batch_with_a_false_record_count_consumes_no_offsets() {
-    let (_cluster, client) = one_node("t", 1).await;
+    let (_cluster, client) = start_one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     let record = Record { value: Some(Bytes::from_static(b"one")), ..Record::default() };
-    let honest = RecordBatch::build(&[record], Compression::Gzip).into_bytes();
-    let mut forged = honest.to_vec();
+    let valid = RecordBatch::build(&[record], Compression::Gzip).into_bytes();
+    let mut forged = valid.to_vec();
     forged[23..27].copy_from_slice(&999_999_i32.to_be_bytes());
     forged[57..61].copy_from_slice(&1_000_000_i32.to_be_bytes());
     let crc = crc32c(&forged[21..]);
     forged[17..21].copy_from_slice(&crc.to_be_bytes());
-    let refused = client.post(path, BATCHES, forged).send().await.unwrap();
-    assert_eq!(refused.status(), StatusCode::BAD_REQUEST);
-    let said: Value = refused.json().await.unwrap();
-    assert_eq!((&said["error_code"], &said["outcome"]), (&json!(40004), &json!("not_appended")));
-    let taken = client.post(path, BATCHES, honest).send().await.unwrap();
-    assert_eq!(taken.status(), StatusCode::OK);
-    let said: Value = taken.json().await.unwrap();
-    assert_eq!(said["offsets"][0]["offset"], 0);
+    let rejected = client.post(path, BATCHES, forged).send().await.unwrap();
+    assert_eq!(rejected.status(), StatusCode::BAD_REQUEST);
+    let body: Value = rejected.json().await.unwrap();
+    assert_eq!((&body["error_code"], &body["outcome"]), (&json!(40004), &json!("not_appended")));
+    let accepted = client.post(path, BATCHES, valid).send().await.unwrap();
+    assert_eq!(accepted.status(), StatusCode::OK);
+    let body: Value = accepted.json().await.unwrap();
+    assert_eq!(body["offsets"][0]["offset"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_polls_do_not_block_writes_and_disconnects_release_permits() {
     let cluster = Cluster::start(1).await;
-    cluster.client(0).topic("t", json!({ "partitions": 1 })).await;
+    cluster.client(0).create_topic("t", json!({ "partitions": 1 })).await;
     let limits = Limits { reads_max: 1, requests_max: 1, ..Limits::DEFAULT };
-    let interface = Interface::open(cluster.broker(0), limits).await;
-    let client = interface.client();
+    let server = HttpServer::start(cluster.broker(0), limits).await;
+    let client = server.client();
     let path = "/v1/topics/t/partitions/0/records?offset=latest";
-    let wait = || tokio::spawn(client.get(&format!("{path}&wait_ms=30000")).send());
-    let look = async || client.get(path).send().await.unwrap().status();
+    let spawn_long_poll = || tokio::spawn(client.get(&format!("{path}&wait_ms=30000")).send());
+    let probe = async || client.get(path).send().await.unwrap().status();
     // The probe briefly holds the only read permit too. If the long poll is rejected because of that, restart it.
-    let hold = async |held: &mut JoinHandle<_>| {
+    let wait_for_permit_held = async |task: &mut JoinHandle<_>| {
         eventually("the long poll holds the read permit", async || {
-            if held.is_finished() {
-                *held = wait();
+            if task.is_finished() {
+                *task = spawn_long_poll();
             }
-            (look().await == StatusCode::TOO_MANY_REQUESTS).then_some(())
+            (probe().await == StatusCode::TOO_MANY_REQUESTS).then_some(())
         })
         .await;
     };
-    let mut waiting = wait();
-    hold(&mut waiting).await;
-    waiting.abort();
+    let mut long_poll = spawn_long_poll();
+    wait_for_permit_held(&mut long_poll).await;
+    long_poll.abort();
     eventually("the disconnected client's permit is released", async || {
-        (look().await == StatusCode::OK).then_some(())
+        (probe().await == StatusCode::OK).then_some(())
     })
     .await;
-    let mut waiting = wait();
-    hold(&mut waiting).await;
+    let mut long_poll = spawn_long_poll();
+    wait_for_permit_held(&mut long_poll).await;
     assert_eq!(client.produce("t", &["a"]).await.status(), StatusCode::OK);
-    assert_eq!(waiting.await.unwrap().unwrap().status(), StatusCode::OK);
-    interface.close().await;
+    assert_eq!(long_poll.await.unwrap().unwrap().status(), StatusCode::OK);
+    server.stop().await;
     cluster.stop().await;
 }

@@ -5,32 +5,32 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-fn description() -> Value {
+fn openapi() -> Value {
     serde_json::to_value(server::http::description()).unwrap()
 }
 
 /// Returns every operation as (method, path, operation object).
 fn operations(api: &Value) -> Vec<(String, String, Value)> {
-    let mut all = Vec::new();
+    let mut result = Vec::new();
     for (path, item) in api["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
-            all.push((method.clone(), path.clone(), operation.clone()));
+            result.push((method.clone(), path.clone(), operation.clone()));
         }
     }
-    all
+    result
 }
 
-fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn collect_files(dir: &Path, files: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() { sources(&path, to) } else { to.push(path) }
+        if path.is_dir() { collect_files(&path, files) } else { files.push(path) }
     }
 }
 
 #[test]
 fn no_route_bypasses_the_openapi_spec() {
     let mut files = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
+    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
     // The console's routes serve pages and are not part of the API.
     for file in files.iter().filter(|file| !file.components().any(|it| it.as_os_str() == "console"))
     {
@@ -45,8 +45,8 @@ fn no_route_bypasses_the_openapi_spec() {
 #[test]
 fn every_handler_is_in_the_openapi_spec() {
     let mut files = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
-    let described: BTreeSet<String> = operations(&description())
+    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
+    let described: BTreeSet<String> = operations(&openapi())
         .into_iter()
         .map(|(method, path, _)| format!("{method} {path}"))
         .collect();
@@ -70,7 +70,7 @@ fn every_handler_is_in_the_openapi_spec() {
 #[test]
 fn each_operation_has_a_unique_id_and_a_summary() {
     let mut names = BTreeSet::new();
-    for (method, path, operation) in operations(&description()) {
+    for (method, path, operation) in operations(&openapi()) {
         let name = operation["operationId"].as_str().unwrap().to_owned();
         assert!(names.insert(name), "{method} {path}");
         assert!(
@@ -83,7 +83,7 @@ fn each_operation_has_a_unique_id_and_a_summary() {
 
 #[test]
 fn each_operation_documents_every_status_in_the_error_table() {
-    for (method, path, operation) in operations(&description()) {
+    for (method, path, operation) in operations(&openapi()) {
         for kind in ErrorKind::ALL {
             let status = kind.row().status.to_string();
             assert!(operation["responses"].get(&status).is_some(), "{method} {path}: {status}");
@@ -93,21 +93,25 @@ fn each_operation_documents_every_status_in_the_error_table() {
 
 #[test]
 fn every_openapi_reference_resolves() {
-    fn references(value: &Value, to: &mut BTreeSet<String>) {
+    fn collect_references(value: &Value, found: &mut BTreeSet<String>) {
         match value {
             Value::Object(fields) => {
                 if let Some(Value::String(reference)) = fields.get("$ref") {
-                    to.insert(reference.clone());
+                    found.insert(reference.clone());
                 }
-                fields.values().for_each(|value| references(value, to));
+                fields.values().for_each(|value| collect_references(value, found));
             }
-            Value::Array(values) => values.iter().for_each(|value| references(value, to)),
+            Value::Array(values) => {
+                for value in values {
+                    collect_references(value, found);
+                }
+            }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
         }
     }
-    let api = description();
+    let api = openapi();
     let mut found = BTreeSet::new();
-    references(&api, &mut found);
+    collect_references(&api, &mut found);
     assert!(!found.is_empty());
     for reference in found {
         let pointer = reference.strip_prefix('#').unwrap();

@@ -12,8 +12,8 @@ const V2_BINARY: &str = "application/vnd.kafka.binary.v2+json";
 async fn v2_responses_use_the_rest_proxy_v2_schemas() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": 2 })).await;
-    let ask = async |path: &str| {
+    client.create_topic("t", json!({ "partitions": 2 })).await;
+    let get = async |path: &str| {
         let response = client.get(path).header("accept", V2).send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK, "{path}");
         assert_eq!(header(&response, "content-type"), V2, "{path}");
@@ -23,12 +23,12 @@ async fn v2_responses_use_the_rest_proxy_v2_schemas() {
         let replica = json!({ "broker": 1, "leader": true, "in_sync": true });
         json!({ "partition": number, "leader": 1, "replicas": [replica] })
     };
-    assert_eq!(ask("/").await, json!({}));
-    assert_eq!(ask("/brokers").await, json!({ "brokers": [1] }));
-    assert_eq!(ask("/topics").await, json!(["t"]));
-    assert_eq!(ask("/topics/t/partitions").await, json!([partition(0), partition(1)]));
-    assert_eq!(ask("/topics/t/partitions/1").await, partition(1));
-    let topic = ask("/topics/t").await;
+    assert_eq!(get("/").await, json!({}));
+    assert_eq!(get("/brokers").await, json!({ "brokers": [1] }));
+    assert_eq!(get("/topics").await, json!(["t"]));
+    assert_eq!(get("/topics/t/partitions").await, json!([partition(0), partition(1)]));
+    assert_eq!(get("/topics/t/partitions/1").await, partition(1));
+    let topic = get("/topics/t").await;
     assert_eq!((&topic["name"], &topic["partitions"][0]), (&json!("t"), &partition(0)));
     assert_eq!(topic["configs"]["flush.policy"], "always");
 
@@ -39,18 +39,17 @@ async fn v2_responses_use_the_rest_proxy_v2_schemas() {
         response.json::<Value>().await.unwrap()
     };
     let body = r#"{"value_schema_id":null,"records":[{"key":"k","value":{"a":1},"partition":1}]}"#;
-    let answer = produce("/topics/t", V2_JSON, body).await;
-    let fate =
+    let result = produce("/topics/t", V2_JSON, body).await;
+    let offset_entry =
         |offset| json!({ "partition": 1, "offset": offset, "error_code": null, "error": null });
-    let answer_of =
-        |fates: Value| json!({ "offsets": fates, "key_schema_id": null, "value_schema_id": null });
-    assert_eq!(answer, answer_of(json!([fate(0)])));
+    let expected_response = |offsets: Value| json!({ "offsets": offsets, "key_schema_id": null, "value_schema_id": null });
+    assert_eq!(result, expected_response(json!([offset_entry(0)])));
     let body = r#"{"records":[{"value":"Zm9v"},{"key":null,"value":null}]}"#;
-    let answer = produce("/topics/t/partitions/1", V2_BINARY, body).await;
-    assert_eq!(answer, answer_of(json!([fate(1), fate(2)])));
+    let result = produce("/topics/t/partitions/1", V2_BINARY, body).await;
+    assert_eq!(result, expected_response(json!([offset_entry(1), offset_entry(2)])));
     let body = r#"{"records":[{"value":"text"}]}"#;
     produce("/topics/t/partitions/1", "application/json", body).await;
-    let ends = ask("/topics/t/partitions/1/offsets").await;
+    let ends = get("/topics/t/partitions/1/offsets").await;
     assert_eq!(ends, json!({ "beginning_offset": 0, "end_offset": 4 }));
 
     let path = "/topics/t/partitions/1/records?offset=0&timeout=0&max_bytes=100000000";
@@ -88,29 +87,29 @@ async fn v3_topics_can_be_created_described_altered_and_deleted() {
     let id = clusters["data"][0]["cluster_id"].as_str().unwrap().to_owned();
     let base = format!("http://{}/v3/clusters/{id}", cluster.address(0));
     assert_eq!(clusters["data"][0]["metadata"]["self"], base);
-    let path = |below: &str| format!("/v3/clusters/{id}{below}");
+    let path = |suffix: &str| format!("/v3/clusters/{id}{suffix}");
     let brokers = client.json(&path("/brokers")).await;
     assert_eq!(
         (&brokers["data"][0]["broker_id"], &brokers["data"][0]["host"]),
         (&json!(1), &json!("127.0.0.1"))
     );
 
-    let wanted = json!({
+    let new_topic = json!({
         "topic_name": "t", "partitions_count": 2, "replication_factor": 1,
         "configs": [{ "name": "flush.ms", "value": "20" }],
     });
-    let create = |body: Value| client.ask(Method::POST, &path("/topics")).json(&body).send();
-    let mut checked = wanted.clone();
-    checked["validate_only"] = true.into();
-    assert_eq!(create(checked).await.unwrap().status(), StatusCode::OK);
-    let response = create(wanted.clone()).await.unwrap();
+    let create = |body: Value| client.request(Method::POST, &path("/topics")).json(&body).send();
+    let mut dry_run = new_topic.clone();
+    dry_run["validate_only"] = true.into();
+    assert_eq!(create(dry_run).await.unwrap().status(), StatusCode::OK);
+    let response = create(new_topic.clone()).await.unwrap();
     assert_eq!(response.status(), StatusCode::CREATED);
     assert_eq!(header(&response, "location"), format!("{base}/topics/t"));
     let topic: Value = response.json().await.unwrap();
     assert_eq!(topic["kind"], "KafkaTopic");
     assert_eq!(topic["metadata"]["resource_name"], format!("crn:///kafka={id}/topic=t"));
     assert_eq!(topic["partitions"]["related"], format!("{base}/topics/t/partitions"));
-    assert_eq!(create(wanted).await.unwrap().status(), StatusCode::CONFLICT);
+    assert_eq!(create(new_topic).await.unwrap().status(), StatusCode::CONFLICT);
     assert_eq!(client.json(&path("/topics/t")).await, topic);
     assert_eq!(client.json(&path("/topics")).await["data"], json!([topic]));
 
@@ -119,23 +118,23 @@ async fn v3_topics_can_be_created_described_altered_and_deleted() {
         assert_eq!(config["kind"], "KafkaTopicConfig");
         (config["value"].clone(), config["source"].clone())
     };
-    let set = (json!("20"), json!("DYNAMIC_TOPIC_CONFIG"));
-    assert_eq!(value().await, set);
+    let overridden = (json!("20"), json!("DYNAMIC_TOPIC_CONFIG"));
+    assert_eq!(value().await, overridden);
     let alter = json!({ "data": [{ "name": "flush.ms", "operation": "DELETE" }] });
-    let response = client.ask(Method::POST, &path("/topics/t/configs:alter")).json(&alter);
+    let response = client.request(Method::POST, &path("/topics/t/configs:alter")).json(&alter);
     assert_eq!(response.send().await.unwrap().status(), StatusCode::NO_CONTENT);
     assert_eq!(value().await.1, json!("DEFAULT_CONFIG"));
-    let response = client.ask(Method::PUT, &path("/topics/t/configs/flush.ms"));
+    let response = client.request(Method::PUT, &path("/topics/t/configs/flush.ms"));
     let response = response.json(&json!({ "value": "20" })).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
-    assert_eq!(value().await, set);
-    let response = client.ask(Method::DELETE, &path("/topics/t/configs/flush.ms")).send();
+    assert_eq!(value().await, overridden);
+    let response = client.request(Method::DELETE, &path("/topics/t/configs/flush.ms")).send();
     assert_eq!(response.await.unwrap().status(), StatusCode::NO_CONTENT);
     assert_eq!(value().await.1, json!("DEFAULT_CONFIG"));
 
-    let grown = client.ask(Method::PATCH, &path("/topics/t"));
-    let grown = grown.json(&json!({ "partitions_count": 3 })).send().await.unwrap();
-    assert_eq!(grown.json::<Value>().await.unwrap()["partitions_count"], 3);
+    let expanded = client.request(Method::PATCH, &path("/topics/t"));
+    let expanded = expanded.json(&json!({ "partitions_count": 3 })).send().await.unwrap();
+    assert_eq!(expanded.json::<Value>().await.unwrap()["partitions_count"], 3);
     let partitions = client.json(&path("/topics/t/partitions")).await;
     assert_eq!(partitions["data"].as_array().unwrap().len(), 3);
     let partition = eventually("the new partition has a leader", async || {
@@ -147,7 +146,7 @@ async fn v3_topics_can_be_created_described_altered_and_deleted() {
     let replica = client.json(&path("/topics/t/partitions/2/replicas/1")).await;
     assert_eq!((&replica["is_leader"], &replica["is_in_sync"]), (&json!(true), &json!(true)));
 
-    let deleted = client.ask(Method::DELETE, &path("/topics/t")).send().await.unwrap();
+    let deleted = client.request(Method::DELETE, &path("/topics/t")).send().await.unwrap();
     assert_eq!(deleted.status(), StatusCode::NO_CONTENT);
     assert_eq!(client.json(&path("/topics")).await["data"], json!([]));
     cluster.stop().await;
@@ -157,7 +156,7 @@ async fn v3_topics_can_be_created_described_altered_and_deleted() {
 async fn v2_accepts_the_media_types_and_paths_that_its_clients_use() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({})).await;
+    client.create_topic("t", json!({})).await;
     let types = [
         Some("application/vnd.kafka.v2+json"),
         Some("application/vnd.kafka.json.v2+json"),
@@ -166,23 +165,23 @@ async fn v2_accepts_the_media_types_and_paths_that_its_clients_use() {
         Some("Application/JSON"),
         None,
     ];
-    for (at, media) in types.into_iter().enumerate() {
+    for (index, media) in types.into_iter().enumerate() {
         let post = async |path: &str, body: &'static str| {
-            let request = client.ask(Method::POST, path).body(body);
+            let request = client.request(Method::POST, path).body(body);
             let request = match media {
                 Some(media) => request.header("content-type", media),
                 None => request,
             };
             request.send().await.unwrap().status().as_u16()
         };
-        let instance = format!("/consumers/g{at}/instances/i");
-        let create = format!("/consumers/g{at}/");
+        let instance = format!("/consumers/g{index}/instances/i");
+        let create = format!("/consumers/g{index}/");
         assert_eq!(post(&create, r#"{"name":"i","format":"JSON"}"#).await, 200, "{media:?}");
         let subscribe = format!("{instance}/subscription");
         assert_eq!(post(&subscribe, r#"{"topics":["t"]}"#).await, 204, "{media:?}");
         let seek = format!("{instance}/positions/");
-        let wanted = r#"{"offsets":[{"topic":"none","partition":0,"offset":0}]}"#;
-        assert_ne!(post(&seek, wanted).await, 415, "{media:?}");
+        let positions = r#"{"offsets":[{"topic":"none","partition":0,"offset":0}]}"#;
+        assert_ne!(post(&seek, positions).await, 415, "{media:?}");
         assert_eq!(post(&format!("{instance}/offsets"), "").await, 200, "{media:?}");
     }
     for (media, expected) in [("text/html", 415), ("application/x-www-form-urlencoded", 415)] {
@@ -190,8 +189,8 @@ async fn v2_accepts_the_media_types_and_paths_that_its_clients_use() {
         assert_eq!(response.status().as_u16(), expected, "{media}");
     }
     for path in ["/topics/", "/topics/t/", "/topics/t/partitions/", "/brokers/", "/v3/clusters/"] {
-        let java = "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2";
-        let response = client.get(path).header("accept", java).send().await.unwrap();
+        let java_accept = "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2";
+        let response = client.get(path).header("accept", java_accept).send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK, "{path}");
     }
     for (path, expected) in [("/status/ready", 200), ("/healthy", 204), ("/ready", 204)] {
@@ -202,7 +201,7 @@ async fn v2_accepts_the_media_types_and_paths_that_its_clients_use() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_option_of_an_instance_is_honoured_or_refused() {
+async fn each_consumer_instance_option_is_honored_or_rejected() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     let create = async |name: &str, options: Value| {
@@ -214,7 +213,7 @@ async fn an_option_of_an_instance_is_honoured_or_refused() {
     assert_eq!(create("bridge", json!({ "enable.auto.commit": false })).await, 200);
     let member = client.json("/v1/groups/g/members/bridge").await;
     assert_eq!(member["settings"]["enable.auto.commit"], "false", "{member}");
-    for (at, (options, expected)) in [
+    for (index, (options, expected)) in [
         (json!({ "auto.commit.enable": "True" }), 200),
         (json!({ "auto.offset.reset": "EARLIEST", "isolation.level": "read_committed" }), 200),
         (json!({ "auto.commit.enable": "true", "enable.auto.commit": false }), 422),
@@ -225,7 +224,7 @@ async fn an_option_of_an_instance_is_honoured_or_refused() {
     .into_iter()
     .enumerate()
     {
-        assert_eq!(create(&format!("i{at}"), options.clone()).await, expected, "{options}");
+        assert_eq!(create(&format!("i{index}"), options.clone()).await, expected, "{options}");
     }
     cluster.stop().await;
 }
@@ -235,7 +234,7 @@ async fn each_v3_topic_option_is_honored_or_rejected() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
-    let path = |below: &str| format!("/v3/clusters/{id}{below}");
+    let path = |suffix: &str| format!("/v3/clusters/{id}{suffix}");
     let assignments = json!([{ "partition_id": 0, "broker_ids": [1, 2] }]);
     for (body, expected) in [
         (json!({ "topic_name": "a", "replicas_assignments": assignments }), 400),
@@ -246,12 +245,12 @@ async fn each_v3_topic_option_is_honored_or_rejected() {
         (json!({ "topic_name": "a", "configs": [{ "name": "flush.ms", "value": 1500 }] }), 201),
         (json!({ "topic_name": "b", "replicas_assignments": [] }), 201),
     ] {
-        let request = client.ask(Method::POST, &path("/topics")).json(&body);
+        let request = client.request(Method::POST, &path("/topics")).json(&body);
         assert_eq!(request.send().await.unwrap().status().as_u16(), expected, "{body}");
     }
     let value = async || client.json(&path("/topics/a/configs/flush.ms")).await["value"].clone();
     assert_eq!(value().await, "1500");
-    for (method, below, body, expected) in [
+    for (method, suffix, body, expected) in [
         (Method::PUT, "/topics/a/configs/flush.ms", json!({ "value": 1600 }), 204),
         (Method::PUT, "/topics/a/configs/flush.days", json!({ "value": 1600 }), 404),
         (Method::PUT, "/topics/a/configs/flush.ms", json!({ "valeu": 1 }), 400),
@@ -269,13 +268,13 @@ async fn each_v3_topic_option_is_honored_or_rejected() {
         ),
         (Method::PATCH, "/topics/a", json!({ "partitions": 3 }), 400),
     ] {
-        let request = client.ask(method.clone(), &path(below)).json(&body);
+        let request = client.request(method.clone(), &path(suffix)).json(&body);
         let status = request.send().await.unwrap().status().as_u16();
-        assert_eq!(status, expected, "{method} {below} {body}");
+        assert_eq!(status, expected, "{method} {suffix} {body}");
     }
     assert_eq!(value().await, "1600");
     let native =
-        client.ask(Method::PATCH, "/v1/topics/a/config").json(&json!({ "flush.ms": 1700 }));
+        client.request(Method::PATCH, "/v1/topics/a/config").json(&json!({ "flush.ms": 1700 }));
     assert_eq!(native.send().await.unwrap().status(), StatusCode::OK);
     assert_eq!(value().await, "1700");
     cluster.stop().await;
@@ -290,7 +289,7 @@ fn documents(text: &str) -> Vec<Value> {
 async fn v3_produce_reports_a_result_for_each_record() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": 2 })).await;
+    client.create_topic("t", json!({ "partitions": 2 })).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let records = format!("/v3/clusters/{id}/topics/t/records");
     let body = concat!(
@@ -331,8 +330,8 @@ async fn v3_produce_reports_a_result_for_each_record() {
         assert_eq!(reports.len(), 1, "{body}");
         assert_eq!(reports[0]["error_code"], code, "{body}");
     }
-    let none = format!("/v3/clusters/{id}/topics/none/records");
-    let response = client.post(&none, "application/json", "{}").send().await.unwrap();
+    let unknown_topic = format!("/v3/clusters/{id}/topics/none/records");
+    let response = client.post(&unknown_topic, "application/json", "{}").send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NOT_FOUND);
 
     let batch = json!({ "entries": [
@@ -340,16 +339,16 @@ async fn v3_produce_reports_a_result_for_each_record() {
         { "id": "b", "partition_id": 9, "value": { "type": "STRING", "data": "x" } },
     ] });
     let path = format!("{records}:batch");
-    let response = client.ask(Method::POST, &path).json(&batch).send().await.unwrap();
+    let response = client.request(Method::POST, &path).json(&batch).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::MULTI_STATUS);
-    let answer: Value = response.json().await.unwrap();
+    let result: Value = response.json().await.unwrap();
     assert_eq!(
-        (&answer["successes"][0]["id"], &answer["failures"][0]["id"]),
+        (&result["successes"][0]["id"], &result["failures"][0]["id"]),
         (&json!("a"), &json!("b"))
     );
-    assert_eq!(answer["failures"][0]["error_code"], 404);
-    let twice = json!({ "entries": [{ "id": "a" }, { "id": "a" }] });
-    let response = client.ask(Method::POST, &path).json(&twice).send().await.unwrap();
+    assert_eq!(result["failures"][0]["error_code"], 404);
+    let duplicate_ids = json!({ "entries": [{ "id": "a" }, { "id": "a" }] });
+    let response = client.request(Method::POST, &path).json(&duplicate_ids).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::BAD_REQUEST);
     cluster.stop().await;
 }
@@ -358,19 +357,19 @@ async fn v3_produce_reports_a_result_for_each_record() {
 async fn v3_streaming_produce_responds_to_a_record_before_the_request_ends() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({})).await;
+    client.create_topic("t", json!({})).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let (chunks, receiver) = tokio::sync::mpsc::channel::<Result<String, std::io::Error>>(1);
     let body = futures::stream::unfold(receiver, |mut receiver| async {
         receiver.recv().await.map(|chunk| (chunk, receiver))
     });
-    let request = client.ask(Method::POST, &format!("/v3/clusters/{id}/topics/t/records"));
+    let request = client.request(Method::POST, &format!("/v3/clusters/{id}/topics/t/records"));
     let request = request.header("content-type", "application/json");
     let mut response =
         request.body(reqwest::Body::wrap_stream(body)).send().await.expect("headers arrive early");
     for offset in 0..3 {
-        let half = r#"{"value":{"type":"STRING","#;
-        chunks.send(Ok(half.to_owned())).await.unwrap();
+        let first_half = r#"{"value":{"type":"STRING","#;
+        chunks.send(Ok(first_half.to_owned())).await.unwrap();
         chunks.send(Ok(r#""data":"x"}}"#.to_owned())).await.unwrap();
         let mut text = String::new();
         while !text.ends_with("\r\n") {

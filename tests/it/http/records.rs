@@ -32,7 +32,7 @@ async fn read(client: &Client, path: &str, media: &str) -> String {
 async fn equivalent_json_keys_map_to_one_partition_in_every_dialect() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "partitions": 12 })).await;
+    client.create_topic("t", json!({ "partitions": 12 })).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let v3 = format!("/v3/clusters/{id}/topics/t/records");
     for (spellings, stored) in [
@@ -42,31 +42,31 @@ async fn equivalent_json_keys_map_to_one_partition_in_every_dialect() {
     ] {
         let mut partitions = Vec::new();
         for key in spellings {
-            let sent = format!("{{\"records\":[{{\"key\":{key},\"value\":{key}}}]}}");
-            let answer = send(&client, "/topics/t", V2_JSON, sent).await;
-            partitions.push(answer["offsets"][0]["partition"].clone());
+            let body = format!("{{\"records\":[{{\"key\":{key},\"value\":{key}}}]}}");
+            let response = send(&client, "/topics/t", V2_JSON, body).await;
+            partitions.push(response["offsets"][0]["partition"].clone());
             let data = format!("{{\"type\":\"JSON\",\"data\":{key}}}");
-            let answer =
+            let response =
                 send(&client, &v3, JSON, format!("{{\"key\":{data},\"value\":{data}}}")).await;
-            partitions.push(answer["partition_id"].clone());
+            partitions.push(response["partition_id"].clone());
             if !key.starts_with('"') {
-                let sent = format!("{{\"records\":[{{\"key\":{key},\"value\":{key}}}]}}");
-                let answer = send(&client, "/v1/topics/t/records", JSON, sent).await;
-                partitions.push(answer["offsets"][0]["partition"].clone());
+                let body = format!("{{\"records\":[{{\"key\":{key},\"value\":{key}}}]}}");
+                let response = send(&client, "/v1/topics/t/records", JSON, body).await;
+                partitions.push(response["offsets"][0]["partition"].clone());
             }
         }
         partitions.dedup();
         assert_eq!(partitions.len(), 1, "{spellings:?}: {partitions:?}");
         let page = client.json(&format!("/v1/topics/t/partitions/{}/records", partitions[0])).await;
-        let bytes = |record: &&Value| record["key"] == stored && record["value"] == stored;
-        let found = page["records"].as_array().unwrap().iter().filter(bytes).count();
-        assert_eq!(found, if stored.starts_with('"') { 4 } else { 6 }, "{stored}: {page}");
+        let is_stored = |record: &&Value| record["key"] == stored && record["value"] == stored;
+        let count = page["records"].as_array().unwrap().iter().filter(is_stored).count();
+        assert_eq!(count, if stored.starts_with('"') { 4 } else { 6 }, "{stored}: {page}");
     }
     cluster.stop().await;
 }
 
 /// Produces records of every kind: text, JSON, text that looks like JSON, binary data, tombstones and headers.
-async fn all_kinds(client: &Client, path: &str) {
+async fn produce_all_kinds(client: &Client, path: &str) {
     let records = json!({ "records": [
         { "key": "k", "value": "text", "timestamp": 1_790_000_000_000_i64 },
         { "key": "\"k\"", "value": "\"text\"", "headers": [{ "name": "h", "value": "x" }, { "name": "h" }] },
@@ -83,24 +83,25 @@ async fn all_kinds(client: &Client, path: &str) {
 async fn fetched_records_can_be_produced_again_unchanged() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("from", json!({})).await;
-    let from = "/v1/topics/from/partitions/0/records";
-    all_kinds(&client, from).await;
-    let original = client.json(from).await["records"].clone();
-    for (at, media) in [JSON, NDJSON, V2_JSON, V2_BINARY, V2_TEXT].into_iter().enumerate() {
-        let topic = format!("to-{at}");
-        client.topic(&topic, json!({})).await;
-        let page = read(&client, from, media).await;
+    client.create_topic("from", json!({})).await;
+    let source = "/v1/topics/from/partitions/0/records";
+    produce_all_kinds(&client, source).await;
+    let original = client.json(source).await["records"].clone();
+    for (index, media) in [JSON, NDJSON, V2_JSON, V2_BINARY, V2_TEXT].into_iter().enumerate() {
+        let topic = format!("to-{index}");
+        client.create_topic(&topic, json!({})).await;
+        let page = read(&client, source, media).await;
         // A v2 fetch returns an array, but a v2 produce request requires an object.
         let page = if media.contains("v2") { format!("{{\"records\":{page}}}") } else { page };
-        let to = format!("/v1/topics/{topic}/partitions/0/records");
-        send(&client, &to, media, page.clone()).await;
-        assert_eq!(client.json(&to).await["records"], original, "{media}: {page}");
+        let target = format!("/v1/topics/{topic}/partitions/0/records");
+        send(&client, &target, media, page.clone()).await;
+        assert_eq!(client.json(&target).await["records"], original, "{media}: {page}");
     }
     // A group's poll response, which includes topic names, can also be produced again.
-    client.topic("again", json!({})).await;
+    client.create_topic("again", json!({})).await;
     let join = json!({ "topics": ["from"], "member_id": "m", "auto_offset_reset": "earliest" });
-    let joined = client.ask(Method::POST, "/v1/groups/g/members").json(&join).send().await.unwrap();
+    let joined =
+        client.request(Method::POST, "/v1/groups/g/members").json(&join).send().await.unwrap();
     assert_eq!(joined.status(), StatusCode::CREATED);
     let polled = client.json("/v1/groups/g/members/m/records?wait_ms=30000").await;
     send(&client, "/v1/topics/again/records", JSON, polled.to_string()).await;
@@ -112,7 +113,7 @@ async fn fetched_records_can_be_produced_again_unchanged() {
 async fn record_headers_use_the_same_format_as_other_rest_proxies() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({})).await;
+    client.create_topic("t", json!({})).await;
     let headers = json!([{ "key": "key1", "value": "dmFsdWUx" }, { "key": "none", "value": null }]);
     let body = json!({ "records": [{ "value": "v", "headers": headers }] }).to_string();
     send(&client, "/topics/t", V2_JSON, body).await;
@@ -131,10 +132,10 @@ async fn record_headers_use_the_same_format_as_other_rest_proxies() {
 async fn non_json_bytes_are_distinguishable_from_the_equivalent_json_string() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({})).await;
-    let to = "/v1/topics/t/partitions/0/records";
+    client.create_topic("t", json!({})).await;
+    let path = "/v1/topics/t/partitions/0/records";
     for value in ["foo", "\"foo\""] {
-        send(&client, to, OCTETS, value.to_owned()).await;
+        send(&client, path, OCTETS, value.to_owned()).await;
     }
     let page = read(&client, "/topics/t/partitions/0/records?timeout=0", V2_JSON).await;
     let page: Value = serde_json::from_str(&page).unwrap();
@@ -147,43 +148,49 @@ async fn non_json_bytes_are_distinguishable_from_the_equivalent_json_string() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
+async fn a_topic_accepts_a_record_up_to_exactly_its_limit() {
     const LIMIT: usize = 4096;
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({ "config": { "max.message.bytes": LIMIT.to_string() } })).await;
-    let to = "/v1/topics/t/partitions/0/records";
+    client.create_topic("t", json!({ "config": { "max.message.bytes": LIMIT.to_string() } })).await;
+    let records_path = "/v1/topics/t/partitions/0/records";
     // The overhead is 61 bytes for the batch header and 9 for the record: two 2-byte lengths and five 1-byte fields.
-    let fits = LIMIT - 61 - 9;
+    let value_bytes_max = LIMIT - 61 - 9;
     let value = |bytes: usize| "x".repeat(bytes);
-    assert_eq!(send(&client, to, OCTETS, value(fits)).await["offsets"][0]["offset"], 0);
-    let response = client.post(to, OCTETS, value(fits + 1)).send().await.unwrap();
+    assert_eq!(
+        send(&client, records_path, OCTETS, value(value_bytes_max)).await["offsets"][0]["offset"],
+        0
+    );
+    let response =
+        client.post(records_path, OCTETS, value(value_bytes_max + 1)).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
     let error: Value = response.json().await.unwrap();
     let message = error["message"].as_str().unwrap();
     assert!(message.contains("4097 bytes") && message.contains("is 4096"), "{message}");
     // The limit applies to the batch after compression.
-    let deflated = format!("{to}?compression=zstd");
+    let zstd_path = format!("{records_path}?compression=zstd");
     assert_eq!(
-        send(&client, &deflated, OCTETS, value(50 * LIMIT)).await["offsets"][0]["offset"],
+        send(&client, &zstd_path, OCTETS, value(50 * LIMIT)).await["offsets"][0]["offset"],
         1
     );
-    let noise: Vec<u8> = (0..2 * LIMIT).map(|at| u8::try_from(at * at % 251).unwrap()).collect();
+    let noise: Vec<u8> =
+        (0..2 * LIMIT).map(|index| u8::try_from(index * index % 251).unwrap()).collect();
     let noise: Vec<u8> = noise
         .iter()
-        .scan(7_u8, |last, byte| {
-            *last = last.wrapping_mul(31).wrapping_add(*byte);
-            Some(*last)
+        .scan(7_u8, |state, byte| {
+            *state = state.wrapping_mul(31).wrapping_add(*byte);
+            Some(*state)
         })
         .collect();
-    let response = client.post(&deflated, OCTETS, noise).send().await.unwrap();
+    let response = client.post(&zstd_path, OCTETS, noise).send().await.unwrap();
     assert!([StatusCode::PAYLOAD_TOO_LARGE, StatusCode::OK].contains(&response.status()));
     // Records that exceed one batch are split into several, with every codec.
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let records: Vec<Value> = (0..40).map(|at| json!({ "value": value(900 + at) })).collect();
-        let path = format!("{to}?compression={codec}");
-        let answer = send(&client, &path, JSON, json!({ "records": records }).to_string()).await;
-        assert_eq!(answer["offsets"].as_array().unwrap().len(), 40, "{codec}");
+        let records: Vec<Value> =
+            (0..40).map(|index| json!({ "value": value(900 + index) })).collect();
+        let path = format!("{records_path}?compression={codec}");
+        let result = send(&client, &path, JSON, json!({ "records": records }).to_string()).await;
+        assert_eq!(result["offsets"].as_array().unwrap().len(), 40, "{codec}");
     }
     cluster.stop().await;
 }
@@ -192,12 +199,12 @@ async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
 async fn a_small_request_that_expands_greatly_in_memory_is_rejected() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    client.topic("t", json!({})).await;
+    client.create_topic("t", json!({})).await;
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let batch = format!("/v3/clusters/{id}/topics/t/records:batch");
-    let many = |element: &str, count: usize| vec![element; count].join(",");
-    let headers = many(r#"{"name":""}"#, 10_001);
-    for (path, media, body, status, part) in [
+    let repeated = |element: &str, count: usize| vec![element; count].join(",");
+    let headers = repeated(r#"{"name":""}"#, 10_001);
+    for (path, media, body, status, expected) in [
         ("/v1/topics/t/records", NDJSON, "{}\n".repeat(1_000_001), 413, "1000000 records"),
         (
             "/v1/topics/t/records",
@@ -206,16 +213,16 @@ async fn a_small_request_that_expands_greatly_in_memory_is_rejected() {
             400,
             "10000 headers",
         ),
-        (&batch, JSON, format!("{{\"entries\":[{}]}}", many("{}", 1001)), 400, "at most 1000"),
+        (&batch, JSON, format!("{{\"entries\":[{}]}}", repeated("{}", 1001)), 400, "at most 1000"),
         ("/consumers/g", JSON, format!("{{\"name\":\"{}\"}}", "x".repeat(8 << 20)), 413, "8388608"),
     ] {
-        let gzipped = zstd::encode_all(body.as_bytes(), 1).unwrap();
-        let request = client.post(path, media, gzipped).header("content-encoding", "zstd");
+        let compressed = zstd::encode_all(body.as_bytes(), 1).unwrap();
+        let request = client.post(path, media, compressed).header("content-encoding", "zstd");
         let response = request.send().await.unwrap();
-        let found = response.status().as_u16();
+        let actual_status = response.status().as_u16();
         let text = response.text().await.unwrap();
-        assert_eq!(found, status, "{path}: {text}");
-        assert!(text.contains(part), "{path}: {text}");
+        assert_eq!(actual_status, status, "{path}: {text}");
+        assert!(text.contains(expected), "{path}: {text}");
     }
     assert_eq!(client.json("/v1/topics/t/partitions/0/records").await["high_watermark"], 0);
     cluster.stop().await;

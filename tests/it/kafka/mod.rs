@@ -3,7 +3,7 @@
 pub mod quotas;
 pub mod semantics;
 
-use crate::consumers::{at, committed, create, produce};
+use crate::consumers::{committed, create_topic, produce, topic_partition};
 use crate::harness::{self, Options};
 use crate::http::cluster::{Cluster, DEADLINE, eventually};
 use bytes::{Buf, Bytes};
@@ -24,35 +24,36 @@ pub const FETCH: i16 = 12;
 pub struct Connection {
     stream: Secured<TcpStream>,
     /// The correlation ID of the last request.
-    sent: i32,
+    correlation_id: i32,
 }
 
 impl Connection {
-    pub async fn to(cluster: &Cluster, at: usize) -> Self {
-        Self::dial(cluster.servers[at].as_ref().unwrap().kafka_addresses()[0]).await
+    pub async fn to_node(cluster: &Cluster, index: usize) -> Self {
+        Self::connect(cluster.servers[index].as_ref().unwrap().kafka_addresses()[0]).await
     }
 
-    pub async fn dial(address: impl ToSocketAddrs) -> Self {
-        Self::over(Secured::Plain(TcpStream::connect(address).await.unwrap()))
+    pub async fn connect(address: impl ToSocketAddrs) -> Self {
+        Self::from_stream(Secured::Plain(TcpStream::connect(address).await.unwrap()))
     }
 
-    pub fn over(stream: Secured<TcpStream>) -> Self {
-        Self { stream, sent: 0 }
+    pub fn from_stream(stream: Secured<TcpStream>) -> Self {
+        Self { stream, correlation_id: 0 }
     }
 
     /// Waits until the broker closes the connection.
-    pub async fn until_closed(&mut self) {
+    pub async fn wait_for_close(&mut self) {
         timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
     }
 
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
-        self.sent += 1;
+        self.correlation_id += 1;
         let client_id = Some("test".to_owned());
-        let header = RequestHeader { key: R::KEY, version, correlation_id: self.sent, client_id };
+        let header =
+            RequestHeader { key: R::KEY, version, correlation_id: self.correlation_id, client_id };
         let body = encode(request, version, version >= R::FLEXIBLE);
         let frame = header.encode(find_api(R::KEY).unwrap(), body).concat();
         self.stream.write_all(&frame).await.unwrap();
-        self.sent
+        self.correlation_id
     }
 
     /// Returns the correlation ID and the body of the next response.
@@ -61,17 +62,17 @@ impl Connection {
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         self.stream.read_exact(&mut frame).await.unwrap();
         let mut frame = Bytes::from(frame);
-        let number = frame.get_i32();
+        let correlation_id = frame.get_i32();
         if version >= R::FLEXIBLE && R::KEY != api::api_versions::Request::KEY {
             assert_eq!(frame.get_u8(), 0, "the header has no tagged fields");
         }
-        (number, R::decode_response(frame, version).unwrap())
+        (correlation_id, R::decode_response(frame, version).unwrap())
     }
 
-    pub async fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        let sent = self.send(version, request).await;
-        let (number, response) = self.receive::<R>(version).await;
-        assert_eq!(number, sent);
+    pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        let request_id = self.send(version, request).await;
+        let (response_id, response) = self.receive::<R>(version).await;
+        assert_eq!(response_id, request_id);
         response
     }
 
@@ -83,12 +84,12 @@ impl Connection {
 
     /// Produces to partition 0 of `t`, and returns the partition's result.
     async fn produce(&mut self, values: &[&str]) -> api::produce::PartitionProduceResponse {
-        let response = self.ask(PRODUCE, &producing("t", values)).await;
+        let response = self.call(PRODUCE, &produce_request("t", values)).await;
         response.responses[0].partition_responses[0].clone()
     }
 }
 
-pub fn producing(topic: &str, values: &[&str]) -> api::produce::Request {
+pub fn produce_request(topic: &str, values: &[&str]) -> api::produce::Request {
     let record = |value: &&str| Record {
         value: Some(Bytes::copy_from_slice(value.as_bytes())),
         ..Record::default()
@@ -109,7 +110,7 @@ pub fn producing(topic: &str, values: &[&str]) -> api::produce::Request {
     }
 }
 
-pub fn fetching(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
+pub fn fetch_request(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
     let partition = api::fetch::Partition {
         fetch_offset: offset,
         partition_max_bytes: 1 << 20,
@@ -132,13 +133,13 @@ pub fn fetching(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_the_same_bytes_over_http() {
     let cluster = Cluster::start(1).await;
-    create(cluster.broker(0), "t", 1).await;
-    let mut connection = Connection::to(&cluster, 0).await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
     let produced = connection.produce(&["a", "b"]).await;
     assert_eq!((produced.error_code, produced.base_offset), (0, 0));
-    assert_eq!(produce(cluster.broker(0), &at("t", 0), &["c"]).await, 2);
+    assert_eq!(produce(cluster.broker(0), &topic_partition("t", 0), &["c"]).await, 2);
 
-    let fetched = connection.ask(FETCH, &fetching(0, 0)).await;
+    let fetched = connection.call(FETCH, &fetch_request(0, 0)).await;
     let partition = &fetched.responses[0].partitions[0];
     assert_eq!((partition.error_code, partition.high_watermark), (0, 3));
     let bytes: Bytes = partition.records.0.concat().into();
@@ -158,40 +159,43 @@ async fn records_are_the_same_bytes_over_http() {
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_come_in_the_order_of_their_requests() {
     let cluster = Cluster::start(1).await;
-    create(cluster.broker(0), "t", 1).await;
-    let mut connection = Connection::to(&cluster, 0).await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
     // The fetch waits for records, and blocks the requests behind it.
-    let waiting = connection.send(FETCH, &fetching(0, 200)).await;
-    let mut produces = Vec::new();
+    let first_fetch = connection.send(FETCH, &fetch_request(0, 200)).await;
+    let mut produce_ids = Vec::new();
     for _ in 0..40 {
-        produces.push(connection.send(PRODUCE, &producing("t", &["x"])).await);
+        produce_ids.push(connection.send(PRODUCE, &produce_request("t", &["x"])).await);
     }
-    let unknown = connection.send(PRODUCE, &producing("no", &["x"])).await;
-    let last = connection.send(FETCH, &fetching(0, 0)).await;
+    let unknown_topic = connection.send(PRODUCE, &produce_request("no", &["x"])).await;
+    let last_fetch = connection.send(FETCH, &fetch_request(0, 0)).await;
 
-    let (number, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
-    assert_eq!(number, waiting);
+    let (correlation_id, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
+    assert_eq!(correlation_id, first_fetch);
     assert_eq!(fetched.responses[0].partitions[0].high_watermark, 0);
-    for (offset, sent) in produces.into_iter().enumerate() {
-        let (number, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
+    for (offset, expected_id) in produce_ids.into_iter().enumerate() {
+        let (correlation_id, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
         let partition = &response.responses[0].partition_responses[0];
-        assert_eq!((number, partition.error_code), (sent, 0));
+        assert_eq!((correlation_id, partition.error_code), (expected_id, 0));
         assert_eq!(partition.base_offset, i64::try_from(offset).unwrap());
     }
-    let (number, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
+    let (correlation_id, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
     let error = response.responses[0].partition_responses[0].error_code;
-    assert_eq!((number, error), (unknown, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0));
-    let (number, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
-    assert_eq!((number, fetched.responses[0].partitions[0].high_watermark), (last, 40));
+    assert_eq!((correlation_id, error), (unknown_topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0));
+    let (correlation_id, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
+    assert_eq!(
+        (correlation_id, fetched.responses[0].partitions[0].high_watermark),
+        (last_fetch, 40)
+    );
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_frame_closes_only_its_own_connection() {
     let cluster = Cluster::start(1).await;
-    let mut other = Connection::to(&cluster, 0).await;
+    let mut other = Connection::to_node(&cluster, 0).await;
     let versions = api::api_versions::Request::default();
-    assert_eq!(other.ask(0, &versions).await.error_code, 0);
+    assert_eq!(other.call(0, &versions).await.error_code, 0);
     let request = |key: i16, version: i16, body: &[u8]| {
         let mut frame =
             [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], &[255; 2]].concat();
@@ -211,23 +215,23 @@ async fn a_malformed_frame_closes_only_its_own_connection() {
         request(api::metadata::Request::KEY, 1, &[0, 0, 0, 1, 127, 255, b'x']),
     ];
     for frame in frames {
-        let mut connection = Connection::to(&cluster, 0).await;
+        let mut connection = Connection::to_node(&cluster, 0).await;
         connection.stream.write_all(&frame).await.unwrap();
         let mut rest = Vec::new();
         // Accept both a clean close and a reset.
-        let ended = timeout(DEADLINE, connection.stream.read_to_end(&mut rest)).await;
-        assert!(ended.is_ok() && rest.is_empty(), "{frame:?} got the response {rest:?}");
+        let result = timeout(DEADLINE, connection.stream.read_to_end(&mut rest)).await;
+        assert!(result.is_ok() && rest.is_empty(), "{frame:?} got the response {rest:?}");
     }
-    assert_eq!(other.ask(0, &versions).await.error_code, 0);
+    assert_eq!(other.call(0, &versions).await.error_code, 0);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_offsets_are_shared_between_the_kafka_and_rest_apis() {
     let cluster = Cluster::start(1).await;
-    create(cluster.broker(0), "t", 1).await;
-    produce(cluster.broker(0), &at("t", 0), &["a", "b", "c"]).await;
-    let mut connection = Connection::to(&cluster, 0).await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    produce(cluster.broker(0), &topic_partition("t", 0), &["a", "b", "c"]).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
     let partition = api::offset_commit::RequestPartition {
         committed_offset: 2,
         committed_metadata: Some("half".to_owned()),
@@ -242,21 +246,21 @@ async fn committed_offsets_are_shared_between_the_kafka_and_rest_apis() {
     };
     // The first group triggers the creation of the coordinators, which takes a moment.
     eventually("the offset is committed", async || {
-        let response = connection.ask(7, &commit).await;
+        let response = connection.call(7, &commit).await;
         let error = ErrorCode(response.topics[0].partitions[0].error_code);
-        let may_pass = [
+        let transient = [
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::NOT_COORDINATOR,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ];
-        assert!(error.0 == 0 || may_pass.contains(&error), "{error:?}");
+        assert!(error.0 == 0 || transient.contains(&error), "{error:?}");
         (error.0 == 0).then_some(())
     })
     .await;
     assert_eq!(committed(cluster.broker(0), "g").await[&("t".to_owned(), 0)], Some(2));
 
     let offsets = json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 3 }] });
-    let put = cluster.client(0).ask(Method::PUT, "/v1/groups/g/offsets").json(&offsets);
+    let put = cluster.client(0).request(Method::PUT, "/v1/groups/g/offsets").json(&offsets);
     assert!(put.send().await.unwrap().status() < StatusCode::MULTIPLE_CHOICES);
     let topic =
         api::offset_fetch::RequestTopic { name: "t".to_owned(), partition_indexes: vec![0] };
@@ -265,23 +269,23 @@ async fn committed_offsets_are_shared_between_the_kafka_and_rest_apis() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let response = connection.ask(7, &fetch).await;
+    let response = connection.call(7, &fetch).await;
     let partition = &response.topics[0].partitions[0];
     assert_eq!((response.error_code, partition.error_code), (0, 0));
     assert_eq!(partition.committed_offset, 3);
     cluster.stop().await;
 }
 
-/// Returns the leader and leader epoch of partition 0 of `t`, as reported by node `asked`.
-async fn leader(cluster: &Cluster, asked: usize) -> Option<(i32, i32)> {
-    leader_told(&mut Connection::to(cluster, asked).await).await
+/// Returns the leader and leader epoch of partition 0 of `t`, as reported by node `node`.
+async fn leader(cluster: &Cluster, node: usize) -> Option<(i32, i32)> {
+    reported_leader(&mut Connection::to_node(cluster, node).await).await
 }
 
-async fn leader_told(connection: &mut Connection) -> Option<(i32, i32)> {
+async fn reported_leader(connection: &mut Connection) -> Option<(i32, i32)> {
     let name = Some("t".to_owned());
     let topic = api::metadata::RequestTopic { name, ..Default::default() };
     let request = api::metadata::Request { topics: Some(vec![topic]), ..Default::default() };
-    let response = connection.ask(9, &request).await;
+    let response = connection.call(9, &request).await;
     let partition = response.topics.first()?.partitions.first()?;
     (partition.leader_id > 0).then_some((partition.leader_id, partition.leader_epoch))
 }
@@ -289,24 +293,24 @@ async fn leader_told(connection: &mut Connection) -> Option<(i32, i32)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_leader_reports_the_leader_and_epoch_end_offsets_can_be_queried() {
     let mut cluster = Cluster::start(3).await;
-    create(cluster.broker(0), "t", 1).await;
+    create_topic(cluster.broker(0), "t", 1).await;
     let index = |id: i32| usize::try_from(id).unwrap() - 1;
     let (first, epoch) = eventually("there is a leader", async || leader(&cluster, 0).await).await;
-    let produced = Connection::to(&cluster, index(first)).await.produce(&["a", "b"]).await;
+    let produced = Connection::to_node(&cluster, index(first)).await.produce(&["a", "b"]).await;
     assert_eq!((produced.error_code, produced.base_offset), (0, 0));
 
     let other = (0..3).find(|node| *node != index(first)).unwrap();
     eventually("a follower names the leader", async || {
-        let refused = Connection::to(&cluster, other).await.produce(&["c"]).await;
-        assert_eq!(refused.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
-        (refused.current_leader?.leader_id == first).then_some(())
+        let rejected = Connection::to_node(&cluster, other).await.produce(&["c"]).await;
+        assert_eq!(rejected.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+        (rejected.current_leader?.leader_id == first).then_some(())
     })
     .await;
 
     cluster.stop_node(index(first)).await;
     let second = eventually("another node leads and appends", async || {
         let (leader, _) = leader(&cluster, other).await.filter(|(leader, _)| *leader != first)?;
-        let produced = Connection::to(&cluster, index(leader)).await.produce(&["c"]).await;
+        let produced = Connection::to_node(&cluster, index(leader)).await.produce(&["c"]).await;
         (produced.error_code == 0).then_some(leader)
     })
     .await;
@@ -320,7 +324,7 @@ async fn a_non_leader_reports_the_leader_and_epoch_end_offsets_can_be_queried() 
     };
     let request =
         api::offset_for_leader_epoch::Request { topics: vec![topic], ..Default::default() };
-    let ends = Connection::to(&cluster, index(second)).await.ask(3, &request).await;
+    let ends = Connection::to_node(&cluster, index(second)).await.call(3, &request).await;
     let end = &ends.topics[0].partitions[0];
     assert_eq!((end.error_code, end.leader_epoch, end.end_offset), (0, epoch, 2));
     cluster.stop().await;
@@ -329,45 +333,46 @@ async fn a_non_leader_reports_the_leader_and_epoch_end_offsets_can_be_queried() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_replica_node_reports_the_leader_on_the_first_request() {
     let cluster = Cluster::start(4).await;
-    create(cluster.broker(0), "t", 1).await;
+    create_topic(cluster.broker(0), "t", 1).await;
     let topic =
         cluster.broker(0).cluster().lookup(&protocol::TopicName::new("t").unwrap()).unwrap();
-    let placed = &topic.partitions[0].replicas;
-    assert_eq!(placed.len(), 3);
-    let with_replica = usize::try_from(placed[0].0).unwrap() - 1;
-    let led = eventually("there is a leader", async || leader(&cluster, with_replica).await).await;
-    let without =
-        (0..4).find(|at| !placed.contains(&cluster.broker(*at).cluster().node())).unwrap();
-    assert_eq!(leader(&cluster, without).await, Some(led));
+    let replicas = &topic.partitions[0].replicas;
+    assert_eq!(replicas.len(), 3);
+    let with_replica = usize::try_from(replicas[0].0).unwrap() - 1;
+    let expected =
+        eventually("there is a leader", async || leader(&cluster, with_replica).await).await;
+    let without_replica =
+        (0..4).find(|node| !replicas.contains(&cluster.broker(*node).cluster().node())).unwrap();
+    assert_eq!(leader(&cluster, without_replica).await, Some(expected));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_client_is_sent_to_a_leader_that_is_known_to_be_gone() {
+async fn metadata_never_reports_a_leader_that_is_known_to_be_down() {
     let mut cluster = harness::Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 1, json!({})).await;
     let first = cluster.leader("t", 0).await;
-    let asked = (first + 1) % 3;
-    let mut connection = Connection::dial(&cluster.nodes[asked].kafka).await;
+    let observer = (first + 1) % 3;
+    let mut connection = Connection::connect(&cluster.nodes[observer].kafka).await;
     cluster.kill(first);
     eventually("another node has noticed", async || {
-        let view = cluster.get(asked, "/v1/cluster").await?;
+        let view = cluster.get(observer, "/v1/cluster").await?;
         let brokers = view["brokers"].as_array()?;
-        let gone = brokers.iter().find(|broker| broker["id"] == first + 1)?;
-        (gone["alive"] == false).then_some(())
+        let killed = brokers.iter().find(|broker| broker["id"] == first + 1)?;
+        (killed["alive"] == false).then_some(())
     })
     .await;
-    let told = leader_told(&mut connection).await;
-    assert!(told.is_none_or(|(leader, _)| usize::try_from(leader).unwrap() != first + 1));
+    let reported = reported_leader(&mut connection).await;
+    assert!(reported.is_none_or(|(leader, _)| usize::try_from(leader).unwrap() != first + 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
     use api::{consumer_group_heartbeat, offset_commit};
     let cluster = Cluster::start(1).await;
-    create(cluster.broker(0), "t", 1).await;
-    create(cluster.broker(0), "u", 1).await;
-    let mut connection = Connection::to(&cluster, 0).await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    create_topic(cluster.broker(0), "u", 1).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
     let join = consumer_group_heartbeat::Request {
         group_id: "g".to_owned(),
         member_id: "m".to_owned(),
@@ -377,7 +382,7 @@ async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
         ..Default::default()
     };
     let joined = eventually("the member has joined", async || {
-        let joined = connection.ask(1, &join).await;
+        let joined = connection.call(1, &join).await;
         (joined.error_code == 0).then_some(joined)
     })
     .await;
@@ -398,9 +403,9 @@ async fn a_member_commits_only_with_its_epoch_and_for_its_own_partitions() {
             topics: vec![topic("t"), topic("u")],
             ..Default::default()
         };
-        let committed = connection.ask(9, &commit).await;
-        let told = committed.topics.iter().map(|topic| topic.partitions[0].error_code);
-        assert!(told.eq(codes.map(|code| code.0)), "epoch {epoch}: {committed:?}");
+        let committed = connection.call(9, &commit).await;
+        let actual = committed.topics.iter().map(|topic| topic.partitions[0].error_code);
+        assert!(actual.eq(codes.map(|code| code.0)), "epoch {epoch}: {committed:?}");
     }
     cluster.stop().await;
 }
@@ -410,13 +415,13 @@ async fn a_leader_without_a_lease_does_not_return_an_empty_fetch() {
     let cluster = harness::Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 1, json!({})).await;
     let leader = cluster.leader("t", 0).await;
-    let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+    let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
     for follower in [1, 2] {
         cluster.pause((leader + follower) % 3).await;
     }
     eventually("a fetch at the end of the log is rejected", async || {
-        let answer = connection.ask(11, &fetching(0, 0)).await;
-        let error = ErrorCode(answer.responses[0].partitions[0].error_code);
+        let response = connection.call(11, &fetch_request(0, 0)).await;
+        let error = ErrorCode(response.responses[0].partitions[0].error_code);
         (error == ErrorCode::NOT_LEADER_OR_FOLLOWER).then_some(())
     })
     .await;

@@ -7,7 +7,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 
 /// Sets one limit of the entity `(type, name)`, and returns the error code and message.
-async fn alter(
+async fn alter_quota(
     connection: &mut Connection,
     (entity_type, entity_name): (&str, Option<&str>),
     (key, limit): (&str, f64),
@@ -20,14 +20,14 @@ async fn alter(
     let change = OpData { key: key.to_owned(), value: Double::from(limit), remove: false };
     let entry = EntryData { entity: vec![entity], ops: vec![change] };
     let request = Request { entries: vec![entry], validate_only: false };
-    let answer = connection.ask(1, &request).await.entries.remove(0);
-    (ErrorCode(answer.error_code), answer.error_message.unwrap_or_default())
+    let result = connection.call(1, &request).await.entries.remove(0);
+    (ErrorCode(result.error_code), result.error_message.unwrap_or_default())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kafka_configs_sets_each_limit_that_kafka_has() {
+async fn alter_client_quotas_accepts_every_kafka_quota() {
     let cluster = Cluster::start(1).await;
-    let mut connection = Connection::to(&cluster, 0).await;
+    let mut connection = Connection::to_node(&cluster, 0).await;
     for (entity, key) in [
         (("user", Some("alice")), "producer_byte_rate"),
         (("user", Some("alice")), "consumer_byte_rate"),
@@ -35,10 +35,10 @@ async fn kafka_configs_sets_each_limit_that_kafka_has() {
         (("client-id", None), "controller_mutation_rate"),
         (("ip", Some("10.0.0.1")), "connection_creation_rate"),
     ] {
-        let (error, message) = alter(&mut connection, entity, (key, 5000.0)).await;
+        let (error, message) = alter_quota(&mut connection, entity, (key, 5000.0)).await;
         assert_eq!(error, ErrorCode::NONE, "{key}: {message}");
     }
-    for (entity, key, value, named) in [
+    for (entity, key, value, expected) in [
         (("ip", Some("10.0.0.1")), "producer_byte_rate", 5000.0, "connection_creation_rate"),
         (("ip", Some("a.example")), "connection_creation_rate", 1.0, "a.example"),
         (("user", Some("alice")), "connection_creation_rate", 1.0, "ip"),
@@ -47,15 +47,15 @@ async fn kafka_configs_sets_each_limit_that_kafka_has() {
         (("user", Some("alice")), "leader_rate", 1.0, "request_percentage"),
         (("topic", Some("t")), "producer_byte_rate", 5000.0, "client-id"),
     ] {
-        let (error, message) = alter(&mut connection, entity, (key, value)).await;
+        let (error, message) = alter_quota(&mut connection, entity, (key, value)).await;
         assert_eq!(error, ErrorCode::INVALID_REQUEST, "{entity:?} {key}");
-        assert!(message.contains(named), "{entity:?} {key}: {message}");
+        assert!(message.contains(expected), "{entity:?} {key}: {message}");
     }
-    let all = connection.ask(1, &api::describe_client_quotas::Request::default()).await;
-    let rows = all.entries.unwrap().into_iter().map(|entry| {
-        let who = entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name));
-        let limits = entry.values.into_iter().map(|it| (it.key, it.value.whole()));
-        (who.collect::<Vec<_>>(), limits.collect::<Vec<_>>())
+    let described = connection.call(1, &api::describe_client_quotas::Request::default()).await;
+    let rows = described.entries.unwrap().into_iter().map(|entry| {
+        let components = entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name));
+        let limits = entry.values.into_iter().map(|it| (it.key, it.value.round_to_u64()));
+        (components.collect::<Vec<_>>(), limits.collect::<Vec<_>>())
     });
     let text = |text: &str| text.to_owned();
     let (client, address, alice) = (text("client-id"), text("ip"), Some(text("alice")));
@@ -77,9 +77,9 @@ async fn kafka_configs_sets_each_limit_that_kafka_has() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_creates_too_many_partitions_is_temporarily_rejected() {
     let cluster = Cluster::start(1).await;
-    let mut admin = Connection::to(&cluster, 0).await;
+    let mut admin = Connection::to_node(&cluster, 0).await;
     let limit = ("controller_mutation_rate", 1.0);
-    assert_eq!(alter(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
+    assert_eq!(alter_quota(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
     // Use a new connection for each request, because a throttled connection is muted until its throttle time ends.
     let create = async |version: i16, name: &str, partitions: i32| {
         use api::create_topics::{CreatableTopic, Request};
@@ -90,8 +90,8 @@ async fn a_client_that_creates_too_many_partitions_is_temporarily_rejected() {
             ..Default::default()
         };
         let request = Request { topics: vec![topic], ..Default::default() };
-        let answer = Connection::to(&cluster, 0).await.ask(version, &request).await;
-        (ErrorCode(answer.topics[0].error_code), answer.throttle_time_ms)
+        let response = Connection::to_node(&cluster, 0).await.call(version, &request).await;
+        (ErrorCode(response.topics[0].error_code), response.throttle_time_ms)
     };
     // A request that is rejected for another reason does not count towards the quota.
     assert_eq!(create(7, "wrong/name", 500).await, (ErrorCode::INVALID_TOPIC_EXCEPTION, 0));
@@ -111,41 +111,44 @@ async fn a_client_that_creates_too_many_partitions_is_temporarily_rejected() {
     let http = cluster.client(0);
     let quota = json!({ "user": "*", "controller_mutation_rate": 1 });
     assert_eq!(
-        http.ask(Method::PUT, "/v1/quotas").json(&quota).send().await.unwrap().status(),
+        http.request(Method::PUT, "/v1/quotas").json(&quota).send().await.unwrap().status(),
         StatusCode::OK
     );
-    let made =
-        http.ask(Method::PUT, "/v1/topics/fourth").json(&json!({ "partitions": 100 })).send().await;
-    assert_eq!(made.unwrap().status(), StatusCode::CREATED);
-    for refused in [
-        http.ask(Method::PUT, "/v1/topics/fifth").json(&json!({})),
-        http.ask(Method::DELETE, "/v1/topics/first"),
+    let created = http
+        .request(Method::PUT, "/v1/topics/fourth")
+        .json(&json!({ "partitions": 100 }))
+        .send()
+        .await;
+    assert_eq!(created.unwrap().status(), StatusCode::CREATED);
+    for rejected in [
+        http.request(Method::PUT, "/v1/topics/fifth").json(&json!({})),
+        http.request(Method::DELETE, "/v1/topics/first"),
     ] {
-        let refused = refused.send().await.unwrap();
-        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
-        let after: u64 = refused.headers()["retry-after"].to_str().unwrap().parse().unwrap();
-        assert!(after > 10, "{after}");
+        let rejected = rejected.send().await.unwrap();
+        assert_eq!(rejected.status(), StatusCode::TOO_MANY_REQUESTS);
+        let retry_after: u64 = rejected.headers()["retry-after"].to_str().unwrap().parse().unwrap();
+        assert!(retry_after > 10, "{retry_after}");
     }
-    let again = http
-        .ask(Method::PUT, "/v1/topics/fourth")
+    let dry_run = http
+        .request(Method::PUT, "/v1/topics/fourth")
         .json(&json!({ "validate_only": true }))
         .send()
         .await;
-    assert_ne!(again.unwrap().status(), StatusCode::TOO_MANY_REQUESTS, "nothing is created");
+    assert_ne!(dry_run.unwrap().status(), StatusCode::TOO_MANY_REQUESTS, "nothing is created");
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_over_its_request_or_connection_rate_quota_is_throttled() {
     let cluster = Cluster::start(1).await;
-    let mut admin = Connection::to(&cluster, 0).await;
+    let mut admin = Connection::to_node(&cluster, 0).await;
     let limit = ("request_percentage", 1.0);
-    assert_eq!(alter(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
-    let mut client = Connection::to(&cluster, 0).await;
+    assert_eq!(alter_quota(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
+    let mut client = Connection::to_node(&cluster, 0).await;
     eventually("the requests exceed the quota of 1% of the time", async || {
         let metadata = api::metadata::Request { topics: None, ..Default::default() };
         for _ in 0..100 {
-            if client.ask(9, &metadata).await.throttle_time_ms > 0 {
+            if client.call(9, &metadata).await.throttle_time_ms > 0 {
                 return Some(());
             }
         }
@@ -154,9 +157,9 @@ async fn a_client_over_its_request_or_connection_rate_quota_is_throttled() {
     .await;
 
     let limit = ("connection_creation_rate", 1.0);
-    assert_eq!(alter(&mut admin, ("ip", None), limit).await.0, ErrorCode::NONE);
+    assert_eq!(alter_quota(&mut admin, ("ip", None), limit).await.0, ErrorCode::NONE);
     eventually("a connection above the rate quota is closed", async || {
-        let is_served = Connection::to(&cluster, 0).await.is_served().await;
+        let is_served = Connection::to_node(&cluster, 0).await.is_served().await;
         (!is_served).then_some(())
     })
     .await;

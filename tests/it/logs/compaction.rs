@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 1_000;
 /// The number of records per produce request.
 const WRITE_RECORDS: u64 = 20;
 /// An allowance for records that are too recent to be compacted: those in the active segment and in just-sealed ones.
-const YOUNG_RECORDS: u64 = 4 * SEGMENT_BYTES / VALUE_BYTES as u64;
+const UNCOMPACTED_RECORDS_MAX: u64 = 4 * SEGMENT_BYTES / VALUE_BYTES as u64;
 
 /// Generates one test for each listed engine of each test function.
 macro_rules! on_engines {
@@ -31,7 +31,7 @@ macro_rules! on_engines {
 }
 
 on_engines! {
-    readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree: segment sled;
+    compaction_keeps_the_latest_record_of_each_key_and_replicas_agree: segment sled;
     tombstones_are_removed_after_their_retention_time: segment sled;
     a_node_killed_while_it_compacts_loses_nothing: segment sled;
     // sled keeps freed space in its own free list, and returns it to the file system only later.
@@ -40,7 +40,7 @@ on_engines! {
 
 /// A record read back from the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Found {
+struct StoredRecord {
     offset: u64,
     key: String,
     /// The sequence number in the record's value, or `None` for a tombstone.
@@ -55,24 +55,24 @@ async fn cluster(engine: &'static str) -> Cluster {
 }
 
 /// Creates a topic that is compacted as soon as a segment is sealed.
-async fn compacted_topic(cluster: &Cluster, name: &str) {
+async fn create_compacted_topic(cluster: &Cluster, name: &str) {
     let config = json!({"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"});
     cluster.create_topic(name, 1, config).await;
 }
 
-async fn set(cluster: &Cluster, topic: &str, name: &str, value: &str) {
+async fn set_config(cluster: &Cluster, topic: &str, name: &str, value: &str) {
     eventually("the setting is changed", async || {
-        let at = (0..3).find(|at| cluster.runs(*at))?;
-        let url = cluster.url(at, &format!("/v1/topics/{topic}/config"));
-        let answer = cluster.client.patch(url).json(&json!({name: value})).send().await.ok()?;
-        answer.status().is_success().then_some(())
+        let node = (0..3).find(|node| cluster.is_running(*node))?;
+        let url = cluster.url(node, &format!("/v1/topics/{topic}/config"));
+        let response = cluster.client.patch(url).json(&json!({name: value})).send().await.ok()?;
+        response.status().is_success().then_some(())
     })
     .await;
 }
 
 /// Reads partition 0 from the log start offset to the high watermark, through any node that responds.
-async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<Found> {
-    let mut found: Vec<Found> = Vec::new();
+async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<StoredRecord> {
+    let mut records: Vec<StoredRecord> = Vec::new();
     let mut from = "earliest".to_owned();
     let (started, mut round) = (Instant::now(), 0);
     loop {
@@ -81,33 +81,33 @@ async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<Fo
         let node = &nodes[round % nodes.len()];
         let path =
             format!("/v1/topics/{topic}/partitions/0/records?offset={from}&max_bytes=262144");
-        let Ok(answer) = client.get(format!("http://{node}{path}")).send().await else {
+        let Ok(response) = client.get(format!("http://{node}{path}")).send().await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let status = answer.status();
+        let status = response.status();
         if status.is_server_error() {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         }
-        assert_eq!(status, 200, "{path}: {}", answer.text().await.unwrap());
-        let page: Value = answer.json().await.unwrap();
+        assert_eq!(status, 200, "{path}: {}", response.text().await.unwrap());
+        let page: Value = response.json().await.unwrap();
         for record in page["records"].as_array().unwrap() {
             let value = record["value"].as_str();
-            let record = Found {
+            let record = StoredRecord {
                 offset: record["offset"].as_u64().unwrap(),
                 key: record["key"].as_str().unwrap().to_owned(),
                 number: value.map(|value| value.split('.').next().unwrap().parse().unwrap()),
             };
             assert!(
-                found.last().is_none_or(|last| last.offset < record.offset),
+                records.last().is_none_or(|last| last.offset < record.offset),
                 "offsets increase"
             );
-            found.push(record);
+            records.push(record);
         }
         let next = page["next_offset"].as_u64().unwrap();
         if next >= page["high_watermark"].as_u64().unwrap() {
-            return found;
+            return records;
         }
         from = next.to_string();
     }
@@ -119,96 +119,96 @@ fn value(number: u64) -> String {
 
 /// The records that a writer has sent and that the cluster has acknowledged.
 #[derive(Default)]
-struct Ledger {
+struct WriteHistory {
     /// The key and number of each acknowledged record, by offset.
     acknowledged: Mutex<BTreeMap<u64, (String, u64)>>,
     /// The last acknowledged number of each key.
-    last: Mutex<BTreeMap<String, u64>>,
+    last_by_key: Mutex<BTreeMap<String, u64>>,
     /// The highest number that was sent.
-    sent: AtomicU64,
+    highest_sent: AtomicU64,
 }
 
-impl Ledger {
-    fn last(&self) -> BTreeMap<String, u64> {
-        self.last.lock().unwrap().clone()
+impl WriteHistory {
+    fn last_by_key(&self) -> BTreeMap<String, u64> {
+        self.last_by_key.lock().unwrap().clone()
     }
 
-    /// Checks the records in `found`. Each key in `before` must have its last acknowledged record or a later one, and
+    /// Checks the records in `records`. Each key in `before` must have its last acknowledged record or a later one, and
     /// each acknowledged offset that survived compaction must hold the record that was acknowledged there.
-    fn check(&self, before: &BTreeMap<String, u64>, found: &[Found]) {
+    fn check(&self, before: &BTreeMap<String, u64>, records: &[StoredRecord]) {
         let acknowledged = self.acknowledged.lock().unwrap();
         let mut table = BTreeMap::new();
-        for Found { offset, key, number } in found {
+        for StoredRecord { offset, key, number } in records {
             let number = number.expect("the writer sends no tombstones");
-            if let Some(said) = acknowledged.get(offset) {
-                assert_eq!(said, &(key.clone(), number), "offset {offset}");
+            if let Some(expected) = acknowledged.get(offset) {
+                assert_eq!(expected, &(key.clone(), number), "offset {offset}");
             }
             table.insert(key.clone(), number);
         }
-        let sent = self.sent.load(Ordering::Relaxed);
+        let sent = self.highest_sent.load(Ordering::Relaxed);
         for (key, number) in before {
-            let read = table.get(key).unwrap_or_else(|| panic!("key {key} is missing"));
-            assert!((number..=&sent).contains(&read), "key {key}: {read}, after {number}");
+            let actual = table.get(key).unwrap_or_else(|| panic!("key {key} is missing"));
+            assert!((number..=&sent).contains(&actual), "key {key}: {actual}, after {number}");
         }
     }
 }
 
 /// A writer that repeatedly overwrites the same keys until it is stopped.
 struct Writer {
-    ledger: Arc<Ledger>,
+    history: Arc<WriteHistory>,
     stop: Arc<AtomicBool>,
     task: JoinHandle<()>,
 }
 
 impl Writer {
     fn start(cluster: &Cluster, topic: &str) -> Self {
-        let ledger = Arc::new(Ledger::default());
+        let history = Arc::new(WriteHistory::default());
         let stop = Arc::new(AtomicBool::new(false));
         let (client, nodes) = (cluster.client.clone(), addresses(cluster));
         let path = format!("/v1/topics/{topic}/partitions/0/records?timeout_ms=2000");
-        let (told, stopped) = (Arc::clone(&ledger), Arc::clone(&stop));
+        let (task_history, stopped) = (Arc::clone(&history), Arc::clone(&stop));
         let task = tokio::spawn(async move {
             let (mut number, mut round) = (0_u64, 0);
             while !stopped.load(Ordering::Relaxed) {
                 let numbers = number..number + WRITE_RECORDS;
                 number = numbers.end;
-                told.sent.store(number, Ordering::Relaxed);
+                task_history.highest_sent.store(number, Ordering::Relaxed);
                 let key = |number: u64| (number * 7 % KEYS).to_string();
                 let records: Vec<Value> = numbers
                     .clone()
                     .map(|number| json!({"key": key(number), "value": value(number)}))
                     .collect();
                 let url = format!("http://{}{path}", nodes[round % nodes.len()]);
-                let sent = client.post(url).json(&json!({"records": records})).send().await;
-                let Some(answer) = sent.ok().filter(|answer| answer.status() == 200) else {
+                let result = client.post(url).json(&json!({"records": records})).send().await;
+                let Some(response) = result.ok().filter(|response| response.status() == 200) else {
                     // The outcome is unknown. The next request uses higher numbers, so either outcome passes the check.
                     round += 1;
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };
-                let Ok(said) = answer.json::<Value>().await else { continue };
-                let offsets = said["offsets"].as_array().unwrap();
+                let Ok(body) = response.json::<Value>().await else { continue };
+                let offsets = body["offsets"].as_array().unwrap();
                 for (number, offset) in numbers.zip(offsets) {
                     let offset = offset["offset"].as_u64().unwrap();
-                    told.acknowledged.lock().unwrap().insert(offset, (key(number), number));
-                    told.last.lock().unwrap().insert(key(number), number);
+                    task_history.acknowledged.lock().unwrap().insert(offset, (key(number), number));
+                    task_history.last_by_key.lock().unwrap().insert(key(number), number);
                 }
             }
         });
-        Self { ledger, stop, task }
+        Self { history, stop, task }
     }
 
-    /// Waits until `more` additional records have been acknowledged.
-    async fn until_more(&self, more: usize) {
-        let count = || self.ledger.acknowledged.lock().unwrap().len();
-        let goal = count() + more;
-        eventually("more records are written", async || (count() >= goal).then_some(())).await;
+    /// Waits until `additional` additional records have been acknowledged.
+    async fn wait_for_acks(&self, additional: usize) {
+        let count = || self.history.acknowledged.lock().unwrap().len();
+        let target = count() + additional;
+        eventually("more records are written", async || (count() >= target).then_some(())).await;
     }
 
-    async fn stop(self) -> Arc<Ledger> {
+    async fn stop(self) -> Arc<WriteHistory> {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
-        self.ledger
+        self.history
     }
 }
 
@@ -218,11 +218,11 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
 
 /// Makes each node the leader in rotation until all three return the same records. The caller must prevent new
 /// compactions from being scheduled. Each replica runs the already committed ones at its own pace.
-async fn replicas_agree(cluster: &mut Cluster, topic: &str) -> Vec<Found> {
+async fn wait_for_replicas_to_agree(cluster: &mut Cluster, topic: &str) -> Vec<StoredRecord> {
     let mut logs = vec![Vec::new(); 3];
     let started = Instant::now();
     for chosen in (0..3).cycle() {
-        logs[chosen] = led_by(cluster, chosen, topic).await;
+        logs[chosen] = read_with_leader(cluster, chosen, topic).await;
         if !logs[0].is_empty() && logs.iter().all(|log| *log == logs[0]) {
             break;
         }
@@ -233,73 +233,71 @@ async fn replicas_agree(cluster: &mut Cluster, topic: &str) -> Vec<Found> {
 }
 
 /// Restarts the other nodes until `chosen` is the leader, and returns the records that it serves.
-async fn led_by(cluster: &mut Cluster, chosen: usize, topic: &str) -> Vec<Found> {
+async fn read_with_leader(cluster: &mut Cluster, chosen: usize, topic: &str) -> Vec<StoredRecord> {
     let (one, other) = ((chosen + 1) % 3, (chosen + 2) % 3);
     let started = Instant::now();
     loop {
         assert!(started.elapsed() < DEADLINE, "node {chosen} did not become the leader");
-        cluster.until_in_sync(topic).await;
+        cluster.wait_until_in_sync(topic).await;
         // `chosen` is likely to win, because it is already campaigning when the other node restarts.
         cluster.kill(one);
         cluster.kill(other);
         cluster.start_node(one);
-        let leads = eventually("one of the two nodes leads", async || {
+        let leader = eventually("one of the two nodes leads", async || {
             let id = cluster.describe(topic).await?["partitions"][0]["leader"].as_u64()?;
-            [chosen, one].into_iter().find(|at| cluster.nodes[*at].id == id)
+            [chosen, one].into_iter().find(|node| cluster.nodes[*node].id == id)
         })
         .await;
-        let log = read(&cluster.client, &addresses(cluster)[leads..=leads], topic).await;
+        let log = read(&cluster.client, &addresses(cluster)[leader..=leader], topic).await;
         cluster.start_node(other);
-        cluster.until_healthy().await;
-        if leads == chosen {
+        cluster.wait_until_healthy().await;
+        if leader == chosen {
             return log;
         }
     }
 }
 
-async fn until_compacted(cluster: &Cluster, topic: &str) {
+async fn wait_for_compaction(cluster: &Cluster, topic: &str) {
     eventually("the log is compacted", async || {
-        let found = read(&cluster.client, &addresses(cluster), topic).await;
-        (found.len() as u64 <= KEYS + YOUNG_RECORDS).then_some(())
+        let records = read(&cluster.client, &addresses(cluster), topic).await;
+        (records.len() as u64 <= KEYS + UNCOMPACTED_RECORDS_MAX).then_some(())
     })
     .await;
 }
 
-async fn readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree(
-    engine: &'static str,
-) {
+async fn compaction_keeps_the_latest_record_of_each_key_and_replicas_agree(engine: &'static str) {
     let mut cluster = cluster(engine).await;
-    compacted_topic(&cluster, "table").await;
+    create_compacted_topic(&cluster, "table").await;
     let writer = Writer::start(&cluster, "table");
-    writer.until_more(200).await;
-    let ledger = Arc::clone(&writer.ledger);
-    let goal = 4_000;
+    writer.wait_for_acks(200).await;
+    let history = Arc::clone(&writer.history);
+    let target = 4_000;
     let mut reads = 0;
-    while ledger.acknowledged.lock().unwrap().len() < goal || reads < 5 {
-        let before = ledger.last();
-        let found = read(&cluster.client, &addresses(&cluster), "table").await;
-        ledger.check(&before, &found);
+    while history.acknowledged.lock().unwrap().len() < target || reads < 5 {
+        let before = history.last_by_key();
+        let records = read(&cluster.client, &addresses(&cluster), "table").await;
+        history.check(&before, &records);
         reads += 1;
     }
-    let ledger = writer.stop().await;
-    until_compacted(&cluster, "table").await;
+    let history = writer.stop().await;
+    wait_for_compaction(&cluster, "table").await;
     // Stop scheduling new compactions, so that all replicas can finish the committed ones.
-    set(&cluster, "table", "min.cleanable.dirty.ratio", "1").await;
-    let log = replicas_agree(&mut cluster, "table").await;
-    ledger.check(&ledger.last(), &log);
-    let written = ledger.acknowledged.lock().unwrap().len();
+    set_config(&cluster, "table", "min.cleanable.dirty.ratio", "1").await;
+    let log = wait_for_replicas_to_agree(&mut cluster, "table").await;
+    history.check(&history.last_by_key(), &log);
+    let written = history.acknowledged.lock().unwrap().len();
     eprintln!(
         "{engine}: {reads} reads from the beginning; of {written} records, {} remain",
         log.len()
     );
-    assert!(log.len() as u64 <= KEYS + YOUNG_RECORDS, "{} records", log.len());
+    assert!(log.len() as u64 <= KEYS + UNCOMPACTED_RECORDS_MAX, "{} records", log.len());
     let next = cluster.describe("table").await.unwrap()["partitions"][0]["high_watermark"].clone();
     assert!(next.as_u64().unwrap() >= written as u64, "compaction preserves offsets");
 }
 
 async fn tombstones_are_removed_after_their_retention_time(engine: &'static str) {
     let mut cluster = cluster(engine).await;
-    compacted_topic(&cluster, "deleted").await;
+    create_compacted_topic(&cluster, "deleted").await;
     let post = async |records: Vec<Value>| {
         eventually("a write succeeds", async || {
             let url = cluster.url(0, "/v1/topics/deleted/partitions/0/records");
@@ -315,73 +313,73 @@ async fn tombstones_are_removed_after_their_retention_time(engine: &'static str)
     for number in 0..30 {
         post((0..10).map(|_| json!({"key": "filler", "value": value(number)})).collect()).await;
     }
-    until_compacted(&cluster, "deleted").await;
-    let tombstones = |found: &[Found]| -> BTreeSet<String> {
-        let deleted = found.iter().filter(|record| record.number.is_none());
+    wait_for_compaction(&cluster, "deleted").await;
+    let tombstones = |stored: &[StoredRecord]| -> BTreeSet<String> {
+        let deleted = stored.iter().filter(|record| record.number.is_none());
         deleted.map(|record| record.key.clone()).collect()
     };
     let even: BTreeSet<String> = keys.iter().step_by(2).cloned().collect();
-    let found = read(&cluster.client, &addresses(&cluster), "deleted").await;
-    assert_eq!(tombstones(&found), even, "tombstones are retained for a day by default");
+    let stored = read(&cluster.client, &addresses(&cluster), "deleted").await;
+    assert_eq!(tombstones(&stored), even, "tombstones are retained for a day by default");
     // The tombstones must expire even though nothing more is written.
-    set(&cluster, "deleted", "delete.retention.ms", "1").await;
+    set_config(&cluster, "deleted", "delete.retention.ms", "1").await;
     eventually("tombstones expire", async || {
-        let found = read(&cluster.client, &addresses(&cluster), "deleted").await;
-        tombstones(&found).is_empty().then_some(())
+        let stored = read(&cluster.client, &addresses(&cluster), "deleted").await;
+        tombstones(&stored).is_empty().then_some(())
     })
     .await;
-    set(&cluster, "deleted", "min.cleanable.dirty.ratio", "1").await;
-    set(&cluster, "deleted", "delete.retention.ms", "86400000").await;
-    let log = replicas_agree(&mut cluster, "deleted").await;
-    let left: BTreeSet<&String> = log.iter().map(|record| &record.key).collect();
-    assert!(even.iter().all(|key| !left.contains(key)), "deleted keys leave no records");
-    assert!(keys.iter().skip(1).step_by(2).all(|key| left.contains(key)), "other keys remain");
+    set_config(&cluster, "deleted", "min.cleanable.dirty.ratio", "1").await;
+    set_config(&cluster, "deleted", "delete.retention.ms", "86400000").await;
+    let log = wait_for_replicas_to_agree(&mut cluster, "deleted").await;
+    let remaining: BTreeSet<&String> = log.iter().map(|record| &record.key).collect();
+    assert!(even.iter().all(|key| !remaining.contains(key)), "deleted keys leave no records");
+    assert!(keys.iter().skip(1).step_by(2).all(|key| remaining.contains(key)), "other keys remain");
 }
 
 async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {
     let mut cluster = cluster(engine).await;
-    compacted_topic(&cluster, "killed").await;
+    create_compacted_topic(&cluster, "killed").await;
     let writer = Writer::start(&cluster, "killed");
     for round in 0..6 {
         // Write several segments, so that a compaction is always in progress.
-        writer.until_more(400).await;
+        writer.wait_for_acks(400).await;
         let leader = cluster.leader("killed", 0).await;
         let victim = (leader + round % 2) % 3;
         cluster.kill(victim);
-        writer.until_more(100).await;
-        let before = writer.ledger.last();
-        let found = read(&cluster.client, &addresses(&cluster), "killed").await;
-        writer.ledger.check(&before, &found);
+        writer.wait_for_acks(100).await;
+        let before = writer.history.last_by_key();
+        let records = read(&cluster.client, &addresses(&cluster), "killed").await;
+        writer.history.check(&before, &records);
         cluster.start_node(victim);
-        cluster.until_healthy().await;
-        cluster.until_in_sync("killed").await;
+        cluster.wait_until_healthy().await;
+        cluster.wait_until_in_sync("killed").await;
     }
-    let ledger = writer.stop().await;
-    until_compacted(&cluster, "killed").await;
-    set(&cluster, "killed", "min.cleanable.dirty.ratio", "1").await;
-    let log = replicas_agree(&mut cluster, "killed").await;
-    ledger.check(&ledger.last(), &log);
+    let history = writer.stop().await;
+    wait_for_compaction(&cluster, "killed").await;
+    set_config(&cluster, "killed", "min.cleanable.dirty.ratio", "1").await;
+    let log = wait_for_replicas_to_agree(&mut cluster, "killed").await;
+    history.check(&history.last_by_key(), &log);
 }
 
 async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) {
     /// The limit on disk usage per node, which covers live and uncompacted records, spare files and the state database.
-    const BOUND_BYTES: u64 = 48 * SEGMENT_BYTES;
+    const DISK_BYTES_MAX: u64 = 48 * SEGMENT_BYTES;
     let cluster = cluster(engine).await;
-    compacted_topic(&cluster, "bounded").await;
-    let before: Vec<u64> = (0..3).map(|at| cluster.disk_bytes(at)).collect();
+    create_compacted_topic(&cluster, "bounded").await;
+    let before: Vec<u64> = (0..3).map(|node| cluster.disk_bytes(node)).collect();
     let writer = Writer::start(&cluster, "bounded");
     let started = Instant::now();
     eprintln!("  seconds  records written  MB written  KB on disk of node 1, 2, 3  log start");
-    let mut most = 0;
+    let mut peak = 0;
     for _ in 0..12 {
-        writer.until_more(2_000).await;
-        let used = || (0..3).map(|at| cluster.disk_bytes(at).saturating_sub(before[at]));
-        most = used().max().unwrap().max(most);
+        writer.wait_for_acks(2_000).await;
+        let used = || (0..3).map(|node| cluster.disk_bytes(node).saturating_sub(before[node]));
+        peak = used().max().unwrap().max(peak);
         eventually("the disk space is freed", async || {
-            (used().max().unwrap() < BOUND_BYTES).then_some(())
+            (used().max().unwrap() < DISK_BYTES_MAX).then_some(())
         })
         .await;
-        let written = writer.ledger.acknowledged.lock().unwrap().len();
+        let written = writer.history.acknowledged.lock().unwrap().len();
         let kib: Vec<u64> = used().map(|bytes| bytes >> 10).collect();
         let view = cluster.describe("bounded").await.unwrap();
         eprintln!(
@@ -391,10 +389,10 @@ async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) 
             view["partitions"][0]["log_start_offset"],
         );
     }
-    let ledger = writer.stop().await;
-    let found = read(&cluster.client, &addresses(&cluster), "bounded").await;
-    ledger.check(&ledger.last(), &found);
-    let written = ledger.acknowledged.lock().unwrap().len() as u64 * VALUE_BYTES as u64;
-    eprintln!("{written} bytes written; peak disk usage per node was {most} bytes");
-    assert!(written > 6 * BOUND_BYTES, "{written} bytes are too few to test the bound");
+    let history = writer.stop().await;
+    let records = read(&cluster.client, &addresses(&cluster), "bounded").await;
+    history.check(&history.last_by_key(), &records);
+    let written = history.acknowledged.lock().unwrap().len() as u64 * VALUE_BYTES as u64;
+    eprintln!("{written} bytes written; peak disk usage per node was {peak} bytes");
+    assert!(written > 6 * DISK_BYTES_MAX, "{written} bytes are too few to test the bound");
 }

@@ -1,7 +1,7 @@
 //! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and the log, and affects
 //! only that segment.
 
-use crate::cluster::moves::done;
+use crate::cluster::moves::ottla_json;
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -12,11 +12,11 @@ const SEGMENT_BYTES: u64 = 65_536;
 const RECORDS: u64 = 40;
 const VALUE_BYTES: usize = 10_000;
 
-async fn filled(nodes: usize) -> Cluster {
+async fn start_with_records(nodes: usize) -> Cluster {
     let options = Options { nodes, ..Options::three("segment") };
     let cluster = Cluster::start(options.with_flag("--segment-bytes", SEGMENT_BYTES)).await;
-    let wanted = json!({"partitions": 1, "replication_factor": nodes});
-    let topic = cluster.client.put(cluster.url(0, "/v1/topics/t")).json(&wanted);
+    let settings = json!({"partitions": 1, "replication_factor": nodes});
+    let topic = cluster.client.put(cluster.url(0, "/v1/topics/t")).json(&settings);
     assert_eq!(topic.send().await.unwrap().status(), 201);
     for number in 0..RECORDS {
         assert_eq!(produce(&cluster, number).await, 200);
@@ -35,43 +35,43 @@ async fn produce(cluster: &Cluster, number: u64) -> u16 {
 }
 
 /// Returns the path of the topic's first segment file on a node.
-fn first_segment(cluster: &Cluster, at: usize) -> PathBuf {
-    let groups = std::fs::read_dir(cluster.nodes[at].data.join("segments")).unwrap();
-    let full = groups.map(|group| group.unwrap().path().join(format!("{:020}.log", 0)));
+fn first_segment(cluster: &Cluster, node: usize) -> PathBuf {
+    let groups = std::fs::read_dir(cluster.nodes[node].data.join("segments")).unwrap();
+    let candidates = groups.map(|group| group.unwrap().path().join(format!("{:020}.log", 0)));
     let holds_records = |path: &PathBuf| {
         std::fs::read(path).is_ok_and(|bytes| bytes.windows(9).any(|bytes| bytes == b"0-zzzzzzz"))
     };
-    full.into_iter().find(holds_records).expect("the log is on the disk")
+    candidates.into_iter().find(holds_records).expect("the log is on the disk")
 }
 
-fn damage(cluster: &Cluster, at: usize) {
-    let file = File::options().write(true).open(first_segment(cluster, at)).unwrap();
+fn corrupt_first_segment(cluster: &Cluster, node: usize) {
+    let file = File::options().write(true).open(first_segment(cluster, node)).unwrap();
     file.write_all_at(&[0xff; 8], 20_000).unwrap();
 }
 
 async fn read(cluster: &Cluster, offset: u64) -> (u16, Value) {
     let path = format!("/v1/topics/t/partitions/0/records?offset={offset}&max_bytes=1");
-    let answer = cluster.client.get(cluster.url(0, &path)).send().await.unwrap();
-    (answer.status().as_u16(), answer.json().await.unwrap())
+    let response = cluster.client.get(cluster.url(0, &path)).send().await.unwrap();
+    (response.status().as_u16(), response.json().await.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() {
-    let mut cluster = filled(1).await;
+    let mut cluster = start_with_records(1).await;
     cluster.terminate(0).await;
-    damage(&cluster, 0);
+    corrupt_first_segment(&cluster, 0);
     cluster.start_node(0);
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
 
-    let (status, said) = read(&cluster, 1).await;
-    assert_eq!((status, &said["retriable"]), (500, &json!(false)), "{said}");
-    let message = said["message"].as_str().unwrap();
+    let (status, body) = read(&cluster, 1).await;
+    assert_eq!((status, &body["retriable"]), (500, &json!(false)), "{body}");
+    let message = body["message"].as_str().unwrap();
     assert!(message.starts_with("t-0: ") && message.contains("crc"), "{message}");
 
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
-    let told = health["broken"][0].as_str().unwrap();
+    let reason = health["broken"][0].as_str().unwrap();
     assert!(
-        told.starts_with("t-0 on node 1: ") && told.contains(".log: frame at byte"),
+        reason.starts_with("t-0 on node 1: ") && reason.contains(".log: frame at byte"),
         "{health}"
     );
     let ready = cluster.client.get(cluster.url(0, "/readyz")).send().await.unwrap();
@@ -85,97 +85,97 @@ async fn corruption_in_a_sole_replica_fails_reads_permanently_and_is_reported() 
     assert!(cluster.log_text(0).contains("crc"), "the log reports the corruption");
 
     // The node still serves intact segments and accepts new records.
-    let (status, said) = read(&cluster, RECORDS - 1).await;
-    assert_eq!((status, &said["records"][0]["value"]), (200, &json!(value(RECORDS - 1))));
+    let (status, body) = read(&cluster, RECORDS - 1).await;
+    assert_eq!((status, &body["records"][0]["value"]), (200, &json!(value(RECORDS - 1))));
     assert_eq!(produce(&cluster, RECORDS).await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_replica_serves_reads_until_the_corrupt_leader_is_rebuilt() {
-    let mut cluster = filled(3).await;
+    let mut cluster = start_with_records(3).await;
     let leader = cluster.leader("t", 0).await;
-    for at in 0..3 {
-        cluster.terminate(at).await;
+    for node in 0..3 {
+        cluster.terminate(node).await;
     }
-    damage(&cluster, leader);
-    for at in 0..3 {
-        cluster.start_node(at);
+    corrupt_first_segment(&cluster, leader);
+    for node in 0..3 {
+        cluster.start_node(node);
     }
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     // The damaged replica may not be read until leadership returns to it as the preferred leader.
     eventually("the damaged replica is found and stopped", async || {
-        let (status, said) = read(&cluster, 1).await;
-        assert!(status == 200 || said["retriable"] == true, "{status}: {said}");
+        let (status, body) = read(&cluster, 1).await;
+        assert!(status == 200 || body["retriable"] == true, "{status}: {body}");
         let health = cluster.get(0, "/v1/cluster/health").await?;
-        let told = format!("t-0 on node {}: ", leader + 1);
+        let prefix = format!("t-0 on node {}: ", leader + 1);
         health["broken"]
             .as_array()?
             .iter()
-            .any(|why| why.as_str().unwrap().starts_with(&told))
+            .any(|reason| reason.as_str().unwrap().starts_with(&prefix))
             .then_some(())
     })
     .await;
     let log = cluster.read_all(0, "t", 0).await;
     assert_eq!(log.len() as u64, RECORDS);
-    assert!(log.iter().all(|(offset, found)| *found == value(*offset)));
+    assert!(log.iter().all(|(offset, actual)| *actual == value(*offset)));
     let produced = eventually("the other replicas accept records", async || {
         Some(produce(&cluster, RECORDS).await).filter(|status| *status == 200)
     });
     produced.await;
 
-    done(&cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
-    cluster.until_healthy().await;
+    ottla_json(&cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
+    cluster.wait_until_healthy().await;
     let rebuilt = cluster.nodes[leader].id.to_string();
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
     assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "the replica was fully rebuilt");
 }
 
 /// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval and the repair
 /// delay.
 async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
-    for at in damaged {
-        cluster.terminate(*at).await;
-        damage(cluster, *at);
-        cluster.start_node(*at);
-        cluster.until_healthy().await;
+    for node in damaged {
+        cluster.terminate(*node).await;
+        corrupt_first_segment(cluster, *node);
+        cluster.start_node(*node);
+        cluster.wait_until_healthy().await;
     }
-    done(cluster, 0, &["config", "set", "scrub-every-ms", "1000"]).await;
+    ottla_json(cluster, 0, &["config", "set", "scrub-every-ms", "1000"]).await;
     eventually("every damaged replica is found", async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
         (health["broken"].as_array()?.len() == damaged.len()).then_some(())
     })
     .await;
-    done(cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
+    ottla_json(cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scrubbing_finds_unread_corruption_and_the_replica_is_rebuilt() {
-    let mut cluster = filled(3).await;
+    let mut cluster = start_with_records(3).await;
     let follower = (cluster.leader("t", 0).await + 1) % 3;
     damage_and_scrub(&mut cluster, &[follower]).await;
     let metrics = cluster.client.get(cluster.url(follower, "/metrics")).send().await.unwrap();
     assert!(metrics.text().await.unwrap().contains("ottla_storage_scrubbed_bytes_total "));
 
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     let rebuilt = cluster.nodes[follower].id.to_string();
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
     let log = cluster.read_all(0, "t", 0).await;
     assert!(log.into_iter().eq((0..RECORDS).map(|offset| (offset, value(offset)))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_corrupt_replicas_keep_running_until_the_partition_moves_to_the_third() {
-    let mut cluster = filled(3).await;
+    let mut cluster = start_with_records(3).await;
     let leader = cluster.leader("t", 0).await;
     damage_and_scrub(&mut cluster, &[(leader + 1) % 3, (leader + 2) % 3]).await;
-    let kept = "t-0 is damaged on this node and is not replaced: another of its replicas";
+    let message = "t-0 is damaged on this node and is not replaced: another of its replicas";
     eventually("both nodes log that their replica is not replaced", async || {
-        (1..3).all(|other| cluster.log_text((leader + other) % 3).contains(kept)).then_some(())
+        (1..3).all(|other| cluster.log_text((leader + other) % 3).contains(message)).then_some(())
     })
     .await;
 
-    let whole = cluster.nodes[leader].id.to_string();
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", &whole, "--wait"]).await;
-    cluster.until_healthy().await;
+    let intact = cluster.nodes[leader].id.to_string();
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", &intact, "--wait"]).await;
+    cluster.wait_until_healthy().await;
     assert_eq!(cluster.read_all(0, "t", 0).await.len() as u64, RECORDS);
 }

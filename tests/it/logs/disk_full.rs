@@ -36,8 +36,8 @@ impl SmallDisk {
     }
 
     fn free_bytes(&self) -> u64 {
-        let found = rustix::fs::statvfs(self.path()).unwrap();
-        found.f_bavail * found.f_frsize
+        let stats = rustix::fs::statvfs(self.path()).unwrap();
+        stats.f_bavail * stats.f_frsize
     }
 
     /// Uses up all free space with a ballast file, as another program might, and returns the file's path.
@@ -63,54 +63,54 @@ async fn start(disk: &SmallDisk) -> Cluster {
     let mut cluster = Cluster::prepare(options.with_flag("--retention-check-ms", 200));
     cluster.nodes[0].data = disk.path().join("node-1");
     cluster.start_node(0);
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     cluster
 }
 
-async fn ask(cluster: &Cluster, method: Method, path: &str, body: Value) -> (u16, Value) {
+async fn send(cluster: &Cluster, method: Method, path: &str, body: Value) -> (u16, Value) {
     let request = cluster.client.request(method, cluster.url(0, path)).json(&body);
-    let answer = request.send().await.unwrap();
-    let status = answer.status().as_u16();
-    (status, serde_json::from_str(&answer.text().await.unwrap()).unwrap_or_default())
+    let response = request.send().await.unwrap();
+    let status = response.status().as_u16();
+    (status, serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default())
 }
 
-async fn create(cluster: &Cluster, topic: &str) {
-    let wanted = json!({"partitions": 1, "replication_factor": 1});
-    let (status, said) = ask(cluster, Method::PUT, &format!("/v1/topics/{topic}"), wanted).await;
-    assert_eq!(status, 201, "{said}");
+async fn create_topic(cluster: &Cluster, topic: &str) {
+    let settings = json!({"partitions": 1, "replication_factor": 1});
+    let (status, body) = send(cluster, Method::PUT, &format!("/v1/topics/{topic}"), settings).await;
+    assert_eq!(status, 201, "{body}");
 }
 
 async fn produce(cluster: &Cluster, topic: &str, value: &str) -> (u16, Value) {
     let path = format!("/v1/topics/{topic}/partitions/0/records?timeout_ms=5000");
-    ask(cluster, Method::POST, &path, json!({"records": [{"value": value}]})).await
+    send(cluster, Method::POST, &path, json!({"records": [{"value": value}]})).await
 }
 
 /// Produces until a record is rejected, and returns the acknowledged values.
-async fn fill(cluster: &Cluster, topic: &str) -> Vec<String> {
+async fn produce_until_full(cluster: &Cluster, topic: &str) -> Vec<String> {
     let mut acknowledged = Vec::new();
     loop {
         let value = format!("{}-{}", acknowledged.len(), "z".repeat(VALUE_BYTES));
-        let (status, said) = produce(cluster, topic, &value).await;
+        let (status, body) = produce(cluster, topic, &value).await;
         if status != 200 {
-            assert_eq!((status, &said["error_code"]), (507, &json!(50701)), "{said}");
-            assert_eq!(said["outcome"], "not_appended", "{said}");
+            assert_eq!((status, &body["error_code"]), (507, &json!(50701)), "{body}");
+            assert_eq!(body["outcome"], "not_appended", "{body}");
             assert_eq!(
-                (&said["retriable"], &said["kafka_error"]),
+                (&body["retriable"], &body["kafka_error"]),
                 (&json!(true), &json!("KAFKA_STORAGE_ERROR"))
             );
             assert!(
-                said["message"].as_str().unwrap().contains("the disk of broker 1 is full"),
-                "{said}"
+                body["message"].as_str().unwrap().contains("the disk of broker 1 is full"),
+                "{body}"
             );
             return acknowledged;
         }
-        assert_eq!(said["offsets"][0]["offset"], acknowledged.len());
+        assert_eq!(body["offsets"][0]["offset"], acknowledged.len());
         acknowledged.push(value);
         assert!(acknowledged.len() < 1000, "the disk never fills");
     }
 }
 
-async fn until_produced(cluster: &Cluster, topic: &str) {
+async fn wait_for_writes(cluster: &Cluster, topic: &str) {
     eventually("records are accepted again", async || {
         (produce(cluster, topic, "again").await.0 == 200).then_some(())
     })
@@ -125,10 +125,10 @@ async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     };
     let mut cluster = start(&disk).await;
     for topic in ["full", "other"] {
-        create(&cluster, topic).await;
+        create_topic(&cluster, topic).await;
     }
     assert_eq!(produce(&cluster, "other", "kept").await.0, 200);
-    let acknowledged = fill(&cluster, "full").await;
+    let acknowledged = produce_until_full(&cluster, "full").await;
     assert!(acknowledged.len() > 50, "{} records fit", acknowledged.len());
     assert!(disk.free_bytes() > 1 << 20, "space is kept for trims and deletions");
 
@@ -143,10 +143,10 @@ async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     assert!(metrics.text().await.unwrap().contains("ottla_storage_disk_state 2\n"));
 
     // Metadata changes, offset commits and reads still work.
-    create(&cluster, "later").await;
+    create_topic(&cluster, "later").await;
     let offsets = json!({"offsets": [{"topic": "full", "partition": 0, "offset": 3}]});
-    let (status, said) = ask(&cluster, Method::PUT, "/v1/groups/g/offsets", offsets).await;
-    assert!(status < 300, "{status}: {said}");
+    let (status, body) = send(&cluster, Method::PUT, "/v1/groups/g/offsets", offsets).await;
+    assert!(status < 300, "{status}: {body}");
     assert_eq!(cluster.read_all(0, "other", 0).await, [(0, "kept".to_owned())]);
 
     // The node restarts on the full disk, and still has all acknowledged records.
@@ -155,23 +155,23 @@ async fn a_full_disk_rejects_writes_early_and_still_allows_freeing_space() {
     eventually("the node is ready", async || cluster.get(0, "/readyz").await).await;
     let log = cluster.read_all(0, "full", 0).await;
     assert_eq!(log.len(), acknowledged.len());
-    assert!(log.iter().zip(&acknowledged).all(|((_, found), value)| found == value));
+    assert!(log.iter().zip(&acknowledged).all(|((_, actual), value)| actual == value));
 
     // Both trimming and deleting a topic free space.
     let trim = json!({"offset": acknowledged.len() / 2});
-    let (status, said) =
-        ask(&cluster, Method::POST, "/v1/topics/full/partitions/0/trim", trim).await;
-    assert!(status < 300, "{status}: {said}");
-    until_produced(&cluster, "full").await;
-    fill_more(&cluster).await;
-    let (status, said) = ask(&cluster, Method::DELETE, "/v1/topics/full", Value::Null).await;
-    assert!(status < 300, "{status}: {said}");
-    until_produced(&cluster, "other").await;
-    cluster.until_healthy().await;
+    let (status, body) =
+        send(&cluster, Method::POST, "/v1/topics/full/partitions/0/trim", trim).await;
+    assert!(status < 300, "{status}: {body}");
+    wait_for_writes(&cluster, "full").await;
+    refill_disk(&cluster).await;
+    let (status, body) = send(&cluster, Method::DELETE, "/v1/topics/full", Value::Null).await;
+    assert!(status < 300, "{status}: {body}");
+    wait_for_writes(&cluster, "other").await;
+    cluster.wait_until_healthy().await;
     assert!(disk.free_bytes() > DISK_BYTES / 2, "{} bytes are free", disk.free_bytes());
 }
 
-async fn fill_more(cluster: &Cluster) {
+async fn refill_disk(cluster: &Cluster) {
     let value = "y".repeat(VALUE_BYTES);
     eventually("the disk is full again", async || {
         (produce(cluster, "full", &value).await.0 == 507).then_some(())
@@ -186,7 +186,7 @@ async fn a_node_recovers_automatically_after_another_process_fills_its_disk() {
         return;
     };
     let mut cluster = start(&disk).await;
-    create(&cluster, "t").await;
+    create_topic(&cluster, "t").await;
     assert_eq!(produce(&cluster, "t", "first").await.0, 200);
     let ballast = disk.fill();
     let value = "z".repeat(VALUE_BYTES);
@@ -201,20 +201,20 @@ async fn a_node_recovers_automatically_after_another_process_fills_its_disk() {
     let trim = eventually("a trim succeeds", async || {
         let end = cluster.describe("t").await?["partitions"][0]["high_watermark"].as_u64()?;
         let path = "/v1/topics/t/partitions/0/trim";
-        let (status, said) = ask(&cluster, Method::POST, path, json!({"offset": end})).await;
-        (status < 300).then_some(said)
+        let (status, body) = send(&cluster, Method::POST, path, json!({"offset": end})).await;
+        (status < 300).then_some(body)
     })
     .await;
     assert_eq!(trim["log_start_offset"], trim["high_watermark"], "{trim}");
 
     std::fs::remove_file(ballast).unwrap();
-    until_produced(&cluster, "t").await;
-    cluster.until_healthy().await;
+    wait_for_writes(&cluster, "t").await;
+    cluster.wait_until_healthy().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_with_a_full_disk_lags_and_catches_up_once_space_is_freed() {
-    const LEFT_BYTES: u64 = 12 << 20;
+    const FREE_BYTES: u64 = 12 << 20;
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: a small file system cannot be mounted here (needs root)");
         return;
@@ -222,18 +222,18 @@ async fn a_replica_with_a_full_disk_lags_and_catches_up_once_space_is_freed() {
     let options = Options::three("segment").with_flag("--segment-bytes", 1 << 20);
     let mut cluster = Cluster::prepare(options);
     cluster.nodes[2].data = disk.path().join("node-3");
-    for at in 0..3 {
-        cluster.start_node(at);
+    for node in 0..3 {
+        cluster.start_node(node);
     }
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
     cluster.create_topic("t", 1, json!({})).await;
     let ballast = disk.path().join("ballast");
-    let bytes = disk.free_bytes() - LEFT_BYTES;
+    let bytes = disk.free_bytes() - FREE_BYTES;
     fallocate(File::create(&ballast).unwrap(), FallocateFlags::empty(), 0, bytes).unwrap();
 
     // Write more than fits on node 3. If node 3 is the leader, another node takes over.
     let value = "z".repeat(VALUE_BYTES);
-    for _ in 0..2 * LEFT_BYTES / VALUE_BYTES as u64 {
+    for _ in 0..2 * FREE_BYTES / VALUE_BYTES as u64 {
         eventually("the other replicas accept the record", async || {
             (produce(&cluster, "t", &value).await.0 == 200).then_some(())
         })
@@ -241,8 +241,8 @@ async fn a_replica_with_a_full_disk_lags_and_catches_up_once_space_is_freed() {
     }
     eventually("the full disk is reported", async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
-        let told = health["reasons"].to_string().contains("the disk of broker 3 is full");
-        (told && health["broken"] == json!([])).then_some(())
+        let is_reported = health["reasons"].to_string().contains("the disk of broker 3 is full");
+        (is_reported && health["broken"] == json!([])).then_some(())
     })
     .await;
     // The other Raft groups on node 3 keep running, so it still replicates the metadata.
@@ -251,14 +251,14 @@ async fn a_replica_with_a_full_disk_lags_and_catches_up_once_space_is_freed() {
 
     std::fs::remove_file(ballast).unwrap();
     eventually("node 3 catches up", async || {
-        (cluster.disk_bytes(2) > 2 * LEFT_BYTES).then_some(())
+        (cluster.disk_bytes(2) > 2 * FREE_BYTES).then_some(())
     })
     .await;
-    cluster.until_healthy().await;
+    cluster.wait_until_healthy().await;
 }
 
 /// Wraps `command` in a shell that first sets the open file limit.
-fn with_open_files(command: &Command, limit: &str) -> Command {
+fn with_open_file_limit(command: &Command, limit: &str) -> Command {
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" \"$@\""));
     shell.arg(command.get_program()).args(command.get_args());
@@ -269,28 +269,28 @@ fn with_open_files(command: &Command, limit: &str) -> Command {
 async fn a_soft_limit_of_open_files_is_raised_and_a_hard_one_bounds_the_partitions() {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let mut cluster = Cluster::prepare(options);
-    let command = with_open_files(&cluster.command(0), "-Sn 100");
-    cluster.start_node_as(0, command);
-    cluster.until_healthy().await;
-    let wanted = json!({"partitions": 150, "replication_factor": 1});
-    let (status, said) = ask(&cluster, Method::PUT, "/v1/topics/many", wanted).await;
-    assert_eq!(status, 201, "{said}");
-    cluster.until_healthy().await;
+    let command = with_open_file_limit(&cluster.command(0), "-Sn 100");
+    cluster.start_node_with(0, command);
+    cluster.wait_until_healthy().await;
+    let settings = json!({"partitions": 150, "replication_factor": 1});
+    let (status, body) = send(&cluster, Method::PUT, "/v1/topics/many", settings).await;
+    assert_eq!(status, 201, "{body}");
+    cluster.wait_until_healthy().await;
     cluster.kill(0);
 
-    let command = with_open_files(&cluster.command(0), "-n 400");
-    cluster.start_node_as(0, command);
-    cluster.until_healthy().await;
-    let wanted = json!({"partitions": 60, "replication_factor": 1});
-    let (status, said) = ask(&cluster, Method::PUT, "/v1/topics/more", wanted).await;
-    assert_eq!((status, &said["kafka_error"]), (400, &json!("INVALID_CONFIG")), "{said}");
-    let message = said["message"].as_str().unwrap();
+    let command = with_open_file_limit(&cluster.command(0), "-n 400");
+    cluster.start_node_with(0, command);
+    cluster.wait_until_healthy().await;
+    let settings = json!({"partitions": 60, "replication_factor": 1});
+    let (status, body) = send(&cluster, Method::PUT, "/v1/topics/more", settings).await;
+    assert_eq!((status, &body["kafka_error"]), (400, &json!("INVALID_CONFIG")), "{body}");
+    let message = body["message"].as_str().unwrap();
     assert!(message.contains("400 open files") && message.contains("at most 200"), "{message}");
 }
 
-/// Attaches `strace` to make every disk sync of `process` fail until the tracer is killed. Returns `None` if `strace`
+/// Attaches `strace` to make every disk sync of `pid` fail until the tracer is killed. Returns `None` if `strace`
 /// cannot be started.
-fn fail_syncs(process: u32) -> Option<std::process::Child> {
+fn fail_syncs(pid: u32) -> Option<std::process::Child> {
     let tracer = Command::new("strace")
         .args([
             "-f",
@@ -301,7 +301,7 @@ fn fail_syncs(process: u32) -> Option<std::process::Child> {
             "trace=fsync,fdatasync,syncfs,sync_file_range",
         ])
         .args(["-e", "inject=fsync,fdatasync,syncfs,sync_file_range:error=EIO"])
-        .args(["-p", &process.to_string()])
+        .args(["-p", &pid.to_string()])
         .stderr(std::process::Stdio::null())
         .spawn();
     tracer.ok()
@@ -311,8 +311,8 @@ fn fail_syncs(process: u32) -> Option<std::process::Child> {
 async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fails() {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let mut cluster = Cluster::start(options).await;
-    create(&cluster, "t").await;
-    let said = cluster.log_text(0).len();
+    create_topic(&cluster, "t").await;
+    let log_start = cluster.log_text(0).len();
     let Some(mut tracer) = fail_syncs(cluster.process_id(0)) else {
         eprintln!("skipped: strace is not installed");
         return;
@@ -320,8 +320,8 @@ async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fail
     // Creating a topic writes to the node's state. These writes succeed until the tracer has attached.
     for number in 0.. {
         let path = format!("/v1/topics/t{number}?timeout_ms=500");
-        let wanted = json!({"partitions": 1, "replication_factor": 1});
-        let request = cluster.client.put(cluster.url(0, &path)).json(&wanted);
+        let settings = json!({"partitions": 1, "replication_factor": 1});
+        let request = cluster.client.put(cluster.url(0, &path)).json(&settings);
         if request.send().await.is_err() {
             break;
         }
@@ -330,14 +330,18 @@ async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fail
             return;
         }
     }
-    let status = cluster.until_ended(0).await;
+    let status = cluster.wait_for_exit(0).await;
     tracer.kill().ok();
     tracer.wait().unwrap();
-    let log = cluster.log_text(0)[said..].to_owned();
+    let log = cluster.log_text(0)[log_start..].to_owned();
     assert_eq!(status.code(), Some(74), "{status}: {log}");
-    let last: Vec<&str> = log.lines().filter(|line| line.starts_with("ottla server: ")).collect();
-    assert_eq!(last.len(), 1, "{log}");
-    assert!(last[0].contains("cannot be persisted") && last[0].contains("os error 5"), "{log}");
+    let error_lines: Vec<&str> =
+        log.lines().filter(|line| line.starts_with("ottla server: ")).collect();
+    assert_eq!(error_lines.len(), 1, "{log}");
+    assert!(
+        error_lines[0].contains("cannot be persisted") && error_lines[0].contains("os error 5"),
+        "{log}"
+    );
     for noise in ["panicked", "backtrace", "SIGABRT"] {
         assert!(!log.contains(noise), "{log}");
     }

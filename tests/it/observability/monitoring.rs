@@ -14,12 +14,12 @@ async fn start() -> Cluster {
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-async fn ottla(cluster: &Cluster, words: &[&str]) -> String {
+async fn ottla(cluster: &Cluster, args: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.args(["--server", &cluster.nodes[0].http]).args(words);
+    command.args(["--server", &cluster.nodes[0].http]).args(args);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{words:?}: {error}");
+    assert!(output.status.success(), "{args:?}: {error}");
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -28,8 +28,8 @@ async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
     let cluster = start().await;
     // The health metrics appear only once the node has become the controller.
     let metrics = eventually("the cluster health metric appears", async || {
-        let answer = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
-        let text = answer.text().await.unwrap();
+        let response = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
+        let text = response.text().await.unwrap();
         text.contains("ottla_cluster_healthy").then_some(text)
     });
     let metrics = metrics.await;
@@ -40,23 +40,23 @@ async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
     // Prometheus cannot compute quantiles of a histogram that lacks the `+Inf` bucket.
     assert!(metrics.contains("le=\"+Inf\"") && !metrics.contains("e308"), "{metrics}");
     // These metrics exist only on nodes that have a certificate or have served a Kafka request, respectively.
-    let elsewhere =
+    let conditional =
         ["ottla_certificate_expires_seconds", "ottla_kafka_request_duration_seconds_bucket"];
     let names = Regex::new("(ottla|process)_[a-z_]+").unwrap();
     let alerts = ottla(&cluster, &["generate", "alerts"]).await;
     let dashboard = ottla(&cluster, &["generate", "dashboard"]).await;
     for found in names.find_iter(&alerts).chain(names.find_iter(&dashboard)) {
         let name = found.as_str();
-        let ends = ["", "_total", "_bucket"];
-        let mut bases = ends.iter().filter_map(|end| name.strip_suffix(end));
-        assert!(bases.any(|name| known.contains(name)) || elsewhere.contains(&name), "no {name}");
+        let suffixes = ["", "_total", "_bucket"];
+        let mut bases = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
+        assert!(bases.any(|name| known.contains(name)) || conditional.contains(&name), "no {name}");
     }
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/monitoring.md");
     let page = std::fs::read_to_string(page).unwrap();
-    let told: Vec<&str> =
+    let alert_names: Vec<&str> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    assert!(told.len() > 10, "{alerts}");
-    for alert in told {
+    assert!(alert_names.len() > 10, "{alerts}");
+    for alert in alert_names {
         assert!(
             page.contains(&format!("\n### {alert}\n")),
             "docs/operate/monitoring.md has no {alert}"
@@ -68,7 +68,7 @@ async fn alert_and_dashboard_metrics_exist_and_every_alert_is_documented() {
 async fn traffic_lag_and_events_are_reported() {
     let cluster = start().await;
     ottla(&cluster, &["topic", "create", "orders"]).await;
-    let records: Vec<Value> = (0..5).map(|at| json!({ "value": at })).collect();
+    let records: Vec<Value> = (0..5).map(|index| json!({ "value": index })).collect();
     let produced = cluster.client.post(cluster.url(0, "/v1/topics/orders/partitions/0/records"));
     let produced = produced.json(&json!({ "records": records })).send().await.unwrap();
     assert_eq!(produced.status(), StatusCode::OK);
@@ -76,11 +76,11 @@ async fn traffic_lag_and_events_are_reported() {
     let commit = cluster.client.put(cluster.url(0, "/v1/groups/billing/offsets")).json(&committed);
     assert!(commit.send().await.unwrap().status().is_success());
     eventually("the group's lag is reported", async || {
-        let told =
+        let top =
             ottla(&cluster, &["top", "--once", "--interval", "10ms", "--format", "json"]).await;
-        let told: Value = serde_json::from_str(&told).unwrap();
-        assert_eq!(told["topics"][0]["topic"], "orders");
-        let lag = &told["groups"][0];
+        let top: Value = serde_json::from_str(&top).unwrap();
+        assert_eq!(top["topics"][0]["topic"], "orders");
+        let lag = &top["groups"][0];
         (lag["group"] == "billing").then(|| assert_eq!(lag["lag_records"], 3))
     })
     .await;
@@ -94,7 +94,7 @@ async fn traffic_lag_and_events_are_reported() {
     }
     eventually("the events are reported", async || {
         let events = ottla(&cluster, &["events"]).await;
-        let has = |words: &str| events.contains(words);
+        let has = |text: &str| events.contains(text);
         (has("created: orders\n") && has(" node 1 leads ")).then_some(())
     })
     .await;
@@ -115,16 +115,16 @@ async fn applying_a_cluster_file_converges_and_is_idempotent() {
     let exported = ottla(&cluster, &["cluster", "export"]).await;
     std::fs::write(&file, &exported).unwrap();
     assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
-    let more = exported
+    let edited = exported
         .replace("partitions = 2", "partitions = 3")
         .replace("warn", "info,raft=debug")
         + "\n[topics.new]\npartitions = 1\nreplication_factor = 1\nconfig = { \"retention.ms\" = \"60000\" }\n";
-    std::fs::write(&file, more).unwrap();
-    let shown = ottla(&cluster, &["cluster", "apply", path, "--dry-run"]).await;
-    assert!(shown.contains("+ topic new") && shown.contains("from 2 to 3 partitions"), "{shown}");
-    assert!(shown.contains("log-level: from warn to info,raft=debug"), "{shown}");
-    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, shown, "same as the dry run");
+    std::fs::write(&file, edited).unwrap();
+    let plan = ottla(&cluster, &["cluster", "apply", path, "--dry-run"]).await;
+    assert!(plan.contains("+ topic new") && plan.contains("from 2 to 3 partitions"), "{plan}");
+    assert!(plan.contains("log-level: from warn to info,raft=debug"), "{plan}");
+    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, plan, "same as the dry run");
     assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
-    let topic = ottla(&cluster, &["cluster", "export"]).await;
-    assert!(topic.contains("partitions = 3") && topic.contains("60000"), "{topic}");
+    let reexported = ottla(&cluster, &["cluster", "export"]).await;
+    assert!(reexported.contains("partitions = 3") && reexported.contains("60000"), "{reexported}");
 }

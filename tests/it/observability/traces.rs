@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const CALLER: &str = "00f067aa0ba902b7";
+const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const CALLER_SPAN_ID: &str = "00f067aa0ba902b7";
 
 /// The request bodies that the collector has received.
 type Received = Arc<Mutex<Vec<Value>>>;
@@ -29,7 +29,7 @@ fn spans(received: &Received) -> Vec<(String, Value)> {
             let node = attributes.iter().find(|it| it["key"] == "service.instance.id").unwrap();
             let node = node["value"]["stringValue"].as_str().unwrap();
             let spans = resource["scopeSpans"][0]["spans"].as_array().unwrap();
-            let spans = spans.iter().filter(|span| span["traceId"] == TRACE);
+            let spans = spans.iter().filter(|span| span["traceId"] == TRACE_ID);
             found.extend(spans.map(|span| (node.to_owned(), span.clone())));
         }
     }
@@ -37,7 +37,7 @@ fn spans(received: &Received) -> Vec<(String, Value)> {
 }
 
 /// Starts a cluster that exports traces to a mock collector. Returns the cluster and the collector's received bodies.
-async fn traced(nodes: usize) -> (Cluster, Received) {
+async fn start_traced(nodes: usize) -> (Cluster, Received) {
     let received = Received::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -52,46 +52,49 @@ async fn traced(nodes: usize) -> (Cluster, Received) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_trace_spans_the_receiving_node_the_leader_and_both_followers() {
-    let (cluster, received) = traced(3).await;
+    let (cluster, received) = start_traced(3).await;
     cluster.create_topic("orders", 1, json!({})).await;
     let path = "/v1/topics/orders/partitions/0/records";
-    let produce = async |at: usize, parent: &str| {
-        let request = cluster.client.post(cluster.url(at, path)).header("traceparent", parent);
-        let request = request.json(&json!({ "records": [{ "value": at }] }));
-        let answer: Value = request.send().await.ok()?.json().await.ok()?;
-        answer["offsets"][0]["offset"].as_u64()
+    let produce = async |index: usize, parent: &str| {
+        let request = cluster.client.post(cluster.url(index, path)).header("traceparent", parent);
+        let request = request.json(&json!({ "records": [{ "value": index }] }));
+        let body: Value = request.send().await.ok()?.json().await.ok()?;
+        body["offsets"][0]["offset"].as_u64()
     };
-    let parent = format!("00-{TRACE}-{CALLER}-01");
+    let parent = format!("00-{TRACE_ID}-{CALLER_SPAN_ID}-01");
     // Whichever node is the leader, the other two forward the write.
-    let passed_on = async || {
-        for at in 0..cluster.nodes.len() {
-            produce(at, &parent).await?;
+    let forwarded_trace = async || {
+        for index in 0..cluster.nodes.len() {
+            produce(index, &parent).await?;
         }
         let spans = spans(&received);
-        let above = |(_, below): &(String, Value)| {
-            spans.iter().find(|(_, span)| span["spanId"] == below["parentSpanId"])
+        let parent_of = |(_, child): &(String, Value)| {
+            spans.iter().find(|(_, span)| span["spanId"] == child["parentSpanId"])
         };
-        let of = |name: &str, above: &Value| {
-            let below = spans.iter().filter(|(_, span)| span["parentSpanId"] == above["spanId"]);
-            let named = below.filter(|(_, span)| span["name"] == name);
+        let child_nodes = |name: &str, parent_of: &Value| {
+            let child =
+                spans.iter().filter(|(_, span)| span["parentSpanId"] == parent_of["spanId"]);
+            let named = child.filter(|(_, span)| span["name"] == name);
             named.map(|(node, _)| node.clone()).collect::<BTreeSet<String>>()
         };
         let logs = spans.iter().filter(|(_, span)| span["name"] == "log");
         let mut chains = logs.filter_map(|log| {
-            let serve = above(log)?;
-            let forward = above(serve)?;
+            let serve = parent_of(log)?;
+            let forward = parent_of(serve)?;
             // One follower may store the write only after the response was sent.
-            let followers = of("store", &serve.1);
-            (followers.len() == 2)
-                .then_some(([above(forward)?, forward, serve, log].map(Clone::clone), followers))
+            let followers = child_nodes("store", &serve.1);
+            (followers.len() == 2).then_some((
+                [parent_of(forward)?, forward, serve, log].map(Clone::clone),
+                followers,
+            ))
         });
         chains.next()
     };
     let ([request, forward, serve, log], followers) =
-        eventually("a write is forwarded, and stored by both followers", passed_on).await;
+        eventually("a write is forwarded, and stored by both followers", forwarded_trace).await;
     assert!(!followers.contains(&log.0), "{followers:?} follow {}", log.0);
     assert_eq!(request.1["name"], "POST /v1/topics/{topic}/partitions/{partition}/records");
-    assert_eq!(request.1["parentSpanId"], CALLER);
+    assert_eq!(request.1["parentSpanId"], CALLER_SPAN_ID);
     assert_eq!((&forward.1["name"], &serve.1["name"]), (&json!("forward"), &json!("serve")));
     assert!(
         request.0 == forward.0 && serve.0 == log.0 && request.0 != log.0,
@@ -99,8 +102,8 @@ async fn a_write_trace_spans_the_receiving_node_the_leader_and_both_followers() 
     );
 
     // Each record carries the trace context to consumers, even if the trace is not sampled.
-    let other = format!("00-{}-{CALLER}-00", TRACE.replace('4', "5"));
-    for parent in [&parent, &other] {
+    let unsampled = format!("00-{}-{CALLER_SPAN_ID}-00", TRACE_ID.replace('4', "5"));
+    for parent in [&parent, &unsampled] {
         let offset = eventually("a record is accepted", async || produce(0, parent).await).await;
         let page = cluster.get(0, &format!("{path}?offset={offset}")).await.unwrap();
         let record = &page["records"][0];
@@ -110,8 +113,8 @@ async fn a_write_trace_spans_the_receiving_node_the_leader_and_both_followers() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_flushes_its_pending_traces() {
-    let (mut cluster, received) = traced(1).await;
-    let parent = format!("00-{TRACE}-{CALLER}-01");
+    let (mut cluster, received) = start_traced(1).await;
+    let parent = format!("00-{TRACE_ID}-{CALLER_SPAN_ID}-01");
     let request = cluster.client.get(cluster.url(0, "/v1/topics")).header("traceparent", parent);
     assert!(request.send().await.unwrap().status().is_success());
     cluster.terminate(0).await;
@@ -121,13 +124,13 @@ async fn a_stopping_node_flushes_its_pending_traces() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trace_context_never_pushes_a_record_over_the_size_limit() {
-    let (cluster, _received) = traced(3).await;
+    let (cluster, _received) = start_traced(3).await;
     cluster.create_topic("small", 1, json!({ "max.message.bytes": "1024" })).await;
-    let parent = format!("00-{TRACE}-{CALLER}-01");
+    let parent = format!("00-{TRACE_ID}-{CALLER_SPAN_ID}-01");
     let url = cluster.url(0, "/v1/topics/small/records");
-    let produce = async |records: &Value, key: Option<&str>, traced: bool| {
+    let produce = async |records: &Value, key: Option<&str>, is_traced: bool| {
         let mut request = cluster.client.post(&url).json(&json!({ "records": records }));
-        request = if traced { request.header("traceparent", &parent) } else { request };
+        request = if is_traced { request.header("traceparent", &parent) } else { request };
         request =
             if let Some(key) = key { request.header("idempotency-key", key) } else { request };
         request.send().await.unwrap().status().as_u16()

@@ -24,76 +24,76 @@ struct Crate {
 
 impl Crate {
     fn read(src: &Path) -> Self {
-        let mut found = Self::default();
-        let mut folders: Vec<PathBuf> = vec![src.to_owned()];
-        while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(&folder).unwrap() {
+        let mut parsed = Self::default();
+        let mut dirs: Vec<PathBuf> = vec![src.to_owned()];
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(&dir).unwrap() {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
-                    folders.push(path);
+                    dirs.push(path);
                 } else if path.extension().is_some_and(|extension| extension == "rs")
-                    && !is_for_tests(&path)
+                    && !is_test_file(&path)
                 {
                     let text = fs::read_to_string(&path).unwrap();
-                    found.sources.insert(module_of(src, &path), code(&text));
+                    parsed.sources.insert(module_of(src, &path), strip_comments_and_tests(&text));
                 }
             }
         }
-        let modules: Vec<Module> = found.sources.keys().cloned().collect();
+        let modules: Vec<Module> = parsed.sources.keys().cloned().collect();
         for module in modules {
             let mut names = BTreeMap::new();
-            for used in paths(&found.sources[&module]) {
-                let inside: Module = module.iter().chain(used.first()).cloned().collect();
-                if used.len() > 1 && found.sources.contains_key(&inside) {
-                    names.insert(used.last().unwrap().clone(), inside);
+            for used in paths(&parsed.sources[&module]) {
+                let submodule: Module = module.iter().chain(used.first()).cloned().collect();
+                if used.len() > 1 && parsed.sources.contains_key(&submodule) {
+                    names.insert(used.last().unwrap().clone(), submodule);
                 }
             }
-            found.exports.insert(module, names);
+            parsed.exports.insert(module, names);
         }
-        found
+        parsed
     }
 
     /// Resolves `path`, as written in the module `from`, to a module of this crate. Returns `None` if it cannot be
     /// resolved.
     fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
-        let mut at: Module = match path.first()?.as_str() {
+        let mut current: Module = match path.first()?.as_str() {
             "crate" => Module::new(),
             "super" => from[..from.len().checked_sub(1)?].to_vec(),
             "self" => from.clone(),
             _ => return None,
         };
         for name in &path[1..] {
-            let inside: Module = at.iter().chain([name]).cloned().collect();
+            let submodule: Module = current.iter().chain([name]).cloned().collect();
             if name == "super" {
-                at.pop()?;
-            } else if self.sources.contains_key(&inside) {
-                at = inside;
+                current.pop()?;
+            } else if self.sources.contains_key(&submodule) {
+                current = submodule;
             } else {
-                return Some(self.exports.get(&at)?.get(name).cloned().unwrap_or(at));
+                return Some(self.exports.get(&current)?.get(name).cloned().unwrap_or(current));
             }
         }
-        Some(at)
+        Some(current)
     }
 
     /// Returns, for each directory, the dependency graph between its modules.
-    fn uses(&self) -> BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> {
-        let mut uses: BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    fn dependency_graphs(&self) -> BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> {
+        let mut graphs: BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
         for (from, text) in &self.sources {
             for to in paths(text).iter().filter_map(|path| self.resolve(from, path)) {
                 let shared = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
                 if let (Some(a), Some(b)) = (from.get(shared), to.get(shared)) {
-                    let folder = uses.entry(from[..shared].to_vec()).or_default();
-                    folder.entry(a.clone()).or_default().insert(b.clone());
+                    let graph = graphs.entry(from[..shared].to_vec()).or_default();
+                    graph.entry(a.clone()).or_default().insert(b.clone());
                 }
             }
         }
-        uses
+        graphs
     }
 }
 
 fn module_of(src: &Path, path: &Path) -> Module {
-    let inside = path.strip_prefix(src).unwrap().with_extension("");
-    let mut names: Module = inside.iter().map(|name| name.to_str().unwrap().to_owned()).collect();
+    let relative = path.strip_prefix(src).unwrap().with_extension("");
+    let mut names: Module = relative.iter().map(|name| name.to_str().unwrap().to_owned()).collect();
     if names.last().is_some_and(|last| ["mod", "lib", "main"].contains(&last.as_str())) {
         names.pop();
     }
@@ -101,13 +101,13 @@ fn module_of(src: &Path, path: &Path) -> Module {
 }
 
 /// Returns whether a file contains unit tests or their fixtures.
-fn is_for_tests(path: &Path) -> bool {
+fn is_test_file(path: &Path) -> bool {
     let stem = path.file_stem().unwrap().to_str().unwrap();
     stem.ends_with("tests") || stem == "fixtures"
 }
 
 /// Returns `text` without its comment lines and unit tests.
-fn code(text: &str) -> String {
+fn strip_comments_and_tests(text: &str) -> String {
     let lines = text.lines().take_while(|line| !line.starts_with("#[cfg(test)]"));
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
@@ -119,13 +119,13 @@ fn paths(code: &str) -> Vec<Vec<String>> {
     let mut path: Vec<String> = Vec::new();
     let mut rest = code;
     while let Some(c) = rest.chars().next() {
-        let name: usize = rest
+        let name_len: usize = rest
             .char_indices()
             .find(|(_, c)| !(c.is_alphanumeric() || *c == '_'))
             .map_or(rest.len(), |(end, _)| end);
-        if name > 0 {
-            path.push(rest[..name].to_owned());
-            rest = &rest[name..];
+        if name_len > 0 {
+            path.push(rest[..name_len].to_owned());
+            rest = &rest[name_len..];
         } else if let Some(after) = rest.strip_prefix("::") {
             rest = after;
             if let Some(inside) = after.strip_prefix('{') {
@@ -153,44 +153,44 @@ fn paths(code: &str) -> Vec<Vec<String>> {
 }
 
 /// Returns the sibling modules that `from` depends on, directly or transitively.
-fn reached(uses: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
-    let mut reached = BTreeSet::new();
-    let mut next = vec![from.to_owned()];
-    while let Some(module) = next.pop() {
-        for used in uses.get(&module).into_iter().flatten() {
-            if reached.insert(used.clone()) {
-                next.push(used.clone());
+fn reachable(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
+    let mut visited = BTreeSet::new();
+    let mut stack = vec![from.to_owned()];
+    while let Some(module) = stack.pop() {
+        for used in graph.get(&module).into_iter().flatten() {
+            if visited.insert(used.clone()) {
+                stack.push(used.clone());
             }
         }
     }
-    reached
+    visited
 }
 
 #[test]
 fn modules_have_no_circular_dependencies() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut circles = BTreeSet::new();
+    let mut cycles = BTreeSet::new();
     for src in
         ["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src", "jepsen/src"]
     {
-        for (folder, uses) in Crate::read(&root.join(src)).uses() {
-            for module in uses.keys() {
-                let circle: Vec<String> = reached(&uses, module)
+        for (dir, graph) in Crate::read(&root.join(src)).dependency_graphs() {
+            for module in graph.keys() {
+                let cycle: Vec<String> = reachable(&graph, module)
                     .into_iter()
-                    .filter(|other| reached(&uses, other).contains(module))
+                    .filter(|other| reachable(&graph, other).contains(module))
                     .collect();
-                let path = [vec![src.to_owned()], folder.clone()].concat().join("/");
-                let allowed = circle
-                    .iter()
-                    .any(|one| ALLOWED.iter().any(|(name, _)| *name == format!("{path}/{one}")));
-                if circle.len() > 1 && !allowed {
-                    circles.insert(format!("{path}: {}", circle.join(", ")));
+                let path = [vec![src.to_owned()], dir.clone()].concat().join("/");
+                let allowed = cycle.iter().any(|member| {
+                    ALLOWED.iter().any(|(name, _)| *name == format!("{path}/{member}"))
+                });
+                if cycle.len() > 1 && !allowed {
+                    cycles.insert(format!("{path}: {}", cycle.join(", ")));
                 }
             }
         }
     }
-    assert!(circles.is_empty(), "cycles:\n  {}", Vec::from_iter(circles).join("\n  "));
+    assert!(cycles.is_empty(), "cycles:\n  {}", Vec::from_iter(cycles).join("\n  "));
 }
 
 #[test]

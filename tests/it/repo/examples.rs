@@ -8,7 +8,7 @@ const BOOK: &str = include_str!("../../../examples/data/alice.txt");
 const LOG: &str = include_str!("../../../examples/data/nasa-1995.log");
 
 /// Builds the examples and returns their directory. `cargo test` builds them only when it runs all targets.
-fn examples() -> &'static PathBuf {
+fn examples_dir() -> &'static PathBuf {
     static EXAMPLES: OnceLock<PathBuf> = OnceLock::new();
     EXAMPLES.get_or_init(|| {
         let cargo = option_env!("CARGO").unwrap_or("cargo");
@@ -30,11 +30,11 @@ fn examples() -> &'static PathBuf {
 
 /// Runs an example to completion, and returns its output lines.
 fn run(name: &str) -> Vec<String> {
-    let output = Command::new(examples().join(name)).stdin(Stdio::null()).output().unwrap();
-    let (said, failed) =
+    let output = Command::new(examples_dir().join(name)).stdin(Stdio::null()).output().unwrap();
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{name}: {}\n{said}\n{failed}", output.status);
-    said.lines().map(str::to_owned).collect()
+    assert!(output.status.success(), "{name}: {}\n{stdout}\n{stderr}", output.status);
+    stdout.lines().map(str::to_owned).collect()
 }
 
 fn last(lines: &[String]) -> &str {
@@ -64,18 +64,21 @@ fn notification_fetches_the_record_of_each_notice() {
 fn work_queue_runs_each_job_once_and_uses_every_worker() {
     let lines = run("work_queue");
     let jobs = sentences().count();
-    let all: usize = sentences().map(|sentence| sentence.split_whitespace().count()).sum();
-    assert_eq!(last(&lines), format!("{jobs} jobs done once each by 3 workers: {all} words"));
+    let word_count: usize = sentences().map(|sentence| sentence.split_whitespace().count()).sum();
+    assert_eq!(
+        last(&lines),
+        format!("{jobs} jobs done once each by 3 workers: {word_count} words")
+    );
 }
 
 #[test]
 fn broadcast_delivers_every_record_to_both_groups() {
     let lines = run("broadcast");
-    let all = BOOK.lines().count();
-    let with = |word| BOOK.lines().filter(|line| line.contains(word)).count();
+    let total = BOOK.lines().count();
+    let count_with = |word| BOOK.lines().filter(|line| line.contains(word)).count();
     let expected = [
-        format!("readers: {all} paragraphs, the Rabbit in {}", with("Rabbit")),
-        format!("counters: {all} paragraphs, Dinah in {}", with("Dinah")),
+        format!("readers: {total} paragraphs, the Rabbit in {}", count_with("Rabbit")),
+        format!("counters: {total} paragraphs, Dinah in {}", count_with("Dinah")),
     ];
     assert_eq!(lines, expected);
 }
@@ -83,23 +86,23 @@ fn broadcast_delivers_every_record_to_both_groups() {
 #[test]
 fn etl_reads_one_day_and_stops() {
     let lines = run("etl");
-    let of_the_day = LOG.lines().filter(|line| line.contains("[01/Jul/1995:"));
-    let gifs = of_the_day.clone().filter(|line| line.contains(".gif "));
+    let day_lines = LOG.lines().filter(|line| line.contains("[01/Jul/1995:"));
+    let gifs = day_lines.clone().filter(|line| line.contains(".gif "));
     let bytes = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
     let expected = format!("gif,{},{}", gifs.clone().count(), gifs.map(bytes).sum::<u64>());
     assert!(lines.contains(&expected), "{expected} in {lines:?}");
-    let (day, all) = (of_the_day.count(), LOG.lines().count());
-    assert_eq!(last(&lines), format!("{day} requests of {all} on that day"));
+    let (day, total) = (day_lines.count(), LOG.lines().count());
+    assert_eq!(last(&lines), format!("{day} requests of {total} on that day"));
 }
 
 #[test]
 fn word_count_counts_every_word() {
     let lines = run("word_count");
     let all: Vec<String> = words(BOOK).map(str::to_lowercase).collect();
-    let mut different = all.clone();
-    different.sort_unstable();
-    different.dedup();
-    let expected = format!("{} words, {} distinct", all.len(), different.len());
+    let mut distinct = all.clone();
+    distinct.sort_unstable();
+    distinct.dedup();
+    let expected = format!("{} words, {} distinct", all.len(), distinct.len());
     assert_eq!(last(&lines), expected);
     let the = all.iter().filter(|word| *word == "the").count();
     assert!(lines.contains(&format!("{the:>4}  the")), "{lines:?}");

@@ -35,14 +35,14 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn sources(folders: &[&str]) -> Vec<Source> {
+fn sources(dirs: &[&str]) -> Vec<Source> {
     let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> = folders.iter().map(|folder| root().join(folder)).collect();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).into_iter().flatten() {
+    let mut dirs: Vec<PathBuf> = dirs.iter().map(|dir| root().join(dir)).collect();
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).into_iter().flatten() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).unwrap();
                 let path = path.strip_prefix(root()).unwrap().to_owned();
@@ -58,22 +58,22 @@ fn layer_of(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(_, modules)| modules.contains(&module)).map(|(layer, _)| *layer)
 }
 
-fn assert_none(broken: &[String], rule: &str) {
-    assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
+fn assert_no_violations(violations: &[String], rule: &str) {
+    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
 }
 
 #[test]
 fn server_modules_do_not_import_higher_layers() {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for source in sources(&["server/src"]) {
-        let inside = source.path.strip_prefix("server/src").unwrap();
-        let first = inside.components().next().unwrap().as_os_str().to_str().unwrap();
+        let relative = source.path.strip_prefix("server/src").unwrap();
+        let first = relative.components().next().unwrap().as_os_str().to_str().unwrap();
         let module = first.strip_suffix(".rs").unwrap_or(first);
         if module == "lib" {
             continue;
         }
         let Some(layer) = layer_of(module) else {
-            broken.push(format!("{}: is in no layer; add it to LAYERS", source.path.display()));
+            violations.push(format!("{}: is in no layer; add it to LAYERS", source.path.display()));
             continue;
         };
         for (line, text) in source.code() {
@@ -81,17 +81,17 @@ fn server_modules_do_not_import_higher_layers() {
                 let used: String =
                     used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
                 if layer_of(&used).is_some_and(|other| other > layer) {
-                    broken.push(format!("{}:{line}: uses {used}", source.path.display()));
+                    violations.push(format!("{}:{line}: uses {used}", source.path.display()));
                 }
             }
         }
     }
-    assert_none(&broken, "a module imports a higher layer");
+    assert_no_violations(&violations, "a module imports a higher layer");
 }
 
 #[test]
 fn crates_do_not_use_forbidden_dependencies() {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let forbidden: &[(&str, &[&str])] = &[
         ("protocol/src", &["openraft", "tokio", "axum", "reqwest", "storage::", "raft::"]),
         ("planted/src", &["openraft", "tokio", "axum", "protocol::", "storage::", "raft::"]),
@@ -101,39 +101,42 @@ fn crates_do_not_use_forbidden_dependencies() {
         ("server/src", &["openraft::", "sled::"]),
         ("src", &["openraft::", "sled::"]),
     ];
-    for (folder, words) in forbidden {
-        for source in sources(&[folder]) {
+    for (dir, crates) in forbidden {
+        for source in sources(&[dir]) {
             for (line, text) in source.code() {
-                for word in *words {
-                    if text.contains(&format!("use {word}")) || text.contains(&format!(" {word}::"))
+                for name in *crates {
+                    if text.contains(&format!("use {name}")) || text.contains(&format!(" {name}::"))
                     {
-                        broken.push(format!("{}:{line}: {word}", source.path.display()));
+                        violations.push(format!("{}:{line}: {name}", source.path.display()));
                     }
                 }
             }
         }
     }
-    assert_none(&broken, "a crate uses a forbidden dependency");
+    assert_no_violations(&violations, "a crate uses a forbidden dependency");
 }
 
 #[test]
 fn the_rest_proxy_dialects_do_not_import_the_native_one() {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for source in
         sources(&["server/src/http/rest2", "server/src/http/rest3", "server/src/http/records"])
     {
         for (line, text) in source.code() {
             if text.contains("native::") || text.contains("http::native") {
-                broken.push(format!("{}:{line}", source.path.display()));
+                violations.push(format!("{}:{line}", source.path.display()));
             }
         }
     }
-    assert_none(&broken, "code shared between dialects belongs in server/src/http/records");
+    assert_no_violations(
+        &violations,
+        "code shared between dialects belongs in server/src/http/records",
+    );
 }
 
 #[test]
 fn only_the_codec_uses_bincode() {
-    let broken: Vec<String> =
+    let violations: Vec<String> =
         sources(&["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src"])
             .iter()
             .filter(|source| source.path != Path::new("storage/src/codec.rs"))
@@ -141,7 +144,7 @@ fn only_the_codec_uses_bincode() {
             .filter(|(_, _, text)| text.contains("bincode::"))
             .map(|(source, line, _)| format!("{}:{line}", source.path.display()))
             .collect();
-    assert_none(&broken, "bincode outside storage/src/codec.rs");
+    assert_no_violations(&violations, "bincode outside storage/src/codec.rs");
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn the_client_does_not_depend_on_the_server() {
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     let tree = String::from_utf8(tree.stdout).unwrap();
     assert!(tree.contains("reqwest"), "unexpected dependency tree: {tree}");
-    let broken: Vec<String> = tree
+    let violations: Vec<String> = tree
         .lines()
         .filter(|line| {
             let package = line.split(' ').next().unwrap_or_default();
@@ -166,5 +169,5 @@ fn the_client_does_not_depend_on_the_server() {
         })
         .map(str::to_owned)
         .collect();
-    assert_none(&broken, "the client depends on a part of the server");
+    assert_no_violations(&violations, "the client depends on a part of the server");
 }

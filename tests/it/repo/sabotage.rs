@@ -4,14 +4,14 @@
 use storage::sabotage::{Bug, VARIABLE};
 
 #[test]
-fn a_build_without_the_feature_has_no_planted_bug_in_it() {
+fn the_binary_contains_planted_bugs_only_with_the_sabotage_feature() {
     let binary = std::fs::read(env!("CARGO_BIN_EXE_ottla")).unwrap();
     let text = String::from_utf8_lossy(&binary);
-    let has = |words: &str| text.contains(words);
+    let has = |needle: &str| text.contains(needle);
     assert!(has("high_watermark"), "the search finds strings in the binary");
-    let asked_for = cfg!(feature = "sabotage");
-    assert_eq!(has(VARIABLE), asked_for);
+    let is_enabled = cfg!(feature = "sabotage");
+    assert_eq!(has(VARIABLE), is_enabled);
     for bug in Bug::ALL {
-        assert_eq!(has(bug.about()), asked_for, "{}", bug.name());
+        assert_eq!(has(bug.about()), is_enabled, "{}", bug.name());
     }
 }

@@ -3,9 +3,11 @@
 //! denied.
 
 use crate::harness::{Cluster, eventually};
-use crate::kafka::{Connection, fetching, producing};
-use crate::security::certificates::{believing, connect};
-use crate::security::secured::{admin, client, closed, closed_with, ottla, start};
+use crate::kafka::{Connection, fetch_request, produce_request};
+use crate::security::certificates::{connect, tls_config};
+use crate::security::secured::{
+    admin_credentials, client, ottla, start_secured, start_secured_node, start_secured_with,
+};
 use protocol::kafka::{self as api, ErrorCode, Request, find_api};
 use raft::transport::Secured;
 use rand::seq::IndexedRandom;
@@ -22,23 +24,23 @@ const PAGE: &str = include_str!("../../../docs/reference/permissions.md");
 const PASSWORD: &str = "a-planted-password";
 
 /// A permission: an operation and a resource type, spelled as in REST Proxy v3.
-type Right = (String, String);
+type Permission = (String, String);
 
-/// Returns the two cells of each row of the documentation table whose header row is `head`.
-fn table(head: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let rows = PAGE.split_once(head).unwrap().1.lines().skip(2);
+/// Returns the two cells of each row of the documentation table whose header row is `header`.
+fn table(header: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let rows = PAGE.split_once(header).unwrap().1.lines().skip(2);
     rows.map_while(|row| row.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "))
 }
 
 /// Parses the permissions in a cell such as "Read on the group and Read on the topic".
-fn rights(cell: &str) -> Vec<Right> {
-    let right = |text: &str| match text.split([' ', ';']).collect::<Vec<_>>()[..] {
+fn parse_permissions(cell: &str) -> Vec<Permission> {
+    let parse = |text: &str| match text.split([' ', ';']).collect::<Vec<_>>()[..] {
         [operation, "on", _, resource, ..] => {
             Some((operation.replace("Configs", "_Configs").to_uppercase(), resource.to_uppercase()))
         }
         _ => None,
     };
-    cell.split(" and ").filter_map(right).collect()
+    cell.split(" and ").filter_map(parse).collect()
 }
 
 fn acl(user: &str, permission: &str, (operation, resource): (&str, &str), name: &str) -> Value {
@@ -52,7 +54,7 @@ fn acl(user: &str, permission: &str, (operation, resource): (&str, &str), name: 
 /// A secured node with the topic `t`.
 struct Node {
     cluster: Cluster,
-    path: PathBuf,
+    security_dir: PathBuf,
     /// The cluster's path in REST Proxy v3.
     v3: String,
     users: BTreeSet<String>,
@@ -60,11 +62,11 @@ struct Node {
 
 impl Node {
     async fn start(flags: &[&str]) -> Self {
-        let (cluster, path) = closed_with(1, flags).await;
-        cluster.create_one("t").await;
+        let (cluster, security_dir) = start_secured_with(1, flags).await;
+        cluster.create_default_topic("t").await;
         let id = cluster.get(0, "/v1/cluster").await.unwrap()["cluster_id"].take();
         let v3 = format!("/v3/clusters/{}", id.as_str().unwrap());
-        Self { cluster, path, v3, users: BTreeSet::new() }
+        Self { cluster, security_dir, v3, users: BTreeSet::new() }
     }
 
     /// Sends a request such as `GET /v1/topics`. A null `body` is not sent.
@@ -75,184 +77,199 @@ impl Node {
     }
 
     /// Sends a request that must succeed, and returns the JSON body of the response.
-    async fn ok(&self, client: &Client, line: &str, body: &Value) -> Value {
-        let answer = self.send(client, line, body).await;
-        let (status, text) = (answer.status(), answer.text().await.unwrap());
+    async fn send_ok(&self, client: &Client, line: &str, body: &Value) -> Value {
+        let response = self.send(client, line, body).await;
+        let (status, text) = (response.status(), response.text().await.unwrap());
         assert!(status.is_success(), "{line}: {text}");
         serde_json::from_str(&text).unwrap_or_default()
     }
 
-    async fn administer(&self, line: &str, body: &Value) -> Value {
-        self.ok(&self.cluster.client, line, body).await
+    async fn send_as_admin(&self, line: &str, body: &Value) -> Value {
+        self.send_ok(&self.cluster.client, line, body).await
     }
 
-    async fn add_user(&mut self, name: &str, rules: Vec<Value>) {
+    async fn add_user(&mut self, name: &str, acls: Vec<Value>) {
         if self.users.insert(name.to_owned()) {
-            self.administer(&format!("PUT /v1/users/{name}"), &json!({"password": PASSWORD})).await;
-            self.administer(&format!("POST {}/acls:batch", self.v3), &json!({"data": rules})).await;
+            self.send_as_admin(&format!("PUT /v1/users/{name}"), &json!({"password": PASSWORD}))
+                .await;
+            self.send_as_admin(&format!("POST {}/acls:batch", self.v3), &json!({"data": acls}))
+                .await;
         }
     }
 
-    /// Creates a user with exactly the `needed` permissions and, for each of them, a user that lacks that permission.
+    /// Creates a user with exactly the `required` permissions and, for each of them, a user that lacks that permission.
     /// Returns each user name and whether that user should be allowed.
-    async fn users_for(&mut self, needed: &[Right]) -> Vec<(String, bool)> {
-        let named = |(operation, resource): &Right| format!("-{operation}-{resource}");
+    async fn users_for(&mut self, required: &[Permission]) -> Vec<(String, bool)> {
+        let suffix = |(operation, resource): &Permission| format!("-{operation}-{resource}");
         let mut users = Vec::new();
-        for right in needed {
-            let name = format!("without{}", named(right));
+        for permission in required {
+            let name = format!("without{}", suffix(permission));
             let all = ["TOPIC", "GROUP", "CLUSTER"].map(|it| acl(&name, "ALLOW", ("ALL", it), "*"));
             // Also deny the two cluster permissions that can substitute for topic permissions.
-            let denied =
-                [(&*right.0, &*right.1), ("CREATE", "CLUSTER"), ("IDEMPOTENT_WRITE", "CLUSTER")];
+            let denied = [
+                (&*permission.0, &*permission.1),
+                ("CREATE", "CLUSTER"),
+                ("IDEMPOTENT_WRITE", "CLUSTER"),
+            ];
             self.add_user(&name, [all, denied.map(|it| acl(&name, "DENY", it, "*"))].concat())
                 .await;
             users.push((name, false));
         }
-        let name = format!("only{}", needed.iter().map(named).collect::<String>());
-        let rules = needed.iter().map(|it| acl(&name, "ALLOW", (&it.0, &it.1), "*")).collect();
-        self.add_user(&name, rules).await;
+        let name = format!("only{}", required.iter().map(suffix).collect::<String>());
+        let acls = required.iter().map(|it| acl(&name, "ALLOW", (&it.0, &it.1), "*")).collect();
+        self.add_user(&name, acls).await;
         users.push((name, true));
         users
     }
 
     fn http(&self, user: &str) -> Client {
-        client(&self.path, Some((user, PASSWORD)))
+        client(&self.security_dir, Some((user, PASSWORD)))
     }
 
     async fn kafka(&self, user: &str, password: &str) -> Result<Connection, ErrorCode> {
         let address = &self.cluster.nodes[0].kafka;
-        let stream = connect(believing(&self.path, None), "localhost", address).await.unwrap();
-        let mut connection = Connection::over(stream);
-        connection.ask(1, &api::sasl_handshake::Request { mechanism: "PLAIN".into() }).await;
+        let stream =
+            connect(tls_config(&self.security_dir, None), "localhost", address).await.unwrap();
+        let mut connection = Connection::from_stream(stream);
+        connection.call(1, &api::sasl_handshake::Request { mechanism: "PLAIN".into() }).await;
         let auth_bytes = format!("\0{user}\0{password}").into();
-        let answer = connection.ask(1, &api::sasl_authenticate::Request { auth_bytes }).await;
-        if answer.error_code == 0 { Ok(connection) } else { Err(ErrorCode(answer.error_code)) }
+        let response = connection.call(1, &api::sasl_authenticate::Request { auth_bytes }).await;
+        if response.error_code == 0 { Ok(connection) } else { Err(ErrorCode(response.error_code)) }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_http_route_requires_its_documented_permission() {
     let mut node = Node::start(&[]).await;
-    let stranger = client(&node.path, None);
-    let description = node.cluster.get(0, "/openapi.json").await.unwrap();
+    let anonymous = client(&node.security_dir, None);
+    let openapi = node.cluster.get(0, "/openapi.json").await.unwrap();
     let bodies = [json!(null), json!([]), json!("\n"), json!({"records": 1}), json!({"é": [-1]})];
-    let mut tried = 0;
-    for (route, methods) in description["paths"].as_object().unwrap() {
+    let mut checked = 0;
+    for (route, methods) in openapi["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().map(|method| method.to_uppercase()) {
-            let fits = |(requests, _): &(&str, &str)| {
+            let matches_route = |(requests, _): &(&str, &str)| {
                 let (methods, path) = requests.trim_end_matches('`').split_once(" `").unwrap();
                 let is_below = path.strip_suffix('*').is_some_and(|it| route.starts_with(it));
                 methods.contains(&method.replace("HEAD", "GET")) && (path == route || is_below)
             };
-            let (_, need) = table("| requests | required permission |").find(fits).unwrap();
+            let (_, required) =
+                table("| requests | required permission |").find(matches_route).unwrap();
             // A number is valid as a name, a partition and a broker id.
             let name = rand::random_range(100..1_000_000).to_string();
             let path = route.replace("/v3/clusters/{cluster}", &node.v3);
             let parts = path.split('/').map(|it| if it.starts_with('{') { &name } else { it });
             let line = format!("{method} {}", parts.collect::<Vec<_>>().join("/"));
             let body = bodies.choose(&mut rand::rng()).unwrap();
-            let status = node.send(&stranger, &line, body).await.status();
-            assert_eq!(status == 401, need != "nothing", "{line} {body} without a login: {status}");
-            for (user, gets_through) in node.users_for(&rights(need)).await {
+            let status = node.send(&anonymous, &line, body).await.status();
+            assert_eq!(
+                status == 401,
+                required != "nothing",
+                "{line} {body} without a login: {status}"
+            );
+            for (user, is_allowed) in node.users_for(&parse_permissions(required)).await {
                 let status = node.send(&node.http(&user), &line, body).await.status().as_u16();
-                let is_right = ![401, 500].contains(&status) && (status != 403) == gets_through;
-                assert!(is_right, "{line} {body} by {user}: {status}");
+                let is_expected = ![401, 500].contains(&status) && (status != 403) == is_allowed;
+                assert!(is_expected, "{line} {body} by {user}: {status}");
             }
-            tried += 1;
+            checked += 1;
         }
     }
-    assert!(tried > 100, "only {tried} routes");
+    assert!(checked > 100, "only {checked} routes");
 }
 
 /// Appends a default element to a list in a request, and returns it.
-fn one<T: Default>(list: &mut Vec<T>) -> &mut T {
+fn push_default<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.push_mut(T::default())
 }
 
 /// A node and the Kafka APIs that have been checked against their rows of the table.
-struct Trial {
+struct ApiChecker {
     node: Node,
-    tried: BTreeSet<&'static str>,
+    checked: BTreeSet<&'static str>,
 }
 
-impl Trial {
+impl ApiChecker {
     /// Checks one API against its row. Uses the oldest version where possible, because it identifies topics and groups
     /// by name.
-    async fn of<R: Request<Response: Debug> + Default>(&mut self, fill: impl FnOnce(&mut R)) {
+    async fn check<R: Request<Response: Debug> + Default>(&mut self, fill: impl FnOnce(&mut R)) {
         let mut request = R::default();
         fill(&mut request);
-        let names_it = |(requests, _): &(&str, &str)| requests.contains(&format!("`{}`", R::NAME));
-        let (_, need) =
-            table("| Kafka requests | required permission |").find(names_it).expect(R::NAME);
+        let mentions_api =
+            |(requests, _): &(&str, &str)| requests.contains(&format!("`{}`", R::NAME));
+        let (_, required) =
+            table("| Kafka requests | required permission |").find(mentions_api).expect(R::NAME);
         // The oldest response versions of some cluster-level APIs have no error code field.
         let version =
-            if need.ends_with("cluster") { *R::VERSIONS.end() } else { *R::VERSIONS.start() };
-        for (user, gets_through) in self.node.users_for(&rights(need)).await {
+            if required.ends_with("cluster") { *R::VERSIONS.end() } else { *R::VERSIONS.start() };
+        for (user, is_allowed) in self.node.users_for(&parse_permissions(required)).await {
             let mut connection = self.node.kafka(&user, PASSWORD).await.unwrap();
-            let answer = format!("{:?}", connection.ask(version, &request).await);
+            let response = format!("{:?}", connection.call(version, &request).await);
             // TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
-            let is_refused = (29..=31).any(|code| answer.contains(&format!("error_code: {code}")));
-            assert_eq!(!is_refused, gets_through, "{} by {user}: {answer}", R::NAME);
+            let is_denied = (29..=31).any(|code| response.contains(&format!("error_code: {code}")));
+            assert_eq!(!is_denied, is_allowed, "{} by {user}: {response}", R::NAME);
         }
-        self.tried.insert(R::NAME);
+        self.checked.insert(R::NAME);
     }
 }
 
 /// Checks several APIs. The statements in braces fill in each request.
 macro_rules! try_each {
     ($trial:ident, $request:ident; $($api:ident { $($fill:stmt);* })*) => {
-        $( Box::pin($trial.of(|$request: &mut api::$api::Request| { $($fill)* _ = $request; })).await; )*
+        $( Box::pin($trial.check(|$request: &mut api::$api::Request| { $($fill)* _ = $request; })).await; )*
     };
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kafka_request_requires_its_documented_permission() {
-    let mut trial = Trial { node: Node::start(&[]).await, tried: BTreeSet::new() };
+    let mut checker = ApiChecker { node: Node::start(&[]).await, checked: BTreeSet::new() };
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
-    trial.node.administer("PUT /v1/groups/g/offsets", &offsets).await;
+    checker.node.send_as_admin("PUT /v1/groups/g/offsets", &offsets).await;
     let (t, g) = (|| "t".to_owned(), || "g".to_owned());
-    try_each! { trial, it;
-        produce { *it = producing("t", &["a"]) }
-        fetch { *it = fetching(0, 0) }
-        list_offsets { one(&mut it.topics).name = t(); _ = one(&mut it.topics[0].partitions) }
-        offset_for_leader_epoch { one(&mut it.topics).topic = t(); _ = one(&mut it.topics[0].partitions) }
-        delete_records { one(&mut it.topics).name = t(); _ = one(&mut it.topics[0].partitions) }
-        describe_producers { one(&mut it.topics).name = t(); it.topics[0].partition_indexes.push(0) }
-        metadata { one(it.topics.insert(Vec::new())).name = Some(t()) }
-        describe_topic_partitions { one(&mut it.topics).name = t() }
-        create_topics { one(&mut it.topics).name = t() }
-        create_partitions { one(&mut it.topics).name = t() }
-        describe_configs { one(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
-        alter_configs { one(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
-        incremental_alter_configs { one(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
+    try_each! { checker, it;
+        produce { *it = produce_request("t", &["a"]) }
+        fetch { *it = fetch_request(0, 0) }
+        list_offsets { push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
+        offset_for_leader_epoch { push_default(&mut it.topics).topic = t(); _ = push_default(&mut it.topics[0].partitions) }
+        delete_records { push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
+        describe_producers { push_default(&mut it.topics).name = t(); it.topics[0].partition_indexes.push(0) }
+        metadata { push_default(it.topics.insert(Vec::new())).name = Some(t()) }
+        describe_topic_partitions { push_default(&mut it.topics).name = t() }
+        create_topics { push_default(&mut it.topics).name = t() }
+        create_partitions { push_default(&mut it.topics).name = t() }
+        describe_configs { push_default(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
+        alter_configs { push_default(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
+        incremental_alter_configs { push_default(&mut it.resources).resource_name = t(); it.resources[0].resource_type = 2 }
         find_coordinator { it.key = g() }
         join_group { it.group_id = g() }
         sync_group { it.group_id = g() }
         heartbeat { it.group_id = g() }
         leave_group { it.group_id = g() }
-        offset_commit { it.group_id = g(); one(&mut it.topics).name = t(); _ = one(&mut it.topics[0].partitions) }
-        offset_fetch { it.group_id = g(); let topic = one(it.topics.insert(Vec::new())); topic.name = t(); topic.partition_indexes.push(0) }
-        offset_delete { it.group_id = g(); one(&mut it.topics).name = t(); _ = one(&mut it.topics[0].partitions) }
+        offset_commit { it.group_id = g(); push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
+        offset_fetch { it.group_id = g(); let topic = push_default(it.topics.insert(Vec::new())); topic.name = t(); topic.partition_indexes.push(0) }
+        offset_delete { it.group_id = g(); push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
         consumer_group_heartbeat { it.group_id = g(); it.member_id = g(); it.member_epoch = 1; it.subscribed_topic_names = Some(vec![t()]) }
         describe_groups { it.groups.push(g()) }
         consumer_group_describe { it.group_ids.push(g()) }
         delete_groups { it.groups_names.push(g()) }
         delete_topics { it.topic_names.push(t()) }
-        create_acls { _ = one(&mut it.creations) }
-        delete_acls { _ = one(&mut it.filters) }
-        alter_user_scram_credentials { one(&mut it.deletions).name = g() }
-        alter_client_quotas { _ = one(&mut it.entries) }
+        create_acls { _ = push_default(&mut it.creations) }
+        delete_acls { _ = push_default(&mut it.filters) }
+        alter_user_scram_credentials { push_default(&mut it.deletions).name = g() }
+        alter_client_quotas { _ = push_default(&mut it.entries) }
         init_producer_id { it.transactional_id = None }
-        alter_replica_log_dirs { one(&mut one(&mut it.dirs).topics).partitions.push(0) }
+        alter_replica_log_dirs { push_default(&mut push_default(&mut it.dirs).topics).partitions.push(0) }
         list_config_resources {}
         unregister_broker { it.broker_id = 9 }
         describe_acls {} describe_user_scram_credentials {} describe_client_quotas {} describe_log_dirs {} describe_quorum {}
         elect_leaders {} alter_partition_reassignments {} list_partition_reassignments {}
         describe_cluster {} list_groups {} api_versions {} sasl_handshake {} sasl_authenticate {}
     }
-    let mut connection = trial.node.kafka("only", PASSWORD).await.unwrap();
-    let served = connection.ask(0, &api::api_versions::Request::default()).await.api_keys;
-    assert_eq!(trial.tried, served.iter().map(|it| find_api(it.api_key).unwrap().name).collect());
+    let mut connection = checker.node.kafka("only", PASSWORD).await.unwrap();
+    let served = connection.call(0, &api::api_versions::Request::default()).await.api_keys;
+    assert_eq!(
+        checker.checked,
+        served.iter().map(|it| find_api(it.api_key).unwrap().name).collect()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -261,34 +278,35 @@ async fn a_consumer_group_grants_no_access_to_unauthorized_topics() {
     let all = ["TOPIC", "GROUP"].map(|it| acl("eve", "ALLOW", ("ALL", it), "*"));
     node.add_user("eve", all.to_vec()).await;
     let (eve, empty) = (node.http("eve"), Value::Null);
-    let place = json!([{"topic": "t", "partition": 0, "offset": 0}]);
-    node.administer("PUT /v1/groups/g/offsets", &json!({"offsets": place})).await;
+    let offsets = json!([{"topic": "t", "partition": 0, "offset": 0}]);
+    node.send_as_admin("PUT /v1/groups/g/offsets", &json!({"offsets": offsets})).await;
     let stream = "GET /v1/groups/s/records?topics=t&auto_offset_reset=earliest";
     let stream = node.send(&eve, stream, &empty).await.error_for_status().unwrap();
 
     let acls = format!("{}/acls", node.v3);
-    node.administer(&format!("POST {acls}"), &acl("eve", "DENY", ("ALL", "TOPIC"), "t")).await;
-    node.administer("POST /v1/topics/t/records", &json!({"records": [{"value": "hidden"}]})).await;
+    node.send_as_admin(&format!("POST {acls}"), &acl("eve", "DENY", ("ALL", "TOPIC"), "t")).await;
+    node.send_as_admin("POST /v1/topics/t/records", &json!({"records": [{"value": "hidden"}]}))
+        .await;
     let streamed = stream.text().await.unwrap();
     assert!(streamed.contains("not allowed") && !streamed.contains("hidden"), "{streamed}");
 
     // The administrator's member is assigned the topic, and `eve` is allowed to use its group.
     let join = json!({"topic_pattern": ".*", "auto_offset_reset": "earliest"});
-    let member = node.administer("POST /v1/groups/p/members", &join).await["member_id"].take();
+    let member = node.send_as_admin("POST /v1/groups/p/members", &join).await["member_id"].take();
     let member = member.as_str().unwrap();
     let (native, v2) =
         (format!("/v1/groups/p/members/{member}"), format!("/consumers/p/instances/{member}"));
     for (line, body) in [
         (format!("GET {native}/records?wait_ms=30000"), &empty),
         (format!("GET {v2}/records"), &empty),
-        (format!("POST {native}/positions"), &json!({"positions": place})),
-        (format!("POST {v2}/positions"), &json!({"offsets": place})),
-        (format!("POST {native}/offsets"), &json!({"offsets": place})),
-        (format!("POST {v2}/offsets"), &json!({"offsets": place})),
+        (format!("POST {native}/positions"), &json!({"positions": offsets})),
+        (format!("POST {v2}/positions"), &json!({"offsets": offsets})),
+        (format!("POST {native}/offsets"), &json!({"offsets": offsets})),
+        (format!("POST {v2}/offsets"), &json!({"offsets": offsets})),
         (format!("POST {native}/offsets"), &json!({})),
         (format!("POST {v2}/offsets"), &json!({})),
         (format!("GET {v2}/offsets?partitions=t:0"), &empty),
-        ("PUT /v1/groups/g/offsets".into(), &json!({"offsets": place})),
+        ("PUT /v1/groups/g/offsets".into(), &json!({"offsets": offsets})),
         ("DELETE /v1/groups/g/offsets?partitions=t:0".into(), &empty),
         ("POST /v1/groups/g/reset".into(), &json!({"to": "latest", "topics": ["t"]})),
     ] {
@@ -296,26 +314,29 @@ async fn a_consumer_group_grants_no_access_to_unauthorized_topics() {
     }
     for (path, list) in [("", "offsets"), ("/offsets", "offsets"), ("/lag", "partitions")] {
         assert_eq!(
-            node.ok(&eve, &format!("GET /v1/groups/g{path}"), &empty).await[list],
+            node.send_ok(&eve, &format!("GET /v1/groups/g{path}"), &empty).await[list],
             json!([])
         );
     }
     node.add_user("nobody", Vec::new()).await;
-    let mut nobody = node.kafka("nobody", PASSWORD).await.unwrap();
-    assert_eq!(nobody.ask(0, &api::list_groups::Request::default()).await.groups, []);
+    let mut unprivileged = node.kafka("nobody", PASSWORD).await.unwrap();
+    assert_eq!(unprivileged.call(0, &api::list_groups::Request::default()).await.groups, []);
 
     // The denied requests must not have caused the member to skip the record.
     let denials =
         format!("{acls}?resource_type=ANY&pattern_type=ANY&operation=ANY&permission=DENY");
-    let listed = node.administer(&format!("GET {denials}"), &empty).await;
+    let listed = node.send_as_admin(&format!("GET {denials}"), &empty).await;
     assert_eq!(listed["data"][0]["resource_name"], "t", "{listed}");
-    assert_eq!(node.administer(&format!("DELETE {denials}"), &empty).await["data"], listed["data"]);
-    let page = node.ok(&eve, &format!("GET {native}/records?wait_ms=30000"), &empty).await;
+    assert_eq!(
+        node.send_as_admin(&format!("DELETE {denials}"), &empty).await["data"],
+        listed["data"]
+    );
+    let page = node.send_ok(&eve, &format!("GET {native}/records?wait_ms=30000"), &empty).await;
     assert_eq!(page["records"][0]["value"], "hidden", "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
+async fn denials_are_audited_and_no_secret_is_written_anywhere() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("audit.log").display().to_string();
     let flags =
@@ -325,14 +346,15 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
     let guess = format!("{PASSWORD}-guessed");
     assert_eq!(node.kafka("eve", &guess).await.err(), Some(ErrorCode::SASL_AUTHENTICATION_FAILED));
     node.kafka("eve\nforged line", &guess).await.err().unwrap();
-    let refused =
-        node.send(&client(&node.path, Some(("eve", &guess))), "GET /v1/topics", &Value::Null).await;
+    let rejected = node
+        .send(&client(&node.security_dir, Some(("eve", &guess))), "GET /v1/topics", &Value::Null)
+        .await;
     let mut eve = node.kafka("eve", PASSWORD).await.unwrap();
-    eve.ask(3, &producing("t", &[PASSWORD])).await;
+    eve.call(3, &produce_request("t", &[PASSWORD])).await;
     let delete =
         api::delete_topics::Request { topic_names: vec!["t".into()], ..Default::default() };
-    eve.ask(1, &delete).await;
-    node.administer("DELETE /v1/users/eve", &Value::Null).await;
+    eve.call(1, &delete).await;
+    node.send_as_admin("DELETE /v1/users/eve", &Value::Null).await;
     assert!(!eve.is_served().await, "the connection outlived its deleted user");
 
     let audit = eventually("the audit file and topic have the same lines", async || {
@@ -348,19 +370,29 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
     {
         assert!(audit.contains(&format!(r#""{action}","outcome":"denied""#)), "{action}: {audit}");
     }
-    let metrics = node.send(&client(&node.path, None), "GET /metrics", &Value::Null).await;
+    let metrics = node.send(&client(&node.security_dir, None), "GET /metrics", &Value::Null).await;
     let metrics = metrics.error_for_status().unwrap().text().await.unwrap();
-    let key = std::fs::read_to_string(node.path.join("node-1/node.key")).unwrap();
-    let (bundle, login) = (dir.path().join("bundle.json"), node.path.join("admin.password"));
-    ottla(&node.cluster, &node.path, &login, &["doctor", "--bundle", bundle.to_str().unwrap()])
-        .await;
+    let key = std::fs::read_to_string(node.security_dir.join("node-1/node.key")).unwrap();
+    let (bundle, login) =
+        (dir.path().join("bundle.json"), node.security_dir.join("admin.password"));
+    ottla(
+        &node.cluster,
+        &node.security_dir,
+        &login,
+        &["doctor", "--bundle", bundle.to_str().unwrap()],
+    )
+    .await;
     let bundle = std::fs::read_to_string(bundle).unwrap();
     for part in ["open files", "ottla_ready", "\"events\"", "repair-after-ms", "__audit"] {
         assert!(bundle.contains(part), "{part} is not in {bundle}");
     }
-    for text in [audit, metrics, bundle, refused.text().await.unwrap(), node.cluster.log_text(0)] {
-        for secret in [PASSWORD, &admin(&node.path).1, key.lines().nth(1).unwrap(), "\nforged line"]
-        {
+    for text in [audit, metrics, bundle, rejected.text().await.unwrap(), node.cluster.log_text(0)] {
+        for secret in [
+            PASSWORD,
+            &admin_credentials(&node.security_dir).1,
+            key.lines().nth(1).unwrap(),
+            "\nforged line",
+        ] {
             assert!(!text.contains(secret), "{secret} is in {text}");
         }
     }
@@ -370,12 +402,12 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_possibly_stale_acls_allows_only_diagnostics() {
-    let (mut cluster, path) = closed(3).await;
-    cluster.create_one("t").await;
-    for at in 0..3 {
-        cluster.terminate(at).await;
+    let (mut cluster, path) = start_secured(3).await;
+    cluster.create_default_topic("t").await;
+    for node in 0..3 {
+        cluster.terminate(node).await;
     }
-    start(&mut cluster, 0, &path, &[]);
+    start_secured_node(&mut cluster, 0, &path, &[]);
     eventually("the node describes the cluster", async || cluster.get(0, "/v1/cluster").await)
         .await;
     let status = async |client: &Client, path: &str| {
@@ -384,9 +416,9 @@ async fn a_node_with_possibly_stale_acls_allows_only_diagnostics() {
     assert_eq!(status(&cluster.client, "/v1/topics/t/config").await, 503);
     let unknown = client(&path, Some(("added-meanwhile", PASSWORD)));
     assert_eq!(status(&unknown, "/v1/cluster").await, 503, "the login is retriable");
-    let kafka = connect(believing(&path, None), "localhost", &cluster.nodes[0].kafka).await;
-    assert!(!Connection::over(kafka.unwrap()).is_served().await);
-    start(&mut cluster, 1, &path, &[]);
+    let kafka = connect(tls_config(&path, None), "localhost", &cluster.nodes[0].kafka).await;
+    assert!(!Connection::from_stream(kafka.unwrap()).is_served().await);
+    start_secured_node(&mut cluster, 1, &path, &[]);
     eventually("the node catches up", async || cluster.get(0, "/v1/topics/t/config").await).await;
 }
 
@@ -397,7 +429,7 @@ async fn the_connection_limit_evicts_unauthenticated_clients_but_not_users() {
     let mut user = node.kafka("eve", PASSWORD).await.unwrap();
     let ports = &node.cluster.nodes[0];
     // The unauthenticated clients keep sending requests that need no login, so that they never time out.
-    let mut strangers = tokio::task::JoinSet::new();
+    let mut unauthenticated = tokio::task::JoinSet::new();
     for number in 1..=16 {
         for (port, request) in [
             (&ports.http, &b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n"[..]),
@@ -407,26 +439,30 @@ async fn the_connection_limit_evicts_unauthenticated_clients_but_not_users() {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind(([127, 99, 0, number], 0).into()).unwrap();
             let socket = socket.connect(port.parse().unwrap()).await.unwrap();
-            strangers.spawn(linger(socket, believing(&node.path, None), request));
+            unauthenticated.spawn(keep_alive(
+                socket,
+                tls_config(&node.security_dir, None),
+                request,
+            ));
         }
     }
     assert!(node.kafka("eve", PASSWORD).await.unwrap().is_served().await);
-    let anew = client(&node.path, Some(("eve", PASSWORD)));
-    assert_eq!(node.send(&anew, "GET /v1/topics", &Value::Null).await.status(), 200);
+    let new_client = client(&node.security_dir, Some(("eve", PASSWORD)));
+    assert_eq!(node.send(&new_client, "GET /v1/topics", &Value::Null).await.status(), 200);
     assert!(user.is_served().await, "the oldest connection is authenticated and must stay open");
 }
 
 /// Sends `request` every second until the connection closes.
-async fn linger(
+async fn keep_alive(
     socket: tokio::net::TcpStream,
     config: rustls::ClientConfig,
     request: &[u8],
 ) -> std::io::Result<()> {
     let name = "localhost".try_into().unwrap();
     let mut stream = Secured::connect(Arc::new(config).into(), name, socket).await?;
-    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    let mut ticker = tokio::time::interval(Duration::from_secs(1));
     loop {
-        seconds.tick().await;
+        ticker.tick().await;
         stream.write_all(request).await?;
     }
 }

@@ -5,7 +5,7 @@
 use crate::http::cluster::{Cluster, DEADLINE, eventually};
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{ErrorKind, PartitionId, TopicName};
-use raft::transport::{Hello, Lane, Probe};
+use raft::transport::{ConnectionClass, Hello, Probe};
 use raft::{Acks, ClusterSecret, GroupId, NodeId};
 use serde::Serialize;
 use server::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
@@ -30,7 +30,7 @@ const APPEND: u8 = 4;
 const MARKER: u8 = 5;
 
 /// Starts three nodes that share [`SECRET`], and creates a topic.
-async fn three() -> (Cluster, tempfile::TempDir) {
+async fn start_three_nodes() -> (Cluster, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("secret");
     std::fs::write(&path, SECRET).unwrap();
@@ -56,7 +56,7 @@ fn batch(value: &str) -> RecordBatch {
     RecordBatch::build(&[Record { value, ..Record::default() }], Compression::None)
 }
 
-async fn produce(cluster: &Cluster, at: usize, value: &str) -> u64 {
+async fn produce(cluster: &Cluster, node: usize, value: &str) -> u64 {
     eventually("a record is accepted", async || {
         let produce = Produce {
             topic: topic(),
@@ -66,14 +66,14 @@ async fn produce(cluster: &Cluster, at: usize, value: &str) -> u64 {
             expected_end: None,
             deadline: Instant::now() + DEADLINE,
         };
-        cluster.broker(at).replicas().produce(produce).await.ok()
+        cluster.broker(node).replicas().produce(produce).await.ok()
     })
     .await
     .base_offset
 }
 
-/// Returns the values of all records, read through node `at`.
-async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
+/// Returns the values of all records, read through node `node`.
+async fn records(cluster: &Cluster, node: usize) -> Vec<String> {
     let fetched = eventually("the records are read", async || {
         let fetch = Fetch {
             topic: topic(),
@@ -84,7 +84,7 @@ async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
             wait: Duration::ZERO,
             freshness: Freshness::Linearizable,
         };
-        cluster.broker(at).replicas().fetch(fetch).await.ok()
+        cluster.broker(node).replicas().fetch(fetch).await.ok()
     })
     .await;
     let records = fetched.batches.iter().flat_map(|batch| batch.records(1 << 20).unwrap());
@@ -92,7 +92,7 @@ async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
 }
 
 /// Returns the controller and the leader epoch of the topic's partition.
-async fn reign(cluster: &Cluster) -> (Option<u64>, u64) {
+async fn leadership(cluster: &Cluster) -> (Option<u64>, u64) {
     let leader = cluster.broker(0).cluster().view().controller;
     let tail =
         cluster.broker(0).replicas().tail(&topic(), P0, Freshness::Linearizable).await.unwrap();
@@ -113,11 +113,16 @@ fn hello(from: u64, to: u64, disk: Uuid) -> Hello {
 }
 
 /// Opens a peer connection that authenticates with the cluster secret.
-async fn connect(cluster: &Cluster, at: usize, lane: Lane, from: (u64, Uuid)) -> Probe {
-    let address = cluster.servers[at].as_ref().unwrap().peer_address().to_string();
-    let hello = hello(from.0, at as u64 + 1, from.1);
+async fn connect(
+    cluster: &Cluster,
+    node: usize,
+    class: ConnectionClass,
+    from: (u64, Uuid),
+) -> Probe {
+    let address = cluster.servers[node].as_ref().unwrap().peer_address().to_string();
+    let hello = hello(from.0, node as u64 + 1, from.1);
     let secret = ClusterSecret::new(SECRET.as_bytes());
-    Probe::greet(&address, lane, &hello, &secret).await.unwrap().unwrap()
+    Probe::connect(&address, class, &hello, &secret).await.unwrap().unwrap()
 }
 
 /// Addresses a message to a replica that is an initial member of its group.
@@ -159,92 +164,103 @@ fn append(term: u64, node: u64, prev: Option<(u64, u64)>, committed: (u64, u64))
 /// Encodes a snapshot marker that covers a million entries and no records.
 fn marker(term: u64, node: u64) -> bytes::Bytes {
     let membership = (None::<(u64, u64)>, (Vec::<Vec<u64>>::new(), Vec::<u64>::new()));
-    let at = Some((term, 1_000_000_u64));
-    let checkpoint = (at, membership, 0_u64, 0_u64, Vec::<u8>::new());
+    let last_log_id = Some((term, 1_000_000_u64));
+    let checkpoint = (last_log_id, membership, 0_u64, 0_u64, Vec::<u8>::new());
     encoded((((term, Some(node)), true), checkpoint))
 }
 
 /// Restarts every node.
 async fn restart(cluster: &mut Cluster) {
-    for at in 0..cluster.servers.len() {
-        if cluster.servers[at].is_some() {
-            cluster.stop_node(at).await;
+    for node in 0..cluster.servers.len() {
+        if cluster.servers[node].is_some() {
+            cluster.stop_node(node).await;
         }
     }
-    for at in 0..cluster.servers.len() {
-        cluster.start_node(at).await;
+    for node in 0..cluster.servers.len() {
+        cluster.start_node(node).await;
     }
-    cluster.until_ready().await;
+    cluster.wait_until_ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_without_the_cluster_secret_gets_no_response() {
-    let (cluster, _dir) = three().await;
+    let (cluster, _dir) = start_three_nodes().await;
     produce(&cluster, 0, "a").await;
-    let before = reign(&cluster).await;
+    let before = leadership(&cluster).await;
     let address = cluster.servers[0].as_ref().unwrap().peer_address().to_string();
-    let old = storage::codec::encode(&(9_u64, 1_u64, Uuid::nil(), Uuid::nil(), Uuid::new_v4()));
-    let mut greeting_of_version_1 = b"OTTL\x01\x00\x03".to_vec();
-    greeting_of_version_1.extend((old.len() as u16).to_le_bytes());
-    greeting_of_version_1.extend(old);
-    for said in [b"GET / HTTP/1.1\r\n\r\n".to_vec(), vec![0; 4096], greeting_of_version_1] {
+    let v1_hello =
+        storage::codec::encode(&(9_u64, 1_u64, Uuid::nil(), Uuid::nil(), Uuid::new_v4()));
+    let mut v1_handshake = b"OTTL\x01\x00\x03".to_vec();
+    v1_handshake.extend((v1_hello.len() as u16).to_le_bytes());
+    v1_handshake.extend(v1_hello);
+    for request in [b"GET / HTTP/1.1\r\n\r\n".to_vec(), vec![0; 4096], v1_handshake] {
         let mut socket = TcpStream::connect(&address).await.unwrap();
-        socket.write_all(&said).await.unwrap();
-        let mut answer = Vec::new();
-        let read = timeout(DEADLINE, socket.read_to_end(&mut answer)).await.expect("it is closed");
-        assert!(answer.is_empty(), "{read:?}: {answer:?}");
+        socket.write_all(&request).await.unwrap();
+        let mut response = Vec::new();
+        let read =
+            timeout(DEADLINE, socket.read_to_end(&mut response)).await.expect("it is closed");
+        assert!(response.is_empty(), "{read:?}: {response:?}");
     }
-    for lane in Lane::ALL {
+    for class in ConnectionClass::ALL {
         let guess = ClusterSecret::new(b"a guess");
-        let error = Probe::greet(&address, lane, &hello(9, 1, Uuid::new_v4()), &guess).await;
+        let error = Probe::connect(&address, class, &hello(9, 1, Uuid::new_v4()), &guess).await;
         assert_eq!(error.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
     }
-    assert_eq!(reign(&cluster).await, before);
+    assert_eq!(leadership(&cluster).await, before);
     assert_eq!(produce(&cluster, 1, "b").await, 1);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_member_cannot_change_the_state_of_a_raft_group() {
-    let (mut cluster, _dir) = three().await;
+    let (mut cluster, _dir) = start_three_nodes().await;
     for value in ["a", "b", "c"] {
         produce(&cluster, 0, value).await;
     }
-    let before = reign(&cluster).await;
-    let stranger = (9, Uuid::new_v4());
-    for at in 0..3 {
+    let before = leadership(&cluster).await;
+    let non_member = (9, Uuid::new_v4());
+    for node in 0..3 {
         for group in GROUPS.map(GroupId::new) {
-            for (lane, kind, body) in [
-                (Lane::Control, VOTE, vote(before.1 + 100, 9)),
-                (Lane::Control, VOTE, vote(u64::MAX, 9)),
-                (Lane::Data, APPEND, append(before.1 + 100, 9, None, (before.1 + 100, 0))),
-                (Lane::Data, APPEND, append(before.1 + 100, 1, None, (before.1 + 100, 0))),
-                (Lane::Data, MARKER, marker(before.1 + 100, 9)),
-                (Lane::Data, APPEND, bytes::Bytes::from_static(b"nonsense")),
+            for (class, kind, body) in [
+                (ConnectionClass::Control, VOTE, vote(before.1 + 100, 9)),
+                (ConnectionClass::Control, VOTE, vote(u64::MAX, 9)),
+                (
+                    ConnectionClass::Data,
+                    APPEND,
+                    append(before.1 + 100, 9, None, (before.1 + 100, 0)),
+                ),
+                (
+                    ConnectionClass::Data,
+                    APPEND,
+                    append(before.1 + 100, 1, None, (before.1 + 100, 0)),
+                ),
+                (ConnectionClass::Data, MARKER, marker(before.1 + 100, 9)),
+                (ConnectionClass::Data, APPEND, bytes::Bytes::from_static(b"nonsense")),
             ] {
-                let mut probe = connect(&cluster, at, lane, stranger).await;
-                let answer =
+                let mut probe = connect(&cluster, node, class, non_member).await;
+                let response =
                     timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
                 // The connection is closed, or the request gets a rejection: the metadata group may have members that
                 // this node does not know yet.
-                let refused = answer.as_ref().map_or(true, |answer| answer.first() == Some(&1));
-                assert!(refused, "{kind} to {group} at {at}: {answer:?}");
+                let is_rejected =
+                    response.as_ref().map_or(true, |response| response.first() == Some(&1));
+                assert!(is_rejected, "{kind} to {group} at {node}: {response:?}");
             }
         }
     }
-    assert_eq!(reign(&cluster).await, before, "no leader was deposed");
+    assert_eq!(leadership(&cluster).await, before, "no leader was deposed");
     restart(&mut cluster).await;
-    for at in 0..3 {
-        assert_eq!(records(&cluster, at).await, ["a", "b", "c"]);
+    for node in 0..3 {
+        assert_eq!(records(&cluster, node).await, ["a", "b", "c"]);
     }
     assert_eq!(produce(&cluster, 2, "d").await, 3);
     cluster.stop().await;
 }
 
 /// Returns the disk ID of a stopped node.
-async fn disk_of(cluster: &Cluster, at: usize) -> Uuid {
+async fn disk_id(cluster: &Cluster, node: usize) -> Uuid {
     let options = StoreOptions {
-        dir: cluster.data(at).to_owned(),
+        dir: cluster.data_dir(node).to_owned(),
         engine: EngineKind::Segment,
         disk: Arc::new(RealDisk),
         segment_bytes: 1 << 20,
@@ -258,37 +274,41 @@ async fn disk_of(cluster: &Cluster, at: usize) -> Uuid {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_faulty_raft_member_cannot_roll_back_committed_entries() {
-    let (mut cluster, _dir) = three().await;
+    let (mut cluster, _dir) = start_three_nodes().await;
     for value in ["a", "b", "c"] {
         produce(&cluster, 0, value).await;
     }
     cluster.stop_node(2).await;
-    let member = (3, disk_of(&cluster, 2).await);
+    let member = (3, disk_id(&cluster, 2).await);
     // This term is higher than that of any group.
-    let term = reign(&cluster).await.1 + 1000;
-    for at in 0..2 {
+    let term = leadership(&cluster).await.1 + 1000;
+    for node in 0..2 {
         for group in GROUPS.map(GroupId::new) {
-            for (lane, kind, body) in [
-                (Lane::Control, VOTE, vote(u64::MAX, 3)),
-                (Lane::Control, VOTE, vote(term + 1, 1)),
-                (Lane::Data, APPEND, append(u64::MAX, 3, None, (0, 0))),
+            for (class, kind, body) in [
+                (ConnectionClass::Control, VOTE, vote(u64::MAX, 3)),
+                (ConnectionClass::Control, VOTE, vote(term + 1, 1)),
+                (ConnectionClass::Data, APPEND, append(u64::MAX, 3, None, (0, 0))),
                 // These would lower the commit index and then replace committed entries.
-                (Lane::Data, APPEND, append(term + 1, 3, None, (term + 1, 0))),
-                (Lane::Data, APPEND, append(term + 1, 3, Some((term + 1, 1)), (term + 1, 1))),
-                (Lane::Data, MARKER, marker(u64::MAX, 3)),
-                (Lane::Data, MARKER, bytes::Bytes::from_static(b"nonsense")),
+                (ConnectionClass::Data, APPEND, append(term + 1, 3, None, (term + 1, 0))),
+                (
+                    ConnectionClass::Data,
+                    APPEND,
+                    append(term + 1, 3, Some((term + 1, 1)), (term + 1, 1)),
+                ),
+                (ConnectionClass::Data, MARKER, marker(u64::MAX, 3)),
+                (ConnectionClass::Data, MARKER, bytes::Bytes::from_static(b"nonsense")),
             ] {
-                let mut probe = connect(&cluster, at, lane, member).await;
-                let answer =
+                let mut probe = connect(&cluster, node, class, member).await;
+                let response =
                     timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
-                assert!(answer.is_err(), "{kind} to {group} at {at}: {answer:?}");
+                assert!(response.is_err(), "{kind} to {group} at {node}: {response:?}");
             }
         }
     }
     assert_eq!(produce(&cluster, 0, "d").await, 3);
     restart(&mut cluster).await;
-    for at in 0..3 {
-        assert_eq!(records(&cluster, at).await, ["a", "b", "c", "d"]);
+    for node in 0..3 {
+        assert_eq!(records(&cluster, node).await, ["a", "b", "c", "d"]);
     }
     cluster.stop().await;
 }
@@ -299,39 +319,40 @@ const REGISTER: u8 = 20;
 const CHANGE: u8 = 17;
 
 /// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by the payload.
-fn ask(ask: impl Serialize, payload: &[u8]) -> bytes::Bytes {
+fn encode_call(ask: impl Serialize, payload: &[u8]) -> bytes::Bytes {
     let control = storage::codec::encode(&(ask, (Duration::from_secs(5), false)));
     [&(control.len() as u32).to_le_bytes()[..], &control, payload].concat().into()
 }
 
 /// Returns whether a reply reports success, skipping its stage timings.
-fn is_done(reply: &[u8]) -> bool {
+fn is_success(reply: &[u8]) -> bool {
     let stages = u32::from_le_bytes(reply[..4].try_into().unwrap()) as usize;
     reply[4 + stages..].get(5) == Some(&0)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_node_itself_can_register_its_address() {
-    let (cluster, _dir) = three().await;
+    let (cluster, _dir) = start_three_nodes().await;
     let before = cluster.broker(0).cluster().view();
     let register = |id: u64, disk: Uuid| {
         let broker = (id, "127.0.0.1:1", "127.0.0.1:2", None::<String>, disk);
-        let (founders, listeners) = (Vec::<u64>::new(), Vec::<(String, String)>::new());
-        ask((broker, ("0.1.0", 1_u32), founders, listeners), b"")
+        let (initial_members, listeners) = (Vec::<u64>::new(), Vec::<(String, String)>::new());
+        encode_call((broker, ("0.1.0", 1_u32), initial_members, listeners), b"")
     };
-    for at in 0..3 {
-        let stranger = (9, Uuid::new_v4());
-        let mut probe = connect(&cluster, at, Lane::Call, stranger).await;
-        for (id, disk) in [(2, stranger.1), (2, Uuid::nil()), (9, Uuid::new_v4()), (8, stranger.1)]
+    for node in 0..3 {
+        let non_member = (9, Uuid::new_v4());
+        let mut probe = connect(&cluster, node, ConnectionClass::Call, non_member).await;
+        for (id, disk) in
+            [(2, non_member.1), (2, Uuid::nil()), (9, Uuid::new_v4()), (8, non_member.1)]
         {
-            let answer = probe.call(REGISTER, GroupId::ZERO, register(id, disk)).await.unwrap();
-            let text = String::from_utf8_lossy(&answer).into_owned();
+            let response = probe.call(REGISTER, GroupId::ZERO, register(id, disk)).await.unwrap();
+            let text = String::from_utf8_lossy(&response).into_owned();
             assert!(text.contains(&format!("node 9 tried to register node {id} with")), "{text}");
         }
         // An unregistered peer cannot delete a topic or append records either.
-        let delete = ask((1_u32, "t"), b"");
+        let delete = encode_call((1_u32, "t"), b"");
         probe.call(CHANGE, GroupId::ZERO, delete).await.unwrap();
-        let produce = ask((0_u32, None::<u64>), batch("x").bytes());
+        let produce = encode_call((0_u32, None::<u64>), batch("x").bytes());
         probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
     }
     assert_eq!(cluster.broker(0).cluster().view().brokers, before.brokers);
@@ -341,44 +362,44 @@ async fn only_a_node_itself_can_register_its_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_from_a_peer_is_validated_by_the_node_that_appends_it() {
-    let (mut cluster, _dir) = three().await;
+    let (mut cluster, _dir) = start_three_nodes().await;
     produce(&cluster, 0, "a").await;
     cluster.stop_node(2).await;
-    let member = (3, disk_of(&cluster, 2).await);
+    let member = (3, disk_id(&cluster, 2).await);
     produce(&cluster, 0, "b").await;
     // Build batches with a valid length and checksum, but malformed records or false record counts.
-    let sealed = |change: fn(&mut Vec<u8>)| {
+    let with_valid_crc = |change: fn(&mut Vec<u8>)| {
         let mut bytes = batch("record").bytes().to_vec();
         change(&mut bytes);
         let crc = crc32c::crc32c(&bytes[21..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         bytes
     };
-    let broken = sealed(|bytes| bytes[61..].fill(0xff));
-    let many = sealed(|bytes| {
+    let malformed = with_valid_crc(|bytes| bytes[61..].fill(0xff));
+    let overcounted = with_valid_crc(|bytes| {
         bytes[23..27].copy_from_slice(&(i32::MAX - 1).to_be_bytes());
         bytes[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
     });
-    for payload in [broken, many, b"none".to_vec(), Vec::new()] {
-        for at in 0..2 {
-            let mut probe = connect(&cluster, at, Lane::Call, member).await;
-            let produce = ask((0_u32, None::<u64>), &payload);
-            let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
-            assert!(!is_done(&answer), "the batch was not rejected: {answer:?}");
+    for payload in [malformed, overcounted, b"none".to_vec(), Vec::new()] {
+        for node in 0..2 {
+            let mut probe = connect(&cluster, node, ConnectionClass::Call, member).await;
+            let produce = encode_call((0_u32, None::<u64>), &payload);
+            let response = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
+            assert!(!is_success(&response), "the batch was not rejected: {response:?}");
         }
     }
-    let mut taken = 0;
-    for at in 0..2 {
-        let mut probe = connect(&cluster, at, Lane::Call, member).await;
-        let produce = ask((0_u32, None::<u64>), batch("sound").bytes());
-        let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
-        taken += usize::from(is_done(&answer));
+    let mut accepted = 0;
+    for node in 0..2 {
+        let mut probe = connect(&cluster, node, ConnectionClass::Call, member).await;
+        let produce = encode_call((0_u32, None::<u64>), batch("sound").bytes());
+        let response = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
+        accepted += usize::from(is_success(&response));
     }
-    assert_eq!(taken, 1, "the leader accepts a valid batch");
+    assert_eq!(accepted, 1, "the leader accepts a valid batch");
     assert_eq!(produce(&cluster, 0, "c").await, 3);
     assert_eq!(records(&cluster, 1).await, ["a", "b", "sound", "c"]);
-    let beyond =
+    let out_of_range =
         cluster.broker(0).replicas().trim(&topic(), P0, 9, Instant::now() + DEADLINE).await;
-    assert_eq!(beyond.unwrap_err().kind, ErrorKind::OffsetOutOfRange);
+    assert_eq!(out_of_range.unwrap_err().kind, ErrorKind::OffsetOutOfRange);
     cluster.stop().await;
 }

@@ -12,7 +12,7 @@ use crate::index::OpId;
 /// the library visits the nodes.
 pub(super) fn components(graph: &Graph, kinds: u8) -> Vec<Vec<u32>> {
     let edges = || graph.edges().iter().filter(|edge| edge.kind & kinds != 0);
-    let mut filtered = DiGraph::<(), ()>::with_capacity(graph.nodes(), edges().count());
+    let mut filtered = DiGraph::<(), ()>::with_capacity(graph.node_count(), edges().count());
     filtered.extend_with_edges(edges().map(|edge| (edge.from, edge.to)));
     // A path can be as long as the history. `kosaraju_scc` is iterative, whereas `tarjan_scc` would overflow the stack.
     let components = kosaraju_scc(&filtered).into_iter().filter(|nodes| nodes.len() > 1);
@@ -22,7 +22,8 @@ pub(super) fn components(graph: &Graph, kinds: u8) -> Vec<Vec<u32>> {
 }
 
 fn sorted_ids(nodes: Vec<NodeIndex>) -> Vec<u32> {
-    let mut ids: Vec<u32> = nodes.into_iter().map(|node| OpId::at(node.index()).0).collect();
+    let mut ids: Vec<u32> =
+        nodes.into_iter().map(|node| OpId::from_index(node.index()).0).collect();
     ids.sort_unstable();
     ids
 }

@@ -18,14 +18,14 @@ use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::super::tls::trusting;
-use super::super::{CONNECT_PATIENCE, Failure};
+use super::super::tls::builder_with_ca;
+use super::super::{CONNECT_TIMEOUT, Failure};
 
 /// The maximum size of a response.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The versions of the two SASL requests.
-const SASL_HANDSHAKE: i16 = 1;
-const SASL_AUTHENTICATE: i16 = 2;
+const SASL_HANDSHAKE_VERSION: i16 = 1;
+const SASL_AUTHENTICATE_VERSION: i16 = 2;
 
 /// The origin of a client's connections: a local source address or a simulated network.
 type ConnectionOrigin = (Option<IpAddr>, Option<Arc<dyn Network>>);
@@ -36,10 +36,10 @@ type Stream = Secured<Socket>;
 #[derive(Debug)]
 pub(in crate::client) struct Connections {
     addresses: Vec<(u8, SocketAddr)>,
-    from: ConnectionOrigin,
+    origin: ConnectionOrigin,
     security: Security,
     /// The timeout for a response.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// The open connection to each node, with the correlation ID of its last request.
     open: Mutex<BTreeMap<u8, (Stream, i32)>>,
 }
@@ -47,20 +47,20 @@ pub(in crate::client) struct Connections {
 impl Connections {
     pub(in crate::client) fn new(
         addresses: Vec<(u8, SocketAddr)>,
-        from: ConnectionOrigin,
+        origin: ConnectionOrigin,
         security: Security,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
-        Self { addresses, from, security, patience, open: Mutex::default() }
+        Self { addresses, origin, security, timeout, open: Mutex::default() }
     }
 
     /// Returns an empty connection pool for the same nodes.
-    pub(super) fn fresh(&self, source: Option<IpAddr>, patience: Duration) -> Self {
+    pub(super) fn new_pool(&self, source: Option<IpAddr>, timeout: Duration) -> Self {
         Self::new(
             self.addresses.clone(),
-            (source, self.from.1.clone()),
+            (source, self.origin.1.clone()),
             self.security.clone(),
-            patience,
+            timeout,
         )
     }
 
@@ -72,43 +72,46 @@ impl Connections {
 
     /// Sends one request and returns its response. `wait` is how long the server may hold the request, and extends the
     /// timeout.
-    pub(super) async fn ask<R: Request>(
+    pub(super) async fn call<R: Request>(
         &self,
         node: u8,
         version: i16,
         request: &R,
         wait: Duration,
     ) -> Result<R::Response, Failure> {
-        let answers = self.ask_in_a_row(node, version, std::slice::from_ref(request), wait).await?;
-        answers.into_iter().next().ok_or_else(|| Failure::Info("no response".to_owned()))
+        let responses =
+            self.call_pipelined(node, version, std::slice::from_ref(request), wait).await?;
+        responses.into_iter().next().ok_or_else(|| Failure::Info("no response".to_owned()))
     }
 
     /// Sends pipelined requests and returns their responses. Closes the connection unless all responses arrive.
-    pub(super) async fn ask_in_a_row<R: Request>(
+    pub(super) async fn call_pipelined<R: Request>(
         &self,
         node: u8,
         version: i16,
         requests: &[R],
         wait: Duration,
     ) -> Result<Vec<R::Response>, Failure> {
-        let patience = self.patience + wait;
+        let limit = self.timeout + wait;
         let mut open = self.open.lock().await;
-        let mut known = open.remove(&node);
-        if known.as_mut().is_some_and(|(stream, _)| !is_open(stream)) {
-            known = None;
+        let mut pooled = open.remove(&node);
+        if pooled.as_mut().is_some_and(|(stream, _)| !is_reusable(stream)) {
+            pooled = None;
         }
-        let (mut stream, last) = match known {
-            Some(known) => known,
-            None => (self.connect(node).await.map_err(|why| Failure::Fail(why.to_string()))?, 0),
+        let (mut stream, last_id) = match pooled {
+            Some(pooled) => pooled,
+            None => {
+                (self.connect(node).await.map_err(|error| Failure::Fail(error.to_string()))?, 0)
+            }
         };
-        let asked = timeout(patience, exchange(&mut stream, last, version, requests)).await;
-        match asked {
-            Ok(Ok((answers, last))) => {
-                open.insert(node, (stream, last));
-                Ok(answers)
+        let result = timeout(limit, exchange(&mut stream, last_id, version, requests)).await;
+        match result {
+            Ok(Ok((responses, last_id))) => {
+                open.insert(node, (stream, last_id));
+                Ok(responses)
             }
             Ok(Err(error)) => Err(Failure::Info(error.to_string())),
-            Err(_) => Err(Failure::Info(format!("no response within {patience:?}"))),
+            Err(_) => Err(Failure::Info(format!("no response within {limit:?}"))),
         }
     }
 
@@ -116,56 +119,56 @@ impl Connections {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let (_, address) = address.ok_or_else(|| io::Error::other(format!("no node {node}")))?;
         let socket = self.dial(*address).await?;
-        timeout(self.patience, Box::pin(log_in(socket, address.ip(), &self.security))).await?
+        timeout(self.timeout, Box::pin(authenticate(socket, address.ip(), &self.security))).await?
     }
 
     async fn dial(&self, address: SocketAddr) -> io::Result<Socket> {
-        if let (_, Some(network)) = &self.from {
+        if let (_, Some(network)) = &self.origin {
             let address = address.to_string();
-            let stream = timeout(CONNECT_PATIENCE, network.dial(&address)).await??;
+            let stream = timeout(CONNECT_TIMEOUT, network.dial(&address)).await??;
             return Ok(Socket::Simulated(stream));
         }
         let socket = TcpSocket::new_v4()?;
-        if let (Some(source), _) = self.from {
+        if let (Some(source), _) = self.origin {
             socket.bind((source, 0).into())?;
         }
-        let stream = timeout(CONNECT_PATIENCE, socket.connect(address)).await??;
+        let stream = timeout(CONNECT_TIMEOUT, socket.connect(address)).await??;
         stream.set_nodelay(true)?;
         Ok(Socket::Tcp(stream))
     }
 }
 
 /// Performs the TLS handshake and SASL authentication, if `security` requires them.
-async fn log_in(socket: Socket, host: IpAddr, security: &Security) -> io::Result<Stream> {
+async fn authenticate(socket: Socket, host: IpAddr, security: &Security) -> io::Result<Stream> {
     let mut stream = match &security.authority {
-        Some(authority) => {
-            let config = Arc::new(trusting(authority)?.with_no_client_auth());
+        Some(ca) => {
+            let config = Arc::new(builder_with_ca(ca)?.with_no_client_auth());
             Secured::connect(config.into(), host.into(), socket).await?
         }
         None => Secured::Plain(socket),
     };
     let Some((name, password)) = &security.user else { return Ok(stream) };
     let handshake = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
-    exchange(&mut stream, 0, SASL_HANDSHAKE, &[handshake]).await?;
+    exchange(&mut stream, 0, SASL_HANDSHAKE_VERSION, &[handshake]).await?;
     let login = sasl_authenticate::Request { auth_bytes: format!("\0{name}\0{password}").into() };
-    let (answers, _) = exchange(&mut stream, 0, SASL_AUTHENTICATE, &[login]).await?;
-    match answers.into_iter().find_map(|answer| answer.error_message) {
-        Some(why) => Err(io::Error::new(io::ErrorKind::PermissionDenied, why)),
+    let (responses, _) = exchange(&mut stream, 0, SASL_AUTHENTICATE_VERSION, &[login]).await?;
+    match responses.into_iter().find_map(|response| response.error_message) {
+        Some(reason) => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
         None => Ok(stream),
     }
 }
 
 /// Returns whether an idle connection is reusable: the peer has neither closed it nor sent anything.
-fn is_open(stream: &mut Stream) -> bool {
+fn is_reusable(stream: &mut Stream) -> bool {
     stream.read(&mut [0]).now_or_never().is_none()
 }
 
-/// Sends all requests with correlation IDs from `last + 1`, and returns the responses and the last ID used.
+/// Sends all requests with correlation IDs from `last_id + 1`, and returns the responses and the last ID used.
 ///
 /// Responses are matched to requests by position, as in clients that rely on the protocol's ordering guarantee.
 async fn exchange<R: Request>(
     stream: &mut Stream,
-    last: i32,
+    last_id: i32,
     version: i16,
     requests: &[R],
 ) -> io::Result<(Vec<R::Response>, i32)> {
@@ -173,36 +176,36 @@ async fn exchange<R: Request>(
     let is_flexible = version >= api.flexible;
     let mut sent = Vec::with_capacity(requests.len());
     let mut frames = Vec::new();
-    let mut number = last;
+    let mut id = last_id;
     for request in requests {
-        number = number.wrapping_add(1);
-        sent.push(number);
+        id = id.wrapping_add(1);
+        sent.push(id);
         let client_id = Some("jepsen".to_owned());
-        let header = RequestHeader { key: R::KEY, version, correlation_id: number, client_id };
+        let header = RequestHeader { key: R::KEY, version, correlation_id: id, client_id };
         frames.extend(header.encode(api, encode(request, version, is_flexible)).concat());
     }
     stream.write_all(&frames).await?;
     // The TLS layer may still buffer the last bytes.
     stream.flush().await?;
-    let mut answers = Vec::with_capacity(requests.len());
+    let mut responses = Vec::with_capacity(requests.len());
     for _ in requests {
         let length = usize::try_from(stream.read_i32().await?).unwrap_or(usize::MAX);
-        if !(5..=ANSWER_BYTES_MAX).contains(&length) {
+        if !(5..=RESPONSE_BYTES_MAX).contains(&length) {
             return Err(io::Error::other(format!("invalid response length of {length} bytes")));
         }
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame).await?;
         let mut frame = Bytes::from(frame);
-        let answered = frame.get_i32();
-        if !sent.contains(&answered) {
-            return Err(io::Error::other(format!("unexpected correlation ID {answered}")));
+        let response_id = frame.get_i32();
+        if !sent.contains(&response_id) {
+            return Err(io::Error::other(format!("unexpected correlation ID {response_id}")));
         }
         if is_flexible {
             // Skip the header's empty list of tagged fields.
             frame.advance(1);
         }
-        let answer = R::decode_response(frame, version);
-        answers.push(answer.map_err(|error| io::Error::other(error.to_string()))?);
+        let response = R::decode_response(frame, version);
+        responses.push(response.map_err(|error| io::Error::other(error.to_string()))?);
     }
-    Ok((answers, number))
+    Ok((responses, id))
 }

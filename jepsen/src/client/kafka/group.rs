@@ -19,23 +19,23 @@ use protocol::kafka::{
     offset_commit, offset_fetch, sync_group,
 };
 
-use super::super::{Failure, Share};
-use super::{KafkaClient, NODES_MAX, as_read, number, words};
+use super::super::{Failure, MemberAssignment};
+use super::{ATTEMPTS_MAX, KafkaClient, error_name, into_definite, partition_index};
 use crate::history::Key;
-use crate::timeouts::stretched;
+use crate::timeouts::scaled_by_load;
 
 /// The last `FindCoordinator` version that queries a single group.
-const FIND_COORDINATOR: i16 = 3;
+const FIND_COORDINATOR_VERSION: i16 = 3;
 /// The last Metadata version that identifies topics only by name.
-const METADATA: i16 = 9;
+const METADATA_VERSION: i16 = 9;
 
 /// The group's protocol type.
-const CONSUMER: &str = "consumer";
+const PROTOCOL_TYPE: &str = "consumer";
 /// The name of the partition assignor.
-const RANGE: &str = "range";
+const RANGE_ASSIGNOR: &str = "range";
 /// The rebalance timeout: how long the group waits for a member to rejoin. Members send heartbeats more often than
 /// this.
-const REBALANCE: Duration = Duration::from_secs(3);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of join attempts. The first obtains a member ID, and the rest repeat until the group is stable.
 const JOINS_MAX: u32 = 5;
 
@@ -46,7 +46,7 @@ trait CoordinatorRequest: Request {
     /// Returns the ID of the request's group.
     fn group(&self) -> &str;
     /// Returns the error code of a response if the whole request failed, and `NONE` otherwise.
-    fn error(answer: &Self::Response) -> ErrorCode;
+    fn error(response: &Self::Response) -> ErrorCode;
 }
 
 macro_rules! to_coordinator {
@@ -58,9 +58,9 @@ macro_rules! to_coordinator {
                 &self.group_id
             }
 
-            fn error(answer: &$api::Response) -> ErrorCode {
+            fn error(response: &$api::Response) -> ErrorCode {
                 let error: fn(&$api::Response) -> i16 = $error;
-                ErrorCode(error(answer))
+                ErrorCode(error(response))
             }
         }
     )* };
@@ -86,58 +86,59 @@ to_coordinator! {
     };
 }
 
-fn first_error(before: i16, next: i16) -> i16 {
-    if before == 0 { next } else { before }
+fn first_error(previous: i16, next: i16) -> i16 {
+    if previous == 0 { next } else { previous }
 }
 
 impl KafkaClient {
     /// Returns the cached coordinator of the client's group.
-    pub(in crate::client) fn known_coordinator(&self) -> Option<u8> {
+    pub(in crate::client) fn cached_coordinator(&self) -> Option<u8> {
         *self.coordinator.lock()
     }
 
     /// Returns the group's coordinator, querying `node` if it is not cached.
     async fn coordinator(&self, node: u8, group: &str) -> Result<u8, Failure> {
-        if let Some(known) = self.known_coordinator() {
-            return Ok(known);
+        if let Some(cached) = self.cached_coordinator() {
+            return Ok(cached);
         }
         let request = find_coordinator::Request { key: group.to_owned(), ..Default::default() };
-        let asked = self.connections.ask(node, FIND_COORDINATOR, &request, Duration::ZERO).await;
-        let found = asked.map_err(as_read)?;
+        let result =
+            self.connections.call(node, FIND_COORDINATOR_VERSION, &request, Duration::ZERO).await;
+        let found = result.map_err(into_definite)?;
         match (ErrorCode(found.error_code), u8::try_from(found.node_id)) {
             (ErrorCode::NONE, Ok(found)) => {
                 *self.coordinator.lock() = Some(found);
                 Ok(found)
             }
-            (error, _) => Err(Failure::Fail(words(error))),
+            (error, _) => Err(Failure::Fail(error_name(error))),
         }
     }
 
     /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown coordinator is discovered
     /// through node `first`.
-    async fn ask_coordinator<R: CoordinatorRequest>(
+    async fn call_coordinator<R: CoordinatorRequest>(
         &self,
         first: u8,
         request: &R,
         wait: Duration,
     ) -> Result<R::Response, Failure> {
-        for _ in 0..NODES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let node = self.coordinator(first, request.group()).await?;
-            let answer = self.connections.ask(node, R::VERSION, request, wait).await;
-            let error = answer.as_ref().map(R::error);
+            let result = self.connections.call(node, R::VERSION, request, wait).await;
+            let error = result.as_ref().map(R::error);
             if error == Ok(ErrorCode::NONE) {
-                return answer;
+                return result;
             }
-            if !error.as_ref().is_ok_and(|error| is_of_member(*error)) {
+            if !error.as_ref().is_ok_and(|error| is_member_error(*error)) {
                 *self.coordinator.lock() = None;
             }
             match error {
                 Ok(ErrorCode::NOT_COORDINATOR) => {}
-                Ok(error) => return Err(refused(error)),
-                Err(_) => return answer,
+                Ok(error) => return Err(classify_error(error)),
+                Err(_) => return result,
             }
         }
-        Err(Failure::Fail(words(ErrorCode::NOT_COORDINATOR)))
+        Err(Failure::Fail(error_name(ErrorCode::NOT_COORDINATOR)))
     }
 
     /// Joins or rejoins a group and waits for the rebalance to complete. Returns the member ID and the assignment.
@@ -147,12 +148,12 @@ impl KafkaClient {
         group: &str,
         member: &str,
         session: Duration,
-    ) -> Result<(String, Share), Failure> {
+    ) -> Result<(String, MemberAssignment), Failure> {
         let mut id = member.to_owned();
-        let rebalance = stretched(REBALANCE);
+        let rebalance = scaled_by_load(REBALANCE_TIMEOUT);
         for _ in 0..JOINS_MAX {
-            let wish = join_group::RequestProtocol {
-                name: RANGE.to_owned(),
+            let protocol = join_group::RequestProtocol {
+                name: RANGE_ASSIGNOR.to_owned(),
                 metadata: encode_subscription(std::slice::from_ref(&self.topic)),
             };
             let request = join_group::Request {
@@ -160,13 +161,13 @@ impl KafkaClient {
                 session_timeout_ms: milliseconds(session),
                 rebalance_timeout_ms: milliseconds(rebalance),
                 member_id: id,
-                protocol_type: CONSUMER.to_owned(),
-                protocols: vec![wish],
+                protocol_type: PROTOCOL_TYPE.to_owned(),
+                protocols: vec![protocol],
                 ..Default::default()
             };
             // Another member may join just before the rebalance timeout expires and start a new timeout, so allow for
             // two.
-            let joined = self.ask_coordinator(first, &request, rebalance * 2).await?;
+            let joined = self.call_coordinator(first, &request, rebalance * 2).await?;
             id = joined.member_id.clone();
             if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 {
                 continue;
@@ -176,16 +177,19 @@ impl KafkaClient {
                 group_id: group.to_owned(),
                 generation_id: joined.generation_id,
                 member_id: id.clone(),
-                protocol_type: Some(CONSUMER.to_owned()),
-                protocol_name: Some(RANGE.to_owned()),
+                protocol_type: Some(PROTOCOL_TYPE.to_owned()),
+                protocol_name: Some(RANGE_ASSIGNOR.to_owned()),
                 assignments: self.assignments(first, &joined).await?,
                 ..Default::default()
             };
-            match self.ask_coordinator(first, &request, rebalance).await {
+            match self.call_coordinator(first, &request, rebalance).await {
                 Ok(synced) => {
                     let assigned = assigned_partitions(synced.assignment);
                     let assigned = assigned.map_err(|error| Failure::Info(error.to_string()))?;
-                    return Ok((id, Share { generation, assigned: self.keys_of(&assigned) }));
+                    return Ok((
+                        id,
+                        MemberAssignment { generation, assigned: self.keys_of(&assigned) },
+                    ));
                 }
                 Err(Failure::JoinAnew(_)) => {}
                 Err(other) => return Err(other),
@@ -196,8 +200,8 @@ impl KafkaClient {
 
     fn keys_of(&self, assigned: &[(String, Vec<i32>)]) -> Vec<Key> {
         let ours = assigned.iter().filter(|(topic, _)| *topic == self.topic);
-        let numbers = ours.flat_map(|(_, numbers)| numbers);
-        numbers.filter_map(|number| u32::try_from(*number).ok()).map(Key).collect()
+        let partitions = ours.flat_map(|(_, partitions)| partitions);
+        partitions.filter_map(|partition| u32::try_from(*partition).ok()).map(Key).collect()
     }
 
     /// Computes the assignment of every member if this member is the group leader, and returns an empty list otherwise.
@@ -215,24 +219,25 @@ impl KafkaClient {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let node = self.known_coordinator().unwrap_or(first);
-        let told = self.connections.ask(node, METADATA, &request, Duration::ZERO).await;
-        let topics = told.map_err(as_read)?.topics;
+        let node = self.cached_coordinator().unwrap_or(first);
+        let response =
+            self.connections.call(node, METADATA_VERSION, &request, Duration::ZERO).await;
+        let topics = response.map_err(into_definite)?.topics;
         let rows = topics.iter().flat_map(|topic| &topic.partitions);
         let mut partitions: Vec<i32> = rows.map(|row| row.partition_index).collect();
         if partitions.is_empty() {
-            return Err(Failure::Fail(words(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
+            return Err(Failure::Fail(error_name(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)));
         }
         partitions.sort_unstable();
         let mut members: Vec<&str> =
             joined.members.iter().map(|member| member.member_id.as_str()).collect();
         members.sort_unstable();
-        let shares = members.iter().zip(ranges(&partitions, members.len()));
-        let assignment = |(member, share): (&&str, &[i32])| sync_group::RequestAssignment {
+        let per_member = members.iter().zip(ranges(&partitions, members.len()));
+        let assignment = |(member, range): (&&str, &[i32])| sync_group::RequestAssignment {
             member_id: (*member).to_owned(),
-            assignment: encode_assignment(&[(self.topic.clone(), share.to_vec())]),
+            assignment: encode_assignment(&[(self.topic.clone(), range.to_vec())]),
         };
-        Ok(shares.map(assignment).collect())
+        Ok(per_member.map(assignment).collect())
     }
 
     /// Sends a heartbeat. Success means that the generation and the assignment are unchanged.
@@ -245,11 +250,11 @@ impl KafkaClient {
     ) -> Result<(), Failure> {
         let request = heartbeat::Request {
             group_id: group.to_owned(),
-            generation_id: said(generation),
+            generation_id: generation_id(generation),
             member_id: member.to_owned(),
             ..Default::default()
         };
-        self.ask_coordinator(first, &request, Duration::ZERO).await.map(drop)
+        self.call_coordinator(first, &request, Duration::ZERO).await.map(drop)
     }
 
     /// Removes a member from its group.
@@ -266,7 +271,7 @@ impl KafkaClient {
             members: vec![member],
             ..Default::default()
         };
-        self.ask_coordinator(first, &request, Duration::ZERO).await.map(drop)
+        self.call_coordinator(first, &request, Duration::ZERO).await.map(drop)
     }
 
     /// Commits offsets as a member, in the last generation that the member knows.
@@ -279,7 +284,7 @@ impl KafkaClient {
         offsets: &BTreeMap<Key, u64>,
     ) -> Result<(), Failure> {
         let row = |(key, offset): (&Key, &u64)| offset_commit::RequestPartition {
-            partition_index: number(*key),
+            partition_index: partition_index(*key),
             committed_offset: i64::try_from(*offset).unwrap_or(i64::MAX),
             ..Default::default()
         };
@@ -289,18 +294,18 @@ impl KafkaClient {
         };
         let request = offset_commit::Request {
             group_id: group.to_owned(),
-            generation_id_or_member_epoch: said(generation),
+            generation_id_or_member_epoch: generation_id(generation),
             member_id: member.to_owned(),
             topics: vec![topic],
             ..Default::default()
         };
-        let answer = self.ask_coordinator(first, &request, Duration::ZERO).await?;
-        let mut rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = self.call_coordinator(first, &request, Duration::ZERO).await?;
+        let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         match rows.find(|row| row.error_code != 0) {
             None => Ok(()),
             // The partitions have different results, so the outcome of the commit as a whole is unknown.
             Some(row) => {
-                let error = words(ErrorCode(row.error_code));
+                let error = error_name(ErrorCode(row.error_code));
                 Err(Failure::Info(format!(
                     "the commit failed for partition {}: {error}",
                     row.partition_index
@@ -318,51 +323,55 @@ impl KafkaClient {
     ) -> Result<BTreeMap<Key, Option<u64>>, Failure> {
         let topic = offset_fetch::RequestTopic {
             name: self.topic.clone(),
-            partition_indexes: keys.iter().copied().map(number).collect(),
+            partition_indexes: keys.iter().copied().map(partition_index).collect(),
         };
         let request = offset_fetch::Request {
             group_id: group.to_owned(),
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let answer = self.ask_coordinator(first, &request, Duration::ZERO).await;
-        let rows = answer.map_err(as_read)?.topics.into_iter().flat_map(|topic| topic.partitions);
-        let told = rows.filter_map(|row| {
+        let response = self.call_coordinator(first, &request, Duration::ZERO).await;
+        let rows =
+            response.map_err(into_definite)?.topics.into_iter().flat_map(|topic| topic.partitions);
+        let offsets = rows.filter_map(|row| {
             let key = Key(u32::try_from(row.partition_index).ok()?);
             Some((key, u64::try_from(row.committed_offset).ok()))
         });
-        Ok(told.collect())
+        Ok(offsets.collect())
     }
 }
 
 /// Returns whether an error concerns the member's state, which implies that the node is the coordinator.
-fn is_of_member(error: ErrorCode) -> bool {
-    matches!(refused(error), Failure::Gone(_) | Failure::JoinAnew(_))
+fn is_member_error(error: ErrorCode) -> bool {
+    matches!(classify_error(error), Failure::Gone(_) | Failure::JoinAnew(_))
 }
 
 /// Converts a coordinator's error code to a `Failure`.
-fn refused(error: ErrorCode) -> Failure {
-    let why = words(error);
+fn classify_error(error: ErrorCode) -> Failure {
+    let reason = error_name(error);
     match error {
-        ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => Failure::JoinAnew(why),
-        ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_INSTANCE_ID => Failure::Gone(why),
-        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => Failure::Info(why),
-        _ => Failure::Fail(why),
+        ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => {
+            Failure::JoinAnew(reason)
+        }
+        ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_INSTANCE_ID => Failure::Gone(reason),
+        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => Failure::Info(reason),
+        _ => Failure::Fail(reason),
     }
 }
 
 /// Splits `partitions` into one range per member. The range lengths differ by at most one.
 fn ranges(partitions: &[i32], members: usize) -> impl Iterator<Item = &[i32]> {
-    let at = move |member: usize| member * partitions.len() / members;
-    (0..members).map(move |member| partitions.get(at(member)..at(member + 1)).unwrap_or_default())
+    let start = move |member: usize| member * partitions.len() / members;
+    (0..members)
+        .map(move |member| partitions.get(start(member)..start(member + 1)).unwrap_or_default())
 }
 
-fn said(generation: u64) -> i32 {
+fn generation_id(generation: u64) -> i32 {
     i32::try_from(generation).unwrap_or(i32::MAX)
 }
 
-fn milliseconds(time: Duration) -> i32 {
-    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+fn milliseconds(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 #[cfg(test)]
@@ -371,14 +380,14 @@ mod tests {
 
     #[test]
     fn range_assignment_is_balanced_and_assigns_each_partition_once() {
-        let shares = |members| ranges(&[0, 1, 2, 3, 4], members).collect::<Vec<_>>();
-        assert_eq!(shares(1), [[0, 1, 2, 3, 4]]);
-        assert_eq!(shares(3), [[0].as_slice(), &[1, 2], &[3, 4]]);
-        assert_eq!(shares(7).concat(), [0, 1, 2, 3, 4]);
-        assert!(shares(7).iter().all(|share| share.len() <= 1));
+        let assign = |members| ranges(&[0, 1, 2, 3, 4], members).collect::<Vec<_>>();
+        assert_eq!(assign(1), [[0, 1, 2, 3, 4]]);
+        assert_eq!(assign(3), [[0].as_slice(), &[1, 2], &[3, 4]]);
+        assert_eq!(assign(7).concat(), [0, 1, 2, 3, 4]);
+        assert!(assign(7).iter().all(|range| range.len() <= 1));
     }
 
-    fn committed(errors: &[i16]) -> offset_commit::Response {
+    fn commit_response(errors: &[i16]) -> offset_commit::Response {
         let row = |error: &i16| offset_commit::ResponsePartition {
             error_code: *error,
             ..Default::default()
@@ -391,7 +400,7 @@ mod tests {
     #[test]
     fn commit_fails_only_if_all_its_partitions_fail() {
         let error = |errors: &[i16]| {
-            <offset_commit::Request as CoordinatorRequest>::error(&committed(errors))
+            <offset_commit::Request as CoordinatorRequest>::error(&commit_response(errors))
         };
         assert_eq!(error(&[22, 22]), ErrorCode::ILLEGAL_GENERATION);
         assert_eq!(error(&[0, 22]), ErrorCode::NONE);
@@ -400,9 +409,9 @@ mod tests {
 
     #[test]
     fn timeout_is_indeterminate_and_other_group_errors_are_definite() {
-        assert!(matches!(refused(ErrorCode::REQUEST_TIMED_OUT), Failure::Info(_)));
-        assert!(matches!(refused(ErrorCode::COORDINATOR_NOT_AVAILABLE), Failure::Fail(_)));
-        assert!(matches!(refused(ErrorCode::ILLEGAL_GENERATION), Failure::JoinAnew(_)));
-        assert!(matches!(refused(ErrorCode::UNKNOWN_MEMBER_ID), Failure::Gone(_)));
+        assert!(matches!(classify_error(ErrorCode::REQUEST_TIMED_OUT), Failure::Info(_)));
+        assert!(matches!(classify_error(ErrorCode::COORDINATOR_NOT_AVAILABLE), Failure::Fail(_)));
+        assert!(matches!(classify_error(ErrorCode::ILLEGAL_GENERATION), Failure::JoinAnew(_)));
+        assert!(matches!(classify_error(ErrorCode::UNKNOWN_MEMBER_ID), Failure::Gone(_)));
     }
 }

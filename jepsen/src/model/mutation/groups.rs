@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::polled_mut;
-use crate::history::{Event, Key, Kind, Operation, Process, Seen};
+use crate::history::{Event, Key, Kind, Operation, Process, ReadRecord};
 
-fn answers(events: &mut [Event]) -> impl Iterator<Item = &mut u64> {
-    let answers = events.iter_mut().filter(|event| event.kind == Kind::Ok).rev();
-    answers.flat_map(|event| match &mut event.operation {
+fn fetched_offsets(events: &mut [Event]) -> impl Iterator<Item = &mut u64> {
+    let responses = events.iter_mut().filter(|event| event.kind == Kind::Ok).rev();
+    responses.flat_map(|event| match &mut event.operation {
         Operation::Committed(committed) => {
             committed.offsets.values_mut().flatten().collect::<Vec<_>>()
         }
@@ -16,45 +16,48 @@ fn answers(events: &mut [Event]) -> impl Iterator<Item = &mut u64> {
 }
 
 pub(super) fn commit_back(events: &mut [Event]) -> bool {
-    answers(events).find(|told| **told > 1).map(|told| *told = 1).is_some()
+    fetched_offsets(events).find(|offset| **offset > 1).map(|offset| *offset = 1).is_some()
 }
 
 pub(super) fn commit_too_far(events: &mut [Event]) -> bool {
-    answers(events).next().map(|told| *told += 100_000).is_some()
+    fetched_offsets(events).next().map(|offset| *offset += 100_000).is_some()
 }
 
 pub(super) fn forget_delivery(events: &mut [Event]) -> bool {
-    let mut done = false;
+    let mut mutated = false;
     for event in events.iter_mut().filter(|event| event.detail.group.is_some()).take(200) {
         if let Some(polled) = polled_mut(event) {
-            done |= !polled.is_empty();
+            mutated |= !polled.is_empty();
             polled.clear();
         }
     }
-    done
+    mutated
 }
 
 /// Returns the heartbeats with a non-empty assignment, as event position, member, generation and partitions.
-fn holds(events: &[Event]) -> Vec<(usize, String, u64, Vec<Key>)> {
-    let acts = events.iter().enumerate().filter(|(_, event)| event.kind == Kind::Ok);
-    acts.filter_map(|(place, event)| match &event.operation {
-        Operation::Heartbeat(held) if !held.assigned.is_empty() => {
-            Some((place, held.member.clone(), held.generation?, held.assigned.clone()))
-        }
-        _ => None,
-    })
-    .collect()
+fn heartbeat_assignments(events: &[Event]) -> Vec<(usize, String, u64, Vec<Key>)> {
+    let completed = events.iter().enumerate().filter(|(_, event)| event.kind == Kind::Ok);
+    completed
+        .filter_map(|(position, event)| match &event.operation {
+            Operation::Heartbeat(held) if !held.assigned.is_empty() => {
+                Some((position, held.member.clone(), held.generation?, held.assigned.clone()))
+            }
+            _ => None,
+        })
+        .collect()
 }
 
 pub(super) fn two_owners(events: &mut [Event]) -> bool {
-    let holds = holds(events);
-    let pair = holds.iter().find_map(|(_, one, generation, keys)| {
-        let other = holds.iter().find(|(_, other, in_, _)| other != one && in_ == generation)?;
+    let assignments = heartbeat_assignments(events);
+    let pair = assignments.iter().find_map(|(_, member, generation, keys)| {
+        let other = assignments.iter().find(|(_, other, other_generation, _)| {
+            other != member && other_generation == generation
+        })?;
         Some((other.0, *keys.first()?))
     });
-    let Some((place, key)) = pair else { return false };
+    let Some((position, key)) = pair else { return false };
     if let Some(Operation::Heartbeat(held)) =
-        events.get_mut(place).map(|event| &mut event.operation)
+        events.get_mut(position).map(|event| &mut event.operation)
     {
         held.assigned.push(key);
     }
@@ -71,10 +74,11 @@ pub(super) fn unowned(events: &mut [Event]) -> bool {
 }
 
 pub(super) fn mismatch(events: &mut [Event]) -> bool {
-    let holds = holds(events);
+    let assignments = heartbeat_assignments(events);
     for event in events.iter_mut().filter(|event| event.kind == Kind::Ok) {
         if let Operation::DescribeGroup(view) = &mut event.operation
-            && let Some((_, member, ..)) = holds.iter().find(|hold| Some(hold.2) == view.generation)
+            && let Some((_, member, ..)) =
+                assignments.iter().find(|assignment| Some(assignment.2) == view.generation)
             && let Some(keys) = view.members.get_mut(member)
             && !keys.is_empty()
         {
@@ -86,14 +90,15 @@ pub(super) fn mismatch(events: &mut [Event]) -> bool {
 }
 
 pub(super) fn generation_back(events: &mut [Event]) -> bool {
-    let holds = holds(events);
-    let again = holds.iter().enumerate().find_map(|(nth, (_, member, generation, _))| {
-        let later = holds.iter().skip(nth + 1).find(|later| later.1 == *member)?;
-        (*generation > 1).then_some((later.0, generation - 1))
-    });
-    let Some((place, lower)) = again else { return false };
+    let assignments = heartbeat_assignments(events);
+    let regression =
+        assignments.iter().enumerate().find_map(|(nth, (_, member, generation, _))| {
+            let later = assignments.iter().skip(nth + 1).find(|later| later.1 == *member)?;
+            (*generation > 1).then_some((later.0, generation - 1))
+        });
+    let Some((position, lower)) = regression else { return false };
     if let Some(Operation::Heartbeat(held)) =
-        events.get_mut(place).map(|event| &mut event.operation)
+        events.get_mut(position).map(|event| &mut event.operation)
     {
         held.generation = Some(lower);
     }
@@ -102,32 +107,36 @@ pub(super) fn generation_back(events: &mut [Event]) -> bool {
 
 /// Attributes a commit to a previous owner of the partition, in the generation in which that member held it.
 pub(super) fn unfence(events: &mut [Event]) -> bool {
-    let holds = holds(events);
-    let mut begun: BTreeMap<Process, usize> = BTreeMap::new();
+    let assignments = heartbeat_assignments(events);
+    let mut invocations: BTreeMap<Process, usize> = BTreeMap::new();
     let mut fenced = None;
-    for (place, event) in events.iter().enumerate() {
+    for (position, event) in events.iter().enumerate() {
         let Operation::Commit(commit) = &event.operation else { continue };
         if event.kind == Kind::Invoke {
-            begun.insert(event.process, place);
+            invocations.insert(event.process, position);
         }
-        let start = begun.get(&event.process).copied().unwrap_or_default();
-        let keys = |hold: &[Key]| hold.iter().any(|key| commit.offsets.contains_key(key));
-        let newest = holds
-            .iter()
-            .rev()
-            .find(|(at, member, _, held)| *at < start && *member == commit.member && keys(held));
+        let start = invocations.get(&event.process).copied().unwrap_or_default();
+        let overlaps =
+            |assigned: &[Key]| assigned.iter().any(|key| commit.offsets.contains_key(key));
+        let newest = assignments.iter().rev().find(|(event_index, member, _, held)| {
+            *event_index < start && *member == commit.member && overlaps(held)
+        });
         let older = newest.and_then(|(_, member, newest, held)| {
-            let taken = |one: &Key| commit.offsets.contains_key(one) && held.contains(one);
-            holds.iter().find(|(at, other, generation, had)| {
-                at < &start && other != member && generation < newest && had.iter().any(taken)
+            let is_reassigned = |key: &Key| commit.offsets.contains_key(key) && held.contains(key);
+            assignments.iter().find(|(event_index, other, generation, previous)| {
+                event_index < &start
+                    && other != member
+                    && generation < newest
+                    && previous.iter().any(is_reassigned)
             })
         });
         if let (Kind::Ok, Some((_, member, generation, _))) = (event.kind, older) {
-            fenced = Some((place, member.clone(), *generation));
+            fenced = Some((position, member.clone(), *generation));
         }
     }
-    let Some((place, member, generation)) = fenced else { return false };
-    if let Some(Operation::Commit(commit)) = events.get_mut(place).map(|event| &mut event.operation)
+    let Some((position, member, generation)) = fenced else { return false };
+    if let Some(Operation::Commit(commit)) =
+        events.get_mut(position).map(|event| &mut event.operation)
     {
         commit.member = member;
         commit.generation = Some(generation);
@@ -136,7 +145,7 @@ pub(super) fn unfence(events: &mut [Event]) -> bool {
 }
 
 pub(super) fn redeliver(events: &mut [Event]) -> bool {
-    let mut last: BTreeMap<(Process, Key), Vec<Seen>> = BTreeMap::new();
+    let mut last: BTreeMap<(Process, Key), Vec<ReadRecord>> = BTreeMap::new();
     for event in events.iter_mut().filter(|event| event.detail.group.is_some()) {
         let process = event.process;
         if event.kind == Kind::Fail || event.kind == Kind::Info {
@@ -144,7 +153,7 @@ pub(super) fn redeliver(events: &mut [Event]) -> bool {
         }
         let moved = event.detail.rebalanced.clone();
         for (key, records) in
-            polled_mut(event).into_iter().flatten().filter(|of| !moved.contains(of.0))
+            polled_mut(event).into_iter().flatten().filter(|entry| !moved.contains(entry.0))
         {
             if let Some(before) = last.insert((process, *key), records.clone()) {
                 *records = before;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// The minimum number of batches in a merge for the next merge to linger.
 const BATCHES_MIN: usize = 3;
 /// A merge lingers for at most this multiple of the previous merge's duration, and never longer than [`LINGER_MAX`].
-const ROUNDS_MAX: u32 = 4;
+const DURATION_FACTOR: u32 = 4;
 const LINGER_MAX: Duration = Duration::from_millis(10);
 /// After this many consecutive timeouts, lingering is suspended for [`PAUSE`]. A single timeout may just mean that a
 /// caller has left.
@@ -29,15 +29,20 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Returns how long to wait for another `batches` batches after a merge of that many batches lasted `took`.
-    pub(super) fn after(&self, batches: usize, took: Duration, now: Instant) -> Option<Duration> {
+    /// Returns how long to wait for another `batches` batches after a merge of that many batches lasted `elapsed`.
+    pub(super) fn duration_after(
+        &self,
+        batches: usize,
+        elapsed: Duration,
+        now: Instant,
+    ) -> Option<Duration> {
         let is_paused = self.paused_until.is_some_and(|until| now < until);
-        (batches >= BATCHES_MIN && !is_paused).then(|| (took * ROUNDS_MAX).min(LINGER_MAX))
+        (batches >= BATCHES_MIN && !is_paused).then(|| (elapsed * DURATION_FACTOR).min(LINGER_MAX))
     }
 
     /// Records whether all expected batches arrived in time.
-    pub(super) fn ended(&mut self, were_in_time: bool, now: Instant) {
-        self.misses = if were_in_time { 0 } else { self.misses + 1 };
+    pub(super) fn record_result(&mut self, in_time: bool, now: Instant) {
+        self.misses = if in_time { 0 } else { self.misses + 1 };
         if self.misses == MISSES_MAX {
             *self = Self { misses: 0, paused_until: Some(now + PAUSE) };
         }
@@ -53,20 +58,23 @@ mod tests {
     #[test]
     fn a_merge_lingers_after_several_batches_for_a_few_rounds() {
         let (linger, now) = (Linger::default(), Instant::now());
-        assert_eq!(linger.after(BATCHES_MIN - 1, ROUND, now), None);
-        assert_eq!(linger.after(BATCHES_MIN, ROUND, now), Some(ROUND * ROUNDS_MAX));
-        assert_eq!(linger.after(BATCHES_MIN, Duration::from_secs(2), now), Some(LINGER_MAX));
+        assert_eq!(linger.duration_after(BATCHES_MIN - 1, ROUND, now), None);
+        assert_eq!(linger.duration_after(BATCHES_MIN, ROUND, now), Some(ROUND * DURATION_FACTOR));
+        assert_eq!(
+            linger.duration_after(BATCHES_MIN, Duration::from_secs(2), now),
+            Some(LINGER_MAX)
+        );
     }
 
     #[test]
     fn linger_is_paused_after_two_consecutive_useless_waits() {
         let (mut linger, now) = (Linger::default(), Instant::now());
-        for were_in_time in [false, true, false] {
-            linger.ended(were_in_time, now);
-            assert!(linger.after(10, ROUND, now).is_some());
+        for in_time in [false, true, false] {
+            linger.record_result(in_time, now);
+            assert!(linger.duration_after(10, ROUND, now).is_some());
         }
-        linger.ended(false, now);
-        assert_eq!(linger.after(10, ROUND, now + PAUSE / 2), None);
-        assert!(linger.after(10, ROUND, now + PAUSE).is_some());
+        linger.record_result(false, now);
+        assert_eq!(linger.duration_after(10, ROUND, now + PAUSE / 2), None);
+        assert!(linger.duration_after(10, ROUND, now + PAUSE).is_some());
     }
 }

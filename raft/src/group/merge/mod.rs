@@ -35,7 +35,7 @@ const WAIT_MAX: Duration = Duration::from_millis(25);
 /// The merge state of one group.
 pub(crate) struct Merger {
     /// A single permit, held by the small batch or merge that is in flight.
-    under_way: Semaphore,
+    in_flight: Semaphore,
     state: Mutex<State>,
 }
 
@@ -50,7 +50,7 @@ struct State {
 /// A merge that still accepts batches, and the channel to the task that proposes it.
 struct OpenMerge {
     merge: Merge,
-    closed: oneshot::Sender<Merge>,
+    sender: oneshot::Sender<Merge>,
 }
 
 #[derive(Default)]
@@ -66,7 +66,7 @@ struct Waiter {
     delta: u32,
     deadline: Instant,
     /// Receives `None` if the merge is definitely not in the log.
-    outcome: oneshot::Sender<Option<Outcome>>,
+    reply: oneshot::Sender<Option<Outcome>>,
 }
 
 /// A proposal whose batch may be merged with others.
@@ -85,7 +85,7 @@ enum MergeDecision<'a> {
 
 impl Default for Merger {
     fn default() -> Self {
-        Self { under_way: Semaphore::new(1), state: Mutex::default() }
+        Self { in_flight: Semaphore::new(1), state: Mutex::default() }
     }
 }
 
@@ -94,16 +94,16 @@ impl Merger {
         self.state.lock().expect("a batch is checked before it is merged under this lock")
     }
 
-    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `took`. Returns a future
+    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `elapsed`. Returns a future
     /// that waits for the same number again, or `None` if lingering is not worthwhile.
-    fn linger(&self, batches: usize, took: Duration) -> Option<impl Future<Output = ()>> {
+    fn linger(&self, batches: usize, elapsed: Duration) -> Option<impl Future<Output = ()>> {
         let mut state = self.state();
-        let at_most = state.linger.after(batches, took, Instant::now())?;
-        let (last, have_come) = oneshot::channel();
-        state.awaited = Some((batches, last));
+        let duration = state.linger.duration_after(batches, elapsed, Instant::now())?;
+        let (sender, all_arrived) = oneshot::channel();
+        state.awaited = Some((batches, sender));
         Some(async move {
-            let were_in_time = timeout(at_most, have_come).await.is_ok();
-            self.state().linger.ended(were_in_time, Instant::now());
+            let in_time = timeout(duration, all_arrived).await.is_ok();
+            self.state().linger.record_result(in_time, Instant::now());
         })
     }
 }
@@ -111,44 +111,44 @@ impl Merger {
 impl OpenMerge {
     /// Opens a merge. A separate task proposes it, because any of its proposers may be cancelled.
     fn new(group: &Arc<Inner>, merger: &Arc<Merger>) -> Self {
-        let (closed, merge) = oneshot::channel();
-        group.tasks.spawn(run(Arc::clone(group), Arc::clone(merger), merge));
-        Self { merge: Merge::default(), closed }
+        let (sender, receiver) = oneshot::channel();
+        group.tasks.spawn(run(Arc::clone(group), Arc::clone(merger), receiver));
+        Self { merge: Merge::default(), sender }
     }
 
     fn close(self) {
         // If the task is gone, the process is shutting down, and the waiters see their channels close.
-        drop(self.closed.send(self.merge));
+        drop(self.sender.send(self.merge));
     }
 }
 
 impl Waiter {
-    fn answer(self, of_merge: &Outcome) {
-        let own = match of_merge {
+    fn respond(self, merge_outcome: &Outcome) {
+        let outcome = match merge_outcome {
             Outcome::Appended(merged) => {
                 let base_offset = merged.base_offset.plus(u64::from(self.delta));
                 Some(Outcome::Appended(Appended { base_offset, ..merged.clone() }))
             }
-            Outcome::Unknown(_) => Some(of_merge.clone()),
+            Outcome::Unknown(_) => Some(merge_outcome.clone()),
             Outcome::NotAppended(_) => None,
         };
         // The proposer may have given up.
-        drop(self.outcome.send(own));
+        drop(self.reply.send(outcome));
     }
 }
 
 impl<'a> MergeableProposal<'a> {
     /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time left to wait for
     /// other batches.
-    pub(crate) fn of(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
+    pub(crate) fn try_new(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
         let Payload::Batch(batch) = &proposal.payload else { return None };
         let merged_bytes_max = proposal.merged_bytes_max.min(MERGED_BYTES_MAX);
-        let is_small = batch.is_mergeable()
+        let is_eligible = batch.is_mergeable()
             && BatchBuilder::merged_bytes_max(batch) <= merged_bytes_max / BATCHES_MIN
             && proposal.expected_end.is_none()
             && proposal.acks == Acks::Quorum
             && deadline > Instant::now() + 2 * WAIT_MAX;
-        is_small.then_some(Self { proposal, batch, merged_bytes_max, deadline })
+        is_eligible.then_some(Self { proposal, batch, merged_bytes_max, deadline })
     }
 
     /// Proposes the batch and returns its outcome by the deadline.
@@ -158,7 +158,7 @@ impl<'a> MergeableProposal<'a> {
         merger: &Arc<Merger>,
         progress: &ProposalProgress,
     ) -> Outcome {
-        let _under_way = match self.join(group, merger, progress) {
+        let _in_flight = match self.join(group, merger, progress) {
             MergeDecision::Alone(permit) => Some(permit),
             MergeDecision::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
@@ -181,7 +181,7 @@ impl<'a> MergeableProposal<'a> {
     ) -> MergeDecision<'g> {
         let State { open, awaited, .. } = &mut *merger.state();
         if open.is_none()
-            && let Ok(permit) = merger.under_way.try_acquire()
+            && let Ok(permit) = merger.in_flight.try_acquire()
         {
             return MergeDecision::Alone(permit);
         }
@@ -189,43 +189,43 @@ impl<'a> MergeableProposal<'a> {
             *count -= 1;
             *count == 0
         });
-        let room = self.merged_bytes_max - BatchBuilder::merged_bytes_max(self.batch);
-        if let Some(full) = open.take_if(|open| open.merge.records.len_bytes() > room) {
+        let capacity = self.merged_bytes_max - BatchBuilder::merged_bytes_max(self.batch);
+        if let Some(full) = open.take_if(|open| open.merge.records.len_bytes() > capacity) {
             full.close();
         }
         let OpenMerge { merge, .. } = open.get_or_insert_with(|| OpenMerge::new(group, merger));
         let delta = if planted!(MergedOffsets) { 0 } else { merge.records.record_count() };
-        let (outcome, heard) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         merge.records.merge(self.batch);
-        merge.waiters.push(Waiter { delta, deadline: self.deadline, outcome });
-        progress.follow(&merge.progress);
-        MergeDecision::Merged(heard)
+        merge.waiters.push(Waiter { delta, deadline: self.deadline, reply });
+        progress.link_merge(&merge.progress);
+        MergeDecision::Merged(receiver)
     }
 }
 
 /// Waits until the merge is due, proposes it, and sends the outcome to its proposers.
 async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiver<Merge>) {
-    let (merge, under_way) = tokio::select! {
+    let (merge, in_flight) = tokio::select! {
         biased;
         full = &mut closed => (full, None),
-        turn = timeout(WAIT_MAX, merger.under_way.acquire()) => {
+        permit = timeout(WAIT_MAX, merger.in_flight.acquire()) => {
             // If this merge became full just now, the next one is closed early.
             if let Some(open) = merger.state().open.take() {
                 open.close();
             }
-            (closed.await, turn.ok())
+            (closed.await, permit.ok())
         }
     };
     let Merge { records, waiters, progress } = merge.expect("an open merge ends by being closed");
     let deadlines = || waiters.iter().map(|waiter| waiter.deadline);
     let (earliest, latest) = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
-    let (batch, began) = (records.finish(Compression::None), Instant::now());
+    let (batch, started) = (records.finish(Compression::None), Instant::now());
     let outcome = propose_once(&group, batch, earliest, latest, &progress).await;
     // Start counting before responding: the first caller may send its next batch before the last caller gets its
     // response.
-    let linger = under_way.as_ref().and_then(|_| merger.linger(waiters.len(), began.elapsed()));
+    let linger = in_flight.as_ref().and_then(|_| merger.linger(waiters.len(), started.elapsed()));
     for waiter in waiters {
-        waiter.answer(&outcome);
+        waiter.respond(&outcome);
     }
     if let Some(linger) = linger {
         linger.await;

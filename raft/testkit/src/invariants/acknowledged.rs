@@ -6,16 +6,20 @@ use std::collections::BTreeMap;
 
 /// Checks the `outcomes` of all proposed values against `log`, the values that were finally committed.
 pub fn check(outcomes: &[(String, Outcome)], log: &[String]) {
-    let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<&str, usize> = BTreeMap::new();
     for value in log {
-        *times.entry(value.as_str()).or_default() += 1;
+        *occurrences.entry(value.as_str()).or_default() += 1;
     }
     for (value, outcome) in outcomes {
-        let times = times.get(value.as_str()).copied().unwrap_or(0);
+        let occurrences = occurrences.get(value.as_str()).copied().unwrap_or(0);
         match outcome {
-            Outcome::Appended(_) => assert_eq!(times, 1, "{value} was acknowledged"),
-            Outcome::NotAppended(why) => assert_eq!(times, 0, "{value} was rejected: {why}"),
-            Outcome::Unknown(_) => assert!(times <= 1, "{value} is in the log {times} times"),
+            Outcome::Appended(_) => assert_eq!(occurrences, 1, "{value} was acknowledged"),
+            Outcome::NotAppended(reason) => {
+                assert_eq!(occurrences, 0, "{value} was rejected: {reason}");
+            }
+            Outcome::Unknown(_) => {
+                assert!(occurrences <= 1, "{value} is in the log {occurrences} times");
+            }
         }
     }
 }

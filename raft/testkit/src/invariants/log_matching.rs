@@ -9,9 +9,9 @@ pub fn entries(log: &Log, first: Index, last: Index) -> Vec<StoredEntry> {
     let mut entries = Vec::new();
     let mut next = first;
     while next <= last {
-        let some = log.entries(next..last.next(), 1 << 20).unwrap();
-        next = some.last().expect("the log has no holes").header.position.index.next();
-        entries.extend(some);
+        let chunk = log.entries(next..last.next(), 1 << 20).unwrap();
+        next = chunk.last().expect("the log has no holes").header.position.index.next();
+        entries.extend(chunk);
     }
     entries
 }
@@ -26,23 +26,23 @@ fn unstamped(entry: &StoredEntry) -> &[u8] {
 const STAMP_BYTES: usize = 16;
 
 /// Returns the first index in a log.
-pub fn first(log: &Log) -> Index {
+pub fn first_index(log: &Log) -> Index {
     log.state().purged.map_or(Index::ZERO, |marker| marker.first_kept())
 }
 
 /// Checks that the replicas agree on the entries that they have applied.
 pub fn check(replicas: &[Group]) {
     for pair in replicas.windows(2) {
-        let from = first(pair[0].log()).max(first(pair[1].log()));
+        let from = first_index(pair[0].log()).max(first_index(pair[1].log()));
         let applied = [pair[0].watermark().applied, pair[1].watermark().applied];
         let (Some(one), Some(other)) = (applied[0], applied[1]) else { continue };
         let upto = one.min(other);
-        let ours = entries(pair[0].log(), from, upto);
-        let theirs = entries(pair[1].log(), from, upto);
-        for (ours, theirs) in ours.iter().zip(&theirs) {
-            assert_eq!(ours.header, theirs.header, "logs differ");
-            assert_eq!(unstamped(ours), unstamped(theirs), "logs differ at {:?}", ours.header);
+        let left = entries(pair[0].log(), from, upto);
+        let right = entries(pair[1].log(), from, upto);
+        for (left, right) in left.iter().zip(&right) {
+            assert_eq!(left.header, right.header, "logs differ");
+            assert_eq!(unstamped(left), unstamped(right), "logs differ at {:?}", left.header);
         }
-        assert_eq!(ours.len(), theirs.len());
+        assert_eq!(left.len(), right.len());
     }
 }

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// A watermark of a replica in one of its runs.
-type Seen = (GroupId, NodeId, u64, Watermark);
+type WatermarkSample = (GroupId, NodeId, u64, Watermark);
 
 /// The roles and watermarks observed during a test. Clones share the same history.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     runs: Arc<AtomicU64>,
     roles: Arc<Mutex<Vec<(GroupId, NodeId, Role)>>>,
-    watermarks: Arc<Mutex<Vec<Seen>>>,
+    watermarks: Arc<Mutex<Vec<WatermarkSample>>>,
 }
 
 impl History {
@@ -30,17 +30,17 @@ impl History {
     }
 
     /// Records that a replica has taken a role.
-    pub fn role(&self, group: GroupId, node: NodeId, role: Role) {
+    pub fn record_role(&self, group: GroupId, node: NodeId, role: Role) {
         self.roles.lock().unwrap().push((group, node, role));
     }
 
     /// Records the watermark of a replica during the run `run`.
-    pub fn watermark(&self, group: GroupId, node: NodeId, run: u64, watermark: Watermark) {
+    pub fn record_watermark(&self, group: GroupId, node: NodeId, run: u64, watermark: Watermark) {
         self.watermarks.lock().unwrap().push((group, node, run, watermark));
     }
 
     /// Discards the watermarks that were already checked, to bound memory in long runs.
-    pub fn forget_watermarks(&self) {
+    pub fn clear_watermarks(&self) {
         self.watermarks.lock().unwrap().clear();
     }
 
@@ -50,7 +50,7 @@ impl History {
     }
 
     /// Returns the recorded watermarks, in order.
-    pub fn watermarks(&self) -> Vec<Seen> {
+    pub fn watermarks(&self) -> Vec<WatermarkSample> {
         self.watermarks.lock().unwrap().clone()
     }
 }

@@ -8,14 +8,20 @@ use std::collections::BTreeMap;
 /// Checks the order of all recorded watermarks.
 pub fn check(history: &History) {
     let mut last: BTreeMap<u64, Watermark> = BTreeMap::new();
-    for (group, node, run, now) in history.watermarks() {
-        assert!(now.log_start <= now.high_watermark, "group {group} on node {node}: {now:?}");
-        if let Some(before) = last.insert(run, now) {
-            let forward = before.log_start <= now.log_start
-                && before.high_watermark <= now.high_watermark
-                && before.applied <= now.applied
-                && before.term <= now.term;
-            assert!(forward, "group {group} on node {node} went back: {before:?} to {now:?}");
+    for (group, node, run, current) in history.watermarks() {
+        assert!(
+            current.log_start <= current.high_watermark,
+            "group {group} on node {node}: {current:?}"
+        );
+        if let Some(previous) = last.insert(run, current) {
+            let is_monotonic = previous.log_start <= current.log_start
+                && previous.high_watermark <= current.high_watermark
+                && previous.applied <= current.applied
+                && previous.term <= current.term;
+            assert!(
+                is_monotonic,
+                "group {group} on node {node} went back: {previous:?} to {current:?}"
+            );
         }
     }
 }

@@ -5,13 +5,13 @@ mod proxy;
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use proxy::Proxy;
-use raft::transport::{Answer, ClusterSecret, Handler, Hello, Request};
+use raft::transport::{ClusterSecret, Handler, HandlerResult, Hello, Request};
 use raft::{
     Group, GroupId, GroupSpec, Membership, Node, NodeId, NodeOptions, Offset, Outcome, Role, Step,
     Timing,
 };
 use raft_testkit::invariants::{self, History};
-use raft_testkit::workload::{Words, records};
+use raft_testkit::workload::{RecordingMachine, records};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,43 +30,43 @@ use uuid::Uuid;
 pub const SECRET: &[u8] = b"the secret of the tests";
 
 /// The timeout for every step, generous enough for a heavily loaded machine.
-pub const PATIENCE: Duration = Duration::from_mins(5);
+pub const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns the deadline for one step.
-pub fn soon() -> Instant {
-    Instant::now() + PATIENCE
+pub fn test_deadline() -> Instant {
+    Instant::now() + TIMEOUT
 }
 
-/// Polls `look` until it returns a value, and panics on timeout.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = soon();
+/// Polls `check` until it returns a value, and panics on timeout.
+pub async fn wait_until<T>(condition: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = test_deadline();
     loop {
-        if let Some(found) = look().await {
-            return found;
+        if let Some(value) = check().await {
+            return value;
         }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {condition}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-struct Everyone;
+struct EchoHandler;
 
-impl Handler for Everyone {
+impl Handler for EchoHandler {
     fn admit(&self, _hello: &Hello) -> Result<(), String> {
         Ok(())
     }
-    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer> {
+    fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, HandlerResult> {
         async move { Ok(vec![request.body]) }.boxed()
     }
 }
 
-struct Running {
+struct RunningNode {
     node: Node,
     store: Store,
     runtime: Option<Runtime>,
 }
 
-impl Drop for Running {
+impl Drop for RunningNode {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -74,17 +74,17 @@ impl Drop for Running {
     }
 }
 
-struct Member {
+struct TestNode {
     dir: TempDir,
-    running: Option<Running>,
+    running: Option<RunningNode>,
     address: String,
 }
 
 pub struct Cluster {
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<NodeId, TestNode>,
     groups: BTreeMap<GroupId, GroupSpec>,
     /// Replicas that were added to a group after it was created.
-    newcomers: BTreeMap<(NodeId, GroupId), GroupSpec>,
+    added_replicas: BTreeMap<(NodeId, GroupId), GroupSpec>,
     recorders: JoinSet<()>,
     /// The proxy for each (source, destination) pair. Without one, nodes connect directly.
     proxies: BTreeMap<(NodeId, NodeId), Proxy>,
@@ -99,12 +99,15 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(count: u64) -> Self {
-        let member =
-            || Member { dir: tempfile::tempdir().unwrap(), running: None, address: String::new() };
+        let member = || TestNode {
+            dir: tempfile::tempdir().unwrap(),
+            running: None,
+            address: String::new(),
+        };
         Self {
             members: (1..=count).map(|node| (NodeId(node), member())).collect(),
             groups: BTreeMap::new(),
-            newcomers: BTreeMap::new(),
+            added_replicas: BTreeMap::new(),
             recorders: JoinSet::new(),
             proxies: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -117,7 +120,7 @@ impl Cluster {
     }
 
     /// Starts a three-node cluster with one group.
-    pub async fn three() -> Self {
+    pub async fn three_nodes() -> Self {
         let mut cluster = Self::new(3);
         cluster.start_all().await;
         cluster.open(1, FlushPolicy::Always).await;
@@ -125,15 +128,15 @@ impl Cluster {
     }
 
     /// Starts a three-node cluster with one group, connected through proxies that can be cut.
-    pub async fn three_on_wires() -> Self {
+    pub async fn three_nodes_proxied() -> Self {
         let mut cluster = Self::new(3);
-        cluster.wire().await;
+        cluster.add_proxies().await;
         cluster.start_all().await;
         cluster.open(1, FlushPolicy::Always).await;
         cluster
     }
 
-    pub async fn wire(&mut self) {
+    pub async fn add_proxies(&mut self) {
         for from in self.ids() {
             for to in self.ids().into_iter().filter(|to| *to != from) {
                 self.proxies.insert((from, to), Proxy::start().await);
@@ -142,10 +145,10 @@ impl Cluster {
     }
 
     /// Disconnects a node from all others, or reconnects it.
-    pub fn isolate(&self, node: NodeId, cut: bool) {
+    pub fn isolate(&self, node: NodeId, isolated: bool) {
         for ((from, to), proxy) in &self.proxies {
             if *from == node || *to == node {
-                proxy.cut(cut);
+                proxy.set_cut(isolated);
             }
         }
     }
@@ -166,7 +169,7 @@ impl Cluster {
         let member = self.members.get_mut(&id).unwrap();
         assert!(member.running.is_none(), "node {id} is already running");
         // A killed node releases the directory lock only after its runtime has dropped its tasks.
-        let store = until("the data directory is free", async || {
+        let store = wait_until("the data directory is free", async || {
             let options = options.clone();
             match tokio::task::spawn_blocking(move || Store::open(options)).await.unwrap() {
                 Ok(store) => Some(store),
@@ -197,15 +200,15 @@ impl Cluster {
         let starting = runtime.spawn(async move {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            (Node::start(options, listener, Arc::new(Everyone)).unwrap(), address)
+            (Node::start(options, listener, Arc::new(EchoHandler)).unwrap(), address)
         });
         let (node, address) = starting.await.unwrap();
         member.address = address;
-        member.running = Some(Running { node, store, runtime: Some(runtime) });
-        self.introduce();
-        let spec_here =
-            |spec: &GroupSpec| self.newcomers.get(&(id, spec.id)).unwrap_or(spec).clone();
-        for spec in self.groups.values().map(spec_here).collect::<Vec<_>>() {
+        member.running = Some(RunningNode { node, store, runtime: Some(runtime) });
+        self.set_peers();
+        let local_spec =
+            |spec: &GroupSpec| self.added_replicas.get(&(id, spec.id)).unwrap_or(spec).clone();
+        for spec in self.groups.values().map(local_spec).collect::<Vec<_>>() {
             self.open_on(id, spec).await;
         }
     }
@@ -225,19 +228,19 @@ impl Cluster {
         Store::open(self.store_options(id)).unwrap()
     }
 
-    fn introduce(&self) {
+    fn set_peers(&self) {
         for (id, member) in &self.members {
-            for Running { node, runtime, .. } in
+            for RunningNode { node, runtime, .. } in
                 self.members.values().filter_map(|member| member.running.as_ref())
             {
                 // Enter the node's runtime, so that the tasks spawned here die with the node.
-                let _of_its_process = runtime.as_ref().unwrap().enter();
+                let _runtime_guard = runtime.as_ref().unwrap().enter();
                 if node.id() == *id || member.address.is_empty() {
                     continue;
                 }
                 match self.proxies.get(&(node.id(), *id)) {
                     Some(proxy) => {
-                        proxy.point(&member.address);
+                        proxy.set_target(&member.address);
                         node.set_peer(*id, &proxy.address);
                     }
                     None => node.set_peer(*id, &member.address),
@@ -248,8 +251,8 @@ impl Cluster {
 
     async fn open_on(&mut self, id: NodeId, spec: GroupSpec) {
         let running = self.members[&id].running.as_ref().unwrap();
-        let (id, group) = opened(id, running, spec).await;
-        self.record(id, &group);
+        let (id, group) = open_group(id, running, spec).await;
+        self.record_history(id, &group);
     }
 
     /// Opens a group that is not opened automatically at startup.
@@ -266,11 +269,14 @@ impl Cluster {
         };
         let node = self.node(id);
         let runtime = self.members[&id].running.as_ref().unwrap().runtime.as_ref().unwrap();
-        runtime.spawn(async move { node.open(spec, Box::<Words>::default()).await }).await.unwrap()
+        runtime
+            .spawn(async move { node.open(spec, Box::<RecordingMachine>::default()).await })
+            .await
+            .unwrap()
     }
 
     /// Excludes a group from being opened at startup.
-    pub fn leave_closed(&mut self, group: u64) {
+    pub fn skip_at_startup(&mut self, group: u64) {
         self.groups.remove(&GroupId::new(group));
     }
 
@@ -279,13 +285,13 @@ impl Cluster {
         self.members[&id].dir.path()
     }
 
-    fn record(&mut self, id: NodeId, group: &Group) {
+    fn record_history(&mut self, id: NodeId, group: &Group) {
         let history = self.history.clone();
-        let (mut roles, name) = (group.watch_role(), group.id());
+        let (mut roles, group_id) = (group.watch_role(), group.id());
         self.recorders.spawn(async move {
             loop {
                 let role = *roles.borrow_and_update();
-                history.role(name, id, role);
+                history.record_role(group_id, id, role);
                 if roles.changed().await.is_err() {
                     return;
                 }
@@ -297,7 +303,7 @@ impl Cluster {
         self.recorders.spawn(async move {
             loop {
                 let watermark = *watermarks.borrow_and_update();
-                history.watermark(name, id, run, watermark);
+                history.record_watermark(group_id, id, run, watermark);
                 if watermarks.changed().await.is_err() {
                     return;
                 }
@@ -308,8 +314,8 @@ impl Cluster {
     /// Opens a group on every running node; the voters are all nodes, the preferred leader by id.
     pub async fn open(&mut self, id: u64, flush: FlushPolicy) {
         let mut voters = self.ids();
-        let at = usize::try_from(id).unwrap() % voters.len();
-        voters.rotate_left(at);
+        let rotation = usize::try_from(id).unwrap() % voters.len();
+        voters.rotate_left(rotation);
         self.open_spec(GroupSpec {
             id: GroupId::new(id),
             name: format!("group {id}"),
@@ -343,35 +349,36 @@ impl Cluster {
         self.groups.insert(spec.id, spec.clone());
         let opening = self.members.iter().filter_map(|(id, member)| {
             let running = member.running.as_ref()?;
-            Some(opened(*id, running, spec.clone()))
+            Some(open_group(*id, running, spec.clone()))
         });
         for (id, group) in join_all(opening).await {
-            self.record(id, &group);
+            self.record_history(id, &group);
         }
     }
 
-    /// Drives membership changes on the current leader until the group has the membership `wanted`.
-    pub async fn reach(&self, group: u64, wanted: &Membership) {
-        until("the group has its new members", async || {
+    /// Drives membership changes on the current leader until the group has the membership `target`.
+    pub async fn reconfigure(&self, group: u64, target: &Membership) {
+        wait_until("the group has its new members", async || {
             let leader = self.group(self.leader(group).await, group);
-            matches!(leader.approach(wanted, soon()).await, Ok(Step::Done)).then_some(())
+            matches!(leader.step_towards(target, test_deadline()).await, Ok(Step::Done))
+                .then_some(())
         })
         .await;
     }
 
     /// Opens a new replica of a group on `node`. The replica waits for the leader to add it.
-    pub async fn open_newcomer(&mut self, node: NodeId, group: u64, incarnation: u32) {
-        let known = self.groups[&GroupId::new(group)].clone();
-        let spec = GroupSpec { incarnation, voters: Vec::new(), ..known };
-        self.newcomers.insert((node, spec.id), spec.clone());
+    pub async fn open_new_replica(&mut self, node: NodeId, group: u64, incarnation: u32) {
+        let base = self.groups[&GroupId::new(group)].clone();
+        let spec = GroupSpec { incarnation, voters: Vec::new(), ..base };
+        self.added_replicas.insert((node, spec.id), spec.clone());
         self.open_on(node, spec).await;
     }
 
     /// Makes the replica on a stopped node take over as the only member when the node next starts.
-    pub fn survive(&mut self, node: NodeId, group: u64) {
-        let known = self.groups[&GroupId::new(group)].clone();
-        let spec = GroupSpec { incarnation: 1, takes_over: true, voters: Vec::new(), ..known };
-        self.newcomers.insert((node, spec.id), spec);
+    pub fn force_takeover(&mut self, node: NodeId, group: u64) {
+        let base = self.groups[&GroupId::new(group)].clone();
+        let spec = GroupSpec { incarnation: 1, takes_over: true, voters: Vec::new(), ..base };
+        self.added_replicas.insert((node, spec.id), spec);
     }
 
     pub fn running(&self) -> Vec<NodeId> {
@@ -433,7 +440,7 @@ impl Cluster {
 
     /// Waits until one of the nodes in `among` is the group's serving leader, and returns it.
     pub async fn leader_among(&self, group: u64, among: &[NodeId]) -> NodeId {
-        until(&format!("a leader of group {group}"), async || {
+        wait_until(&format!("a leader of group {group}"), async || {
             among
                 .iter()
                 .copied()
@@ -451,8 +458,8 @@ impl Cluster {
 
     /// Makes `node` the leader of a group. A transfer can fail, because a candidate on a busy machine may lose its
     /// election, so it is retried with each new leader.
-    pub async fn make_lead(&self, node: NodeId, group: u64) {
-        until(&format!("node {node} leads group {group}"), async || {
+    pub async fn make_leader(&self, node: NodeId, group: u64) {
+        wait_until(&format!("node {node} leads group {group}"), async || {
             let leader = self.leader(group).await;
             if leader == node {
                 return Some(());
@@ -466,23 +473,23 @@ impl Cluster {
 
     /// Proposes records to the current leader, retrying until they are appended.
     pub async fn produce(&self, group: u64, values: &[&str]) -> Offset {
-        let deadline = soon();
+        let deadline = test_deadline();
         loop {
             let leader = self.leader(group).await;
             match self.group(leader, group).propose(records(values), deadline).await {
                 Outcome::Appended(appended) => return appended.base_offset,
                 Outcome::NotAppended(_) if Instant::now() < deadline => {}
-                Outcome::NotAppended(why) => panic!("{why}"),
-                Outcome::Unknown(why) => panic!("{why}"),
+                Outcome::NotAppended(reason) => panic!("{reason}"),
+                Outcome::Unknown(reason) => panic!("{reason}"),
             }
         }
     }
 
     /// Waits until every running replica has applied what the leader has.
-    pub async fn settle(&self, group: u64) {
-        until("every replica has everything", async || {
+    pub async fn wait_replicated(&self, group: u64) {
+        wait_until("every replica has everything", async || {
             let leader = self.leader(group).await;
-            let end = self.group(leader, group).linearize(soon()).await.ok()?;
+            let end = self.group(leader, group).linearize(test_deadline()).await.ok()?;
             let all = self.replicas(group);
             all.iter().all(|replica| replica.watermark() == end).then_some(())
         })
@@ -496,14 +503,15 @@ impl Cluster {
 }
 
 /// Opens a group on a node's own runtime.
-async fn opened(id: NodeId, running: &Running, spec: GroupSpec) -> (NodeId, Group) {
+async fn open_group(id: NodeId, running: &RunningNode, spec: GroupSpec) -> (NodeId, Group) {
     let node = running.node.clone();
     let runtime = running.runtime.as_ref().unwrap();
-    let opening = runtime.spawn(async move { node.open(spec, Box::<Words>::default()).await });
+    let opening =
+        runtime.spawn(async move { node.open(spec, Box::<RecordingMachine>::default()).await });
     (id, opening.await.unwrap().unwrap())
 }
 
-async fn close(running: Running) {
+async fn close(running: RunningNode) {
     let store = running.store.clone();
     drop(running);
     tokio::task::spawn_blocking(move || store.close()).await.unwrap().unwrap();

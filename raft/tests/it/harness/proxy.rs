@@ -24,29 +24,29 @@ impl Proxy {
         Self { address, target, cut, _tasks: tasks }
     }
 
-    pub fn point(&self, address: &str) {
+    pub fn set_target(&self, address: &str) {
         address.clone_into(&mut self.target.lock().unwrap());
     }
 
-    pub fn cut(&self, cut: bool) {
+    pub fn set_cut(&self, cut: bool) {
         self.cut.send_replace(cut);
     }
 }
 
 async fn accept(listener: TcpListener, target: Arc<Mutex<String>>, cut: watch::Receiver<bool>) {
     let mut connections = JoinSet::new();
-    while let Ok((mut near, _)) = listener.accept().await {
+    while let Ok((mut client, _)) = listener.accept().await {
         let address = target.lock().unwrap().clone();
         let mut cut = cut.clone();
         connections.spawn(async move {
             if *cut.borrow() {
                 return;
             }
-            let Ok(mut far) = TcpStream::connect(address).await else { return };
-            near.set_nodelay(true).unwrap();
-            far.set_nodelay(true).unwrap();
+            let Ok(mut upstream) = TcpStream::connect(address).await else { return };
+            client.set_nodelay(true).unwrap();
+            upstream.set_nodelay(true).unwrap();
             tokio::select! {
-                _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+                _ = tokio::io::copy_bidirectional(&mut client, &mut upstream) => {}
                 _ = cut.wait_for(|cut| *cut) => {}
             }
         });

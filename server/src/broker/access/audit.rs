@@ -2,7 +2,7 @@
 //! topic. Auditing never delays a request: lines that cannot be written in time are dropped and counted.
 
 use crate::broker::cluster::{Cluster, NewTopic};
-use crate::broker::replicas::{AppendTerms, Idempotence, NewRecord, Replicas};
+use crate::broker::replicas::{AppendOptions, Idempotence, NewRecord, Replicas};
 use crate::error::Error;
 use crate::security::UserName;
 use crate::security::terminal::escape_json;
@@ -35,7 +35,7 @@ const ACTION_BYTES_MAX: usize = 1024;
 /// `retention.bytes` of an auto-created audit topic. It is bounded because any client can generate lines.
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
 /// The timeout for writing lines to the audit topic.
-const TOPIC_PATIENCE: Duration = Duration::from_secs(30);
+const TOPIC_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The outcome of an audited request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -79,12 +79,12 @@ pub(super) enum Sink {
 
 /// The audit log. Each sink has its own queue, so that a leaderless topic does not block the file.
 #[derive(Debug, Default)]
-pub(super) struct Audit(Vec<Queue>);
+pub(super) struct AuditLog(Vec<Queue>);
 
 #[derive(Debug)]
 struct Queue {
     lines: mpsc::Sender<Line>,
-    left_out: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
 }
 
 impl Line {
@@ -94,24 +94,24 @@ impl Line {
     }
 }
 
-impl Audit {
+impl AuditLog {
     /// Starts a task for each sink.
-    pub(super) fn to(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
-        let start = |sink| {
-            let (lines, waiting) = mpsc::channel(QUEUE_MAX);
-            let left_out = Arc::default();
-            tasks.spawn("audit", write_all(sink, waiting, Arc::clone(&left_out)));
-            Queue { lines, left_out }
+    pub(super) fn start(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
+        let start_sink = |sink| {
+            let (lines, receiver) = mpsc::channel(QUEUE_MAX);
+            let dropped = Arc::default();
+            tasks.spawn("audit", run_sink(sink, receiver, Arc::clone(&dropped)));
+            Queue { lines, dropped }
         };
-        Self(sinks.map(start).collect())
+        Self(sinks.map(start_sink).collect())
     }
 
     /// Returns whether any sink is configured.
-    pub(super) fn is_on(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         !self.0.is_empty()
     }
 
-    pub(super) fn note(
+    pub(super) fn record(
         &self,
         user: &UserName,
         from: IpAddr,
@@ -123,27 +123,27 @@ impl Audit {
         let (time, user) = (Timestamp::now().to_string(), user.to_string());
         let line = Line { time, user, from, interface, action, outcome, left_out: 0 };
         for queue in &self.0 {
-            let left_out = queue.left_out.swap(0, Ordering::Relaxed);
-            if queue.lines.try_send(Line { left_out, ..line.clone() }).is_err() {
-                queue.left_out.fetch_add(left_out + 1, Ordering::Relaxed);
+            let dropped = queue.dropped.swap(0, Ordering::Relaxed);
+            if queue.lines.try_send(Line { left_out: dropped, ..line.clone() }).is_err() {
+                queue.dropped.fetch_add(dropped + 1, Ordering::Relaxed);
             }
         }
     }
 }
 
-async fn write_all(sink: Sink, mut waiting: mpsc::Receiver<Line>, left_out: Arc<AtomicU64>) {
+async fn run_sink(sink: Sink, mut receiver: mpsc::Receiver<Line>, dropped: Arc<AtomicU64>) {
     let mut lines = Vec::new();
-    let mut is_told = false;
-    while waiting.recv_many(&mut lines, QUEUE_MAX).await > 0 {
+    let mut is_error_logged = false;
+    while receiver.recv_many(&mut lines, QUEUE_MAX).await > 0 {
         let count = lines.iter().map(|line| line.left_out + 1).sum();
         let written = sink.write(std::mem::take(&mut lines)).await;
         if let Err(error) = &written {
-            left_out.fetch_add(count, Ordering::Relaxed);
-            if !is_told {
+            dropped.fetch_add(count, Ordering::Relaxed);
+            if !is_error_logged {
                 tracing::error!("the audit log cannot be written: {error}");
             }
         }
-        is_told = written.is_err();
+        is_error_logged = written.is_err();
     }
 }
 
@@ -152,7 +152,7 @@ impl Sink {
         match self {
             Self::File(path) => {
                 let path = path.clone();
-                blocking(move || write(&path, &lines)).await?
+                blocking(move || write_file(&path, &lines)).await?
             }
             Self::Topic(name, replicas, cluster) => {
                 let produced = Box::pin(produce(name, replicas, cluster, &lines)).await;
@@ -168,8 +168,8 @@ async fn produce(
     cluster: &Cluster,
     lines: &[Line],
 ) -> Result<(), Error> {
-    cluster.until_caught_up().await;
-    let deadline = Instant::now() + TOPIC_PATIENCE;
+    cluster.await_caught_up().await;
+    let deadline = Instant::now() + TOPIC_WRITE_TIMEOUT;
     if cluster.metadata().topic(name).is_err() {
         let topic = NewTopic {
             name: name.clone(),
@@ -190,19 +190,19 @@ async fn produce(
         )?;
     }
     let sent =
-        append.send(AppendTerms { acks: Acks::Quorum, expected_end: None, deadline }).await?;
+        append.send(AppendOptions { acks: Acks::Quorum, expected_end: None, deadline }).await?;
     sent.records(Acks::Quorum).try_for_each(|record| record.offset.map(drop).map_err(Error::clone))
 }
 
-fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
+fn write_file(path: &Path, lines: &[Line]) -> io::Result<()> {
     if fs::metadata(path).is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {
-        let old = |number: u32| path.with_added_extension(number.to_string());
+        let rotated = |number: u32| path.with_added_extension(number.to_string());
         for number in (1..FILES_MAX).rev() {
-            if old(number).exists() {
-                fs::rename(old(number), old(number + 1))?;
+            if rotated(number).exists() {
+                fs::rename(rotated(number), rotated(number + 1))?;
             }
         }
-        fs::rename(path, old(1))?;
+        fs::rename(path, rotated(1))?;
     }
     let mut text = Vec::new();
     for line in lines {
@@ -225,11 +225,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
         let tasks = Tasks::new();
-        let audit = Audit::to([Sink::File(path.clone())].into_iter(), &tasks);
+        let audit = AuditLog::start([Sink::File(path.clone())].into_iter(), &tasks);
         let (user, from) = (UserName::new("eve").unwrap(), "10.0.0.1".parse().unwrap());
         for number in 0..=QUEUE_MAX {
             let action = format!("delete topic {number}");
-            audit.note(&user, from, "http", action, AuditOutcome::Denied);
+            audit.record(&user, from, "http", action, AuditOutcome::Denied);
         }
         drop(audit);
         while !tasks.running().is_empty() {
@@ -247,7 +247,7 @@ mod tests {
         let path = dir.path().join("audit.log");
         for _ in 0..FILES_MAX + 2 {
             open(&path).unwrap().set_len(FILE_BYTES_MAX).unwrap();
-            write(&path, &[]).unwrap();
+            write_file(&path, &[]).unwrap();
         }
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 5);
     }

@@ -47,7 +47,7 @@ impl Principal {
     pub(crate) fn visible(&self, mut member: MemberView) -> MemberView {
         member.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
         for partitions in [&mut member.manual, &mut member.assigned, &mut member.target] {
-            partitions.retain(|at| self.sees(ResourceKind::Topic, &at.topic));
+            partitions.retain(|partition| self.sees(ResourceKind::Topic, &partition.topic));
         }
         member
     }

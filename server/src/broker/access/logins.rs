@@ -22,9 +22,9 @@ const FAILURES_WINDOW: Duration = Duration::from_secs(1);
 /// The number of tracked addresses at which expired failure counts are evicted.
 const ADDRESSES_MAX: usize = 10_000;
 /// How long a successful login is cached. A password change invalidates the entry.
-const REMEMBERED: Duration = Duration::from_mins(5);
+const CACHE_TTL: Duration = Duration::from_mins(5);
 /// The maximum number of cached logins.
-const REMEMBERED_MAX: usize = 10_000;
+const CACHED_LOGINS_MAX: usize = 10_000;
 
 /// An HMAC of a user name and password, under a key that only this process has.
 type Fingerprint = [u8; 32];
@@ -33,11 +33,11 @@ pub(super) struct Logins {
     /// The HMAC key, generated at startup and never persisted.
     key: [u8; 32],
     /// Limits concurrent password checks to half the number of processors.
-    turns: Arc<Semaphore>,
-    right: Mutex<HashMap<Fingerprint, (Verifier, Instant)>>,
+    permits: Arc<Semaphore>,
+    cache: Mutex<HashMap<Fingerprint, (Verifier, Instant)>>,
     failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
     /// When a rejected token was last logged as a warning.
-    warned: Mutex<Option<Instant>>,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 impl Logins {
@@ -45,15 +45,15 @@ impl Logins {
         let processors = available_parallelism().map_or(1, usize::from);
         Self {
             key: rand::random(),
-            turns: Arc::new(Semaphore::new((processors / 2).max(1))),
-            right: Mutex::default(),
+            permits: Arc::new(Semaphore::new((processors / 2).max(1))),
+            cache: Mutex::default(),
             failures: Mutex::default(),
-            warned: Mutex::default(),
+            last_warning: Mutex::default(),
         }
     }
 
-    pub(super) fn of_nobody(&self, mechanism: Mechanism, name: &str) -> Verifier {
-        Verifier::of_nobody(mechanism, &self.key, name)
+    pub(super) fn dummy_verifier(&self, mechanism: Mechanism, name: &str) -> Verifier {
+        Verifier::decoy(mechanism, &self.key, name)
     }
 
     pub(super) async fn check(
@@ -63,47 +63,49 @@ impl Logins {
         password: String,
         host: IpAddr,
     ) -> Result<UserName, Error> {
-        self.check_patience(host)?;
+        self.check_throttle(host)?;
         let user = UserName::new(name).ok();
-        let known = user.as_ref().and_then(|user| table.user(user)).and_then(of_password);
+        let stored = user.as_ref().and_then(|user| table.user(user)).and_then(password_verifier);
         let fingerprint = self.fingerprint(name, &password);
-        let remembered = self.right.lock().get(&fingerprint).cloned();
-        if let (Some(user), Some((_, verifier)), Some((right, since))) = (&user, &known, remembered)
-            && right == *verifier
-            && since.elapsed() < REMEMBERED
+        let cached = self.cache.lock().get(&fingerprint).cloned();
+        if let (Some(user), Some((_, verifier)), Some((cached_verifier, since))) =
+            (&user, &stored, cached)
+            && cached_verifier == *verifier
+            && since.elapsed() < CACHE_TTL
         {
             return Ok(user.clone());
         }
         // Check a dummy verifier for an unknown user, so that timing does not reveal which users exist.
-        let (mechanism, verifier) = known
+        let (mechanism, verifier) = stored
             .clone()
-            .unwrap_or_else(|| (Mechanism::Sha256, self.of_nobody(Mechanism::Sha256, name)));
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
+            .unwrap_or_else(|| (Mechanism::Sha256, self.dummy_verifier(Mechanism::Sha256, name)));
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
         // Other logins from this address may have failed during the wait.
-        self.check_patience(host)?;
-        let checking = blocking(move || (verifier.is_of(mechanism, &password), turn));
+        self.check_throttle(host)?;
+        let checking = blocking(move || (verifier.verify(mechanism, &password), permit));
         // The permit is held until a failure is counted.
-        let (is_right, _turn) = checking.await.map_or((false, None), |(it, turn)| (it, Some(turn)));
-        match (user, known) {
-            (Some(user), Some((_, verifier))) if is_right => {
-                let mut right = self.right.lock();
-                if right.len() >= REMEMBERED_MAX {
-                    right.clear();
+        let (is_valid, _permit) =
+            checking.await.map_or((false, None), |(it, permit)| (it, Some(permit)));
+        match (user, stored) {
+            (Some(user), Some((_, verifier))) if is_valid => {
+                let mut cache = self.cache.lock();
+                if cache.len() >= CACHED_LOGINS_MAX {
+                    cache.clear();
                 }
-                right.insert(fingerprint, (verifier, Instant::now()));
+                cache.insert(fingerprint, (verifier, Instant::now()));
                 Ok(user)
             }
             _ => {
-                self.note_failure(host);
-                Err(wrong())
+                self.record_failure(host);
+                Err(invalid_credentials())
             }
         }
     }
 
-    pub(super) fn check_patience(&self, host: IpAddr) -> Result<(), Error> {
+    pub(super) fn check_throttle(&self, host: IpAddr) -> Result<(), Error> {
         let failures = self.failures.lock();
-        let lately = failures.get(&host).filter(|(_, since)| since.elapsed() < FAILURES_WINDOW);
-        if lately.is_some_and(|(count, _)| *count >= FAILURES_MAX) {
+        let recent = failures.get(&host).filter(|(_, since)| since.elapsed() < FAILURES_WINDOW);
+        if recent.is_some_and(|(count, _)| *count >= FAILURES_MAX) {
             let message = format!("{FAILURES_MAX} logins from {host} have failed within a second");
             let error = Error::new(ErrorKind::Busy, message);
             return Err(error.with_retry_after(FAILURES_WINDOW));
@@ -112,17 +114,17 @@ impl Logins {
     }
 
     /// Logs why a token was rejected, as a warning at most once per [`FAILURES_WINDOW`].
-    pub(super) fn log_rejected_token(&self, host: IpAddr, why: &str) {
-        let mut warned = self.warned.lock();
-        if warned.is_some_and(|at| at.elapsed() < FAILURES_WINDOW) {
-            tracing::debug!(from = %host, "rejected a token: {why}");
+    pub(super) fn log_rejected_token(&self, host: IpAddr, reason: &str) {
+        let mut last_warning = self.last_warning.lock();
+        if last_warning.is_some_and(|at| at.elapsed() < FAILURES_WINDOW) {
+            tracing::debug!(from = %host, "rejected a token: {reason}");
         } else {
-            *warned = Some(Instant::now());
-            tracing::warn!(from = %host, "rejected a token: {why}");
+            *last_warning = Some(Instant::now());
+            tracing::warn!(from = %host, "rejected a token: {reason}");
         }
     }
 
-    pub(super) fn note_failure(&self, host: IpAddr) {
+    pub(super) fn record_failure(&self, host: IpAddr) {
         let mut failures = self.failures.lock();
         if failures.len() >= ADDRESSES_MAX {
             failures.retain(|_, (_, since)| since.elapsed() < FAILURES_WINDOW);
@@ -147,12 +149,12 @@ impl Logins {
 }
 
 /// Returns the error for a failed login. It does not reveal whether the name or the password was wrong.
-pub(super) fn wrong() -> Error {
+pub(super) fn invalid_credentials() -> Error {
     Error::new(ErrorKind::Unauthenticated, "the name or the password is wrong")
 }
 
 /// Returns a verifier of `user` against which a plaintext password can be checked.
-fn of_password(user: &User) -> Option<(Mechanism, Verifier)> {
+fn password_verifier(user: &User) -> Option<(Mechanism, Verifier)> {
     let verifier = |mechanism| Some((mechanism, user.password.verifier(mechanism)?.clone()));
     Mechanism::ALL.into_iter().find_map(verifier)
 }
@@ -168,27 +170,27 @@ mod tests {
         let host: IpAddr = "10.0.0.1".parse().unwrap();
         let name = UserName::new("alice").unwrap();
         let mut image = Image::default();
-        let mut set = |password: &str| {
+        let mut set_password = |password: &str| {
             let user = Some(User { password: Password::of(password), ..User::default() });
             image.apply(Command::SetUser { name: name.clone(), user }).unwrap();
             Arc::clone(image.access())
         };
-        let (first, second) = (set("one"), set("two"));
+        let (first, second) = (set_password("one"), set_password("two"));
         let logins = Logins::new();
         let check = async |table: &AccessTable, user: &str, password: &str| {
-            let checked = logins.check(table, user, password.to_owned(), host).await;
-            checked.map_err(|error| error.kind)
+            let result = logins.check(table, user, password.to_owned(), host).await;
+            result.map_err(|error| error.kind)
         };
         assert_eq!(check(&first, "alice", "one").await, Ok(name.clone()));
         assert_eq!(check(&first, "alice", "one").await, Ok(name.clone()));
         assert_eq!(check(&second, "alice", "one").await, Err(ErrorKind::Unauthenticated));
         assert_eq!(check(&second, "bob", "two").await, Err(ErrorKind::Unauthenticated));
         for _ in 0..FAILURES_MAX {
-            logins.note_failure(host);
+            logins.record_failure(host);
         }
-        let refused = logins.check_patience(host);
+        let throttled = logins.check_throttle(host);
         // On a heavily loaded machine the window may have expired already.
-        assert!(refused.is_err() || logins.failures.lock()[&host].1.elapsed() >= FAILURES_WINDOW);
-        logins.check_patience("10.0.0.2".parse().unwrap()).unwrap();
+        assert!(throttled.is_err() || logins.failures.lock()[&host].1.elapsed() >= FAILURES_WINDOW);
+        logins.check_throttle("10.0.0.2".parse().unwrap()).unwrap();
     }
 }

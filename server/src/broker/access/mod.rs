@@ -27,11 +27,13 @@ use super::replicas::Replicas;
 use super::routing::Router;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{AccessTable, Image, UserChange};
-use crate::security::jwt::{Expected, Signed};
-use crate::security::quota::{Measured, Quota, QuotaOwner};
-use crate::security::{Mechanism, Password, Rights, Rule, Token, TokenHash, UserName, Verifier};
+use crate::security::jwt::{ExpectedClaims, VerifiedToken};
+use crate::security::quota::{Quota, QuotaKind, QuotaOwner};
+use crate::security::{
+    Mechanism, Password, Permissions, Rule, Token, TokenHash, UserName, Verifier,
+};
 use crate::tasks::{Tasks, blocking};
-use audit::{Audit, Sink};
+use audit::{AuditLog, Sink};
 use jiff::Timestamp;
 use logins::Logins;
 use parking_lot::Mutex;
@@ -47,14 +49,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub use audit::AuditOutcome;
-pub use identity::{Identity, Proof};
+pub use identity::{Credential, Identity};
 pub use partitions::Requester;
 pub(crate) use principal::Principal;
-pub(crate) use provider::is_private;
+pub(crate) use provider::is_secure_url;
 pub use quotas::Meter;
 
 /// The maximum number of clients with cached permissions. The cache is cleared when it is full.
-const COMPILED_MAX: usize = 4096;
+const CACHED_CLIENTS_MAX: usize = 4096;
 
 /// Whether clients must authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +76,7 @@ pub struct AccessOptions {
     /// Whether clients must authenticate.
     pub logins: LoginPolicy,
     /// The identity provider whose tokens are accepted, if any.
-    pub provider: Option<Expected>,
+    pub provider: Option<ExpectedClaims>,
     /// The path of the audit log file, if any.
     pub audit_file: Option<PathBuf>,
     /// The topic to which audit lines are produced, if any.
@@ -94,9 +96,9 @@ pub struct Access {
     /// The users of the identity provider that are administrators.
     oidc_admins: Vec<String>,
     oidc_user_prefix: Option<String>,
-    compiled: Mutex<PermissionCache>,
+    permission_cache: Mutex<PermissionCache>,
     quotas: Arc<Quotas>,
-    audit: Audit,
+    audit: AuditLog,
 }
 
 /// A cache of client permissions, computed from one version of the access table.
@@ -104,32 +106,37 @@ pub struct Access {
 struct PermissionCache {
     table: Arc<AccessTable>,
     /// Nested by address and then by user name, so that a lookup needs no clone of the key.
-    rights: HashMap<IpAddr, HashMap<UserName, Arc<Rights>>>,
+    permissions: HashMap<IpAddr, HashMap<UserName, Arc<Permissions>>>,
     /// The number of cached entries.
-    callers: usize,
+    entry_count: usize,
 }
 
 impl PermissionCache {
     /// Returns the permissions that ACLs give the user.
-    fn rights(&mut self, table: &Arc<AccessTable>, user: &UserName, host: IpAddr) -> Arc<Rights> {
-        if !Arc::ptr_eq(&self.table, table) || self.callers >= COMPILED_MAX {
-            *self = Self { table: Arc::clone(table), rights: HashMap::new(), callers: 0 };
+    fn permissions(
+        &mut self,
+        table: &Arc<AccessTable>,
+        user: &UserName,
+        host: IpAddr,
+    ) -> Arc<Permissions> {
+        if !Arc::ptr_eq(&self.table, table) || self.entry_count >= CACHED_CLIENTS_MAX {
+            *self = Self { table: Arc::clone(table), permissions: HashMap::new(), entry_count: 0 };
         }
-        if let Some(rights) = self.rights.get(&host).and_then(|users| users.get(user)) {
-            return Arc::clone(rights);
+        if let Some(permissions) = self.permissions.get(&host).and_then(|users| users.get(user)) {
+            return Arc::clone(permissions);
         }
         // An administrator's name gets here only in a signed token, which inherits nothing from that account.
         let is_admin = table.user(user).is_some_and(|user| user.is_admin);
         let principals = if is_admin { vec![user.principal()] } else { table.principals(user) };
-        let rights = Arc::new(Rights::of(&principals, host, table.rules()));
-        self.rights.entry(host).or_default().insert(user.clone(), Arc::clone(&rights));
-        self.callers += 1;
-        rights
+        let permissions = Arc::new(Permissions::of(&principals, host, table.rules()));
+        self.permissions.entry(host).or_default().insert(user.clone(), Arc::clone(&permissions));
+        self.entry_count += 1;
+        permissions
     }
 }
 
 /// The permissions of an administrator, which allow everything.
-static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::of_admin()));
+static ADMIN: LazyLock<Arc<Permissions>> = LazyLock::new(|| Arc::new(Permissions::of_admin()));
 
 impl Access {
     pub(super) fn new(
@@ -141,10 +148,11 @@ impl Access {
     ) -> Self {
         let topic =
             options.audit_topic.map(|name| Sink::Topic(name, replicas, Arc::clone(&cluster)));
-        let audit = Audit::to(options.audit_file.map(Sink::File).into_iter().chain(topic), tasks);
+        let audit =
+            AuditLog::start(options.audit_file.map(Sink::File).into_iter().chain(topic), tasks);
         let provider = options.provider.map(Provider::new);
         if let Some(provider) = provider.clone() {
-            tasks.spawn("identity provider", provider.keep_fresh());
+            tasks.spawn("identity provider", provider.refresh_periodically());
         }
         let config = cluster.config();
         Self {
@@ -156,7 +164,7 @@ impl Access {
             public_metrics: options.public_metrics,
             logins: Logins::new(),
             provider,
-            compiled: Mutex::default(),
+            permission_cache: Mutex::default(),
             quotas: Arc::default(),
             audit,
         }
@@ -164,32 +172,32 @@ impl Access {
 
     /// Returns whether the audit log is enabled.
     pub fn is_audited(&self) -> bool {
-        self.audit.is_on()
+        self.audit.is_enabled()
     }
 
     /// Records an action in the audit log, with its user, client address and outcome.
-    pub fn note(
+    pub fn audit(
         &self,
-        who: (&UserName, IpAddr),
+        client: (&UserName, IpAddr),
         interface: &'static str,
         action: String,
         outcome: AuditOutcome,
     ) {
-        let (user, from) = who;
-        self.audit.note(user, from, interface, action, outcome);
+        let (user, from) = client;
+        self.audit.record(user, from, interface, action, outcome);
     }
 
     /// Returns the meter for a user and client ID, or `None` if no quota applies to them.
-    pub fn meter(&self, who: (&str, &str), measured: Measured) -> Option<Meter> {
-        let (user, client_id) = who;
+    pub fn meter(&self, client: (&str, &str), measured: QuotaKind) -> Option<Meter> {
+        let (user, client_id) = client;
         self.quotas.meter(self.router.image().access(), user, client_id, measured)
     }
 
     /// Counts a connection from an address. If the address exceeds its quota, fails with the time until the next
     /// connection is accepted.
-    pub fn count_connection(&self, from: IpAddr) -> Result<(), Duration> {
-        let meter = self.quotas.of_address(self.router.image().access(), from);
-        meter.map_or(Ok(()), |meter| meter.claim(1))
+    pub fn count_connection(&self, address: IpAddr) -> Result<(), Duration> {
+        let meter = self.quotas.connection_meter(self.router.image().access(), address);
+        meter.map_or(Ok(()), |meter| meter.try_charge(1))
     }
 
     /// Sets the rate limits of `owner`. A quota without any limit is removed.
@@ -216,7 +224,7 @@ impl Access {
 
     /// Fails while a secured node has not caught up with the metadata since it started, because it may still have users
     /// and ACLs that were deleted in the meantime.
-    pub fn check_current(&self) -> Result<(), Error> {
+    pub fn check_caught_up(&self) -> Result<(), Error> {
         if self.policy == LoginPolicy::Required { self.cluster.check_caught_up() } else { Ok(()) }
     }
 
@@ -227,42 +235,42 @@ impl Access {
 
     /// Returns the current permissions of `user` connecting from `host`. Long-running requests must call this again to
     /// see changes.
-    pub fn rights(&self, user: &UserName, host: IpAddr) -> Arc<Rights> {
-        let is_free = match self.policy {
+    pub fn permissions(&self, user: &UserName, host: IpAddr) -> Arc<Permissions> {
+        let is_unrestricted = match self.policy {
             LoginPolicy::Open => true,
             LoginPolicy::Optional => user.is_anonymous(),
             LoginPolicy::Required => false,
         };
-        if is_free {
+        if is_unrestricted {
             return Arc::clone(&ADMIN);
         }
         let image = self.router.image();
         if image.access().user(user).is_some_and(|user| user.is_admin) {
             return Arc::clone(&ADMIN);
         }
-        self.compiled.lock().rights(image.access(), user, host)
+        self.permission_cache.lock().permissions(image.access(), user, host)
     }
 
     /// Returns the current permissions of an authenticated client.
     ///
     /// Users of an identity provider may be able to choose their names, so only `--oidc-admin` makes them administrators.
-    pub fn rights_of(&self, identity: &Identity, host: IpAddr) -> Arc<Rights> {
+    pub fn identity_permissions(&self, identity: &Identity, host: IpAddr) -> Arc<Permissions> {
         let Identity { user, proof } = identity;
-        if !matches!(proof, Proof::Signed { .. }) {
-            return self.rights(user, host);
+        if !matches!(proof, Credential::Signed { .. }) {
+            return self.permissions(user, host);
         }
         if self.oidc_admins.iter().any(|admin| admin == user.as_str()) {
             return Arc::clone(&ADMIN);
         }
         let image = self.router.image();
-        self.compiled.lock().rights(image.access(), user, host)
+        self.permission_cache.lock().permissions(image.access(), user, host)
     }
 
     /// Waits until the access table differs from `since` and returns the new one, or `None` if the broker shuts down.
     pub async fn changed(&self, since: &Arc<AccessTable>) -> Option<Arc<AccessTable>> {
         let mut images = self.router.images();
-        let is_other = |image: &Arc<Image>| !Arc::ptr_eq(image.access(), since);
-        let image = images.wait_for(is_other).await.ok()?;
+        let has_changed = |image: &Arc<Image>| !Arc::ptr_eq(image.access(), since);
+        let image = images.wait_for(has_changed).await.ok()?;
         Some(Arc::clone(image.access()))
     }
 
@@ -275,49 +283,49 @@ impl Access {
         host: IpAddr,
     ) -> Result<Identity, Error> {
         if TokenHash::of(&password).is_some() {
-            let identity = self.bearer(&password, host).await?;
-            let is_his = identity.user.as_str() == name;
-            return if is_his { Ok(identity) } else { Err(logins::wrong()) };
+            let identity = self.authenticate_token(&password, host).await?;
+            let is_owner = identity.user.as_str() == name;
+            return if is_owner { Ok(identity) } else { Err(logins::invalid_credentials()) };
         }
         let table = self.table();
         let user = self.logins.check(&table, name, password, host).await?;
         let password = table.user(&user).map(|user| user.password.clone()).unwrap_or_default();
-        Ok(Identity { user, proof: Proof::Password(password) })
+        Ok(Identity { user, proof: Credential::Password(password) })
     }
 
     /// Checks an API token, or a token that the identity provider signed.
     ///
     /// Tokens cannot be guessed, so a valid one is accepted even while logins from its address are throttled.
-    pub async fn bearer(&self, token: &str, host: IpAddr) -> Result<Identity, Error> {
-        let why = match self.verify_token(token).await {
+    pub async fn authenticate_token(&self, token: &str, host: IpAddr) -> Result<Identity, Error> {
+        let reason = match self.verify_token(token).await {
             Ok(identity) => return Ok(identity),
-            Err(TokenError::Invalid(why)) => why,
+            Err(TokenError::Invalid(reason)) => reason,
             Err(TokenError::ProviderUnavailable) => {
                 let message = "this node cannot fetch the identity provider's keys to verify the token; its log has the cause";
                 return Err(Error::new(ErrorKind::NotReady, message));
             }
         };
-        self.check_patience(host)?;
-        self.note_failure(host);
-        self.logins.log_rejected_token(host, &why);
-        Err(Error::new(ErrorKind::Unauthenticated, format!("the token is invalid: {why}")))
+        self.check_throttle(host)?;
+        self.record_failure(host);
+        self.logins.log_rejected_token(host, &reason);
+        Err(Error::new(ErrorKind::Unauthenticated, format!("the token is invalid: {reason}")))
     }
 
     async fn verify_token(&self, token: &str) -> Result<Identity, TokenError> {
-        let invalid = |why: &str| TokenError::Invalid(why.to_owned());
+        let invalid = |reason: &str| TokenError::Invalid(reason.to_owned());
         if let Some(hash) = TokenHash::of(token) {
             let (table, now) = (self.table(), Timestamp::now().as_second());
-            let token = table.token(&hash).filter(|token| token.counts(now));
+            let token = table.token(&hash).filter(|token| token.is_valid_at(now));
             let token = token.ok_or_else(|| invalid("it is unknown, deleted or expired"))?;
-            return Ok(Identity { user: token.user.clone(), proof: Proof::Token(hash) });
+            return Ok(Identity { user: token.user.clone(), proof: Credential::Token(hash) });
         }
         let provider = self.provider.as_ref();
         let provider = provider.ok_or_else(|| invalid("no identity provider is configured"))?;
-        let Signed { user, until } = provider.check(token).await?;
+        let VerifiedToken { user, until } = provider.check(token).await?;
         let prefix = self.oidc_user_prefix.as_deref().unwrap_or_default();
         let user = UserName::external(&format!("{prefix}{user}"));
         let user = user.map_err(|error| TokenError::Invalid(error.message))?;
-        let identity = Identity { user, proof: Proof::Signed { until } };
+        let identity = Identity { user, proof: Credential::Signed { until } };
         if identity.is_revoked(&self.table()) {
             return Err(TokenError::Invalid(format!("user {} was deleted", identity.user)));
         }
@@ -330,17 +338,17 @@ impl Access {
         let table = self.table();
         let user = user.and_then(|user| table.user(&user).cloned());
         let verifier = user.and_then(|user| user.password.verifier(mechanism).cloned());
-        verifier.unwrap_or_else(|| self.logins.of_nobody(mechanism, name))
+        verifier.unwrap_or_else(|| self.logins.dummy_verifier(mechanism, name))
     }
 
     /// Fails if too many logins from `host` have failed recently.
-    pub fn check_patience(&self, host: IpAddr) -> Result<(), Error> {
-        self.logins.check_patience(host)
+    pub fn check_throttle(&self, host: IpAddr) -> Result<(), Error> {
+        self.logins.check_throttle(host)
     }
 
     /// Records a failed login from `host`.
-    pub fn note_failure(&self, host: IpAddr) {
-        self.logins.note_failure(host);
+    pub fn record_failure(&self, host: IpAddr) {
+        self.logins.record_failure(host);
     }
 
     /// Creates or updates a user.
@@ -354,10 +362,10 @@ impl Access {
     }
 
     /// Creates an API token and returns its secret, which cannot be retrieved later.
-    pub async fn make_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
-        let (text, hash) = TokenHash::make();
+    pub async fn create_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
+        let (secret, hash) = TokenHash::generate();
         self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
-        Ok(text)
+        Ok(secret)
     }
 
     /// Replaces all of a user's tokens with `tokens`.
@@ -392,9 +400,9 @@ impl Access {
         let table = self.table();
         let mut tokens = table.tokens();
         let found = tokens.find(|(_, token)| token.user == *user && token.name == name);
-        let missing =
+        let not_found =
             || Error::new(ErrorKind::NotFound, format!("user {user} has no token {name:?}"));
-        let (hash, _) = found.ok_or_else(missing)?;
+        let (hash, _) = found.ok_or_else(not_found)?;
         self.change(AccessChange::SetToken { hash: *hash, token: None }, deadline).await
     }
 
@@ -416,7 +424,7 @@ impl Access {
     }
 
     /// Adds the ACLs in `add` and deletes those in `remove`.
-    pub async fn change_rules(
+    pub async fn alter_acls(
         &self,
         add: Vec<Rule>,
         remove: Vec<Rule>,
@@ -428,12 +436,67 @@ impl Access {
     }
 
     async fn change(&self, change: AccessChange, deadline: Instant) -> Result<(), Error> {
-        self.cluster.change_and_settle(Change::Access(change), deadline).await.map(drop)
+        self.cluster.change_and_propagate(Change::Access(change), deadline).await.map(drop)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Access {
+    #[deprecated(note = "renamed to `audit`")]
+    pub fn note(
+        &self,
+        client: (&UserName, IpAddr),
+        interface: &'static str,
+        action: String,
+        outcome: AuditOutcome,
+    ) {
+        self.audit(client, interface, action, outcome);
+    }
+
+    #[deprecated(note = "renamed to `check_caught_up`")]
+    pub fn check_current(&self) -> Result<(), Error> {
+        self.check_caught_up()
+    }
+
+    #[deprecated(note = "renamed to `permissions`")]
+    pub fn rights(&self, user: &UserName, host: IpAddr) -> Arc<Permissions> {
+        self.permissions(user, host)
+    }
+
+    #[deprecated(note = "renamed to `authenticate_token`")]
+    pub async fn bearer(&self, token: &str, host: IpAddr) -> Result<Identity, Error> {
+        self.authenticate_token(token, host).await
+    }
+
+    #[deprecated(note = "renamed to `check_throttle`")]
+    pub fn check_patience(&self, host: IpAddr) -> Result<(), Error> {
+        self.check_throttle(host)
+    }
+
+    #[deprecated(note = "renamed to `record_failure`")]
+    pub fn note_failure(&self, host: IpAddr) {
+        self.record_failure(host);
+    }
+
+    #[deprecated(note = "renamed to `create_token`")]
+    pub async fn make_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
+        self.create_token(token, deadline).await
+    }
+
+    #[deprecated(note = "renamed to `alter_acls`")]
+    pub async fn change_rules(
+        &self,
+        add: Vec<Rule>,
+        remove: Vec<Rule>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.alter_acls(add, remove, deadline).await
     }
 }
 
 /// Computes the verifiers of a password on a blocking thread.
-pub async fn hashed(password: String) -> Result<Password, Error> {
+pub async fn hash_password(password: String) -> Result<Password, Error> {
     const BYTES_MAX: usize = 1024;
     if password.is_empty() || password.len() > BYTES_MAX {
         let message = format!("a password must have 1 to {BYTES_MAX} bytes");

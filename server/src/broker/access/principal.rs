@@ -1,8 +1,8 @@
 //! An authenticated client with its permissions, and the authorization checks on topics and on the cluster.
 
-use super::{Access, Identity, Proof, Requester};
+use super::{Access, Credential, Identity, Requester};
 use crate::error::{Error, ErrorKind};
-use crate::security::{Operation, ResourceKind, Rights};
+use crate::security::{Operation, Permissions, ResourceKind};
 use protocol::api::TopicView;
 use protocol::{TopicName, TopicPartition};
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 pub(crate) struct Principal {
     pub(crate) identity: Identity,
     pub(crate) ip: IpAddr,
-    rights: Arc<Rights>,
+    permissions: Arc<Permissions>,
 }
 
 impl Principal {
     /// Looks up the current permissions of an authenticated client.
     pub(crate) fn new(access: &Access, identity: Identity, ip: IpAddr) -> Self {
-        Self { rights: access.rights_of(&identity, ip), identity, ip }
+        Self { permissions: access.identity_permissions(&identity, ip), identity, ip }
     }
 
     /// Returns the same client with the permissions that it has now.
@@ -34,12 +34,12 @@ impl Principal {
 
     /// Returns whether the client may describe a resource.
     pub(crate) fn sees(&self, resource: ResourceKind, name: &str) -> bool {
-        self.rights.may(Operation::Describe, resource, name)
+        self.permissions.may(Operation::Describe, resource, name)
     }
 
     /// Returns whether the client may perform an operation on the cluster.
     pub(crate) fn may_cluster(&self, operation: Operation) -> bool {
-        self.rights.may_cluster(operation)
+        self.permissions.may_cluster(operation)
     }
 
     /// Returns the number of resources that a response leaves out, if the client may know it.
@@ -49,7 +49,7 @@ impl Principal {
 
     /// Removes the settings from the description of a topic, unless the client has `DescribeConfigs` on it.
     pub(crate) fn visible_topic(&self, name: &TopicName, mut view: TopicView) -> TopicView {
-        if !self.rights.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
+        if !self.permissions.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
             view.config.clear();
         }
         view
@@ -66,19 +66,23 @@ impl Principal {
 
     /// Checks that the client may create a topic.
     pub(crate) fn check_create(&self, topic: &str) -> Result<(), Error> {
-        let may = self.rights.may_create_topic(topic);
-        if may { Ok(()) } else { Err(self.refused(Operation::Create, &format!("topic {topic:?}"))) }
+        let is_allowed = self.permissions.may_create_topic(topic);
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(self.refused(Operation::Create, &format!("topic {topic:?}")))
+        }
     }
 
     /// Checks that the client may perform an operation on a topic.
     pub(crate) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
-        let may = self.rights.may(operation, ResourceKind::Topic, topic);
-        if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
+        let is_allowed = self.permissions.may(operation, ResourceKind::Topic, topic);
+        if is_allowed { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
     }
 
     /// Checks that the client may perform an operation on at least one topic.
     pub(crate) fn check_any_topic(&self, operation: Operation) -> Result<(), Error> {
-        let may = self.rights.may_some(operation, ResourceKind::Topic);
+        let may = self.permissions.may_some(operation, ResourceKind::Topic);
         if may { Ok(()) } else { Err(self.refused(operation, "any topic")) }
     }
 
@@ -97,19 +101,19 @@ impl Principal {
         operation: Operation,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), Error> {
-        self.check_topics(operation, partitions.into_iter().map(|at| &at.topic))
+        self.check_topics(operation, partitions.into_iter().map(|partition| &partition.topic))
     }
 
     /// Checks that the client may perform an operation on a group.
     pub(crate) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
-        let may = self.rights.may(operation, ResourceKind::Group, group);
-        if may { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
+        let is_allowed = self.permissions.may(operation, ResourceKind::Group, group);
+        if is_allowed { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
     }
 
     /// Returns the authorization error. Its text does not reveal whether the resource exists.
     pub(super) fn refused(&self, operation: Operation, what: &str) -> Error {
         let verb = format!("{operation:?}").to_lowercase();
-        let hint = if matches!(self.identity.proof, Proof::Signed { .. }) {
+        let hint = if matches!(self.identity.proof, Credential::Signed { .. }) {
             "; users of the identity provider get permissions only from ACLs and --oidc-admin"
         } else {
             ""

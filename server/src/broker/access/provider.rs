@@ -2,7 +2,7 @@
 //! refreshed every hour, and immediately when a token names an unknown key. While the provider is unreachable, the last
 //! fetched keys stay valid.
 
-use crate::security::jwt::{self, Expected, Invalid, KeySet, Signed};
+use crate::security::jwt::{self, ExpectedClaims, InvalidToken, KeySet, VerifiedToken};
 use crate::security::tls::client_for;
 use crate::tasks::blocking;
 use jiff::Timestamp;
@@ -17,22 +17,22 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The interval between key refreshes.
-const FETCH_EVERY: Duration = Duration::from_hours(1);
+const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// The interval between refreshes while the provider is unavailable.
-const RETRY_EVERY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The least time between two fetches that unknown keys trigger, because any client can name an unknown key.
-const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const UNKNOWN_KEY_COOLDOWN: Duration = Duration::from_secs(10);
 /// The least time between a failed fetch and one that a login triggers. The login waits for it.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const LOGIN_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for a request to the provider.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a response from the provider.
-const BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An identity provider and its published keys.
 #[derive(Clone)]
 pub(super) struct Provider {
-    expected: Expected,
+    expected: ExpectedClaims,
     keys: Arc<RwLock<KeySet>>,
     /// Locked during a fetch, so that concurrent logins share one.
     fetches: Arc<Mutex<KeyFetchAttempts>>,
@@ -42,11 +42,11 @@ pub(super) struct Provider {
 #[derive(Default)]
 struct KeyFetchAttempts {
     /// When the last fetch ended.
-    ended: Option<Instant>,
+    finished_at: Option<Instant>,
     /// Why the last fetch failed, if it did.
     failure: Option<String>,
     /// When a token with an unknown key last triggered a fetch.
-    triggered: Option<Instant>,
+    triggered_at: Option<Instant>,
 }
 
 /// Why a token was not accepted.
@@ -65,48 +65,51 @@ struct DiscoveryDocument {
 }
 
 /// Returns whether responses from `address` can be trusted: it uses HTTPS, or HTTP on the loopback interface.
-pub(crate) fn is_private(address: &str) -> bool {
+pub(crate) fn is_secure_url(address: &str) -> bool {
     let Ok(url) = Url::parse(address) else { return false };
-    let is_here = ["localhost", "127.0.0.1", "[::1]"].contains(&url.host_str().unwrap_or_default());
-    url.scheme() == "https" || (url.scheme() == "http" && is_here)
+    let is_loopback =
+        ["localhost", "127.0.0.1", "[::1]"].contains(&url.host_str().unwrap_or_default());
+    url.scheme() == "https" || (url.scheme() == "http" && is_loopback)
 }
 
 impl Provider {
-    pub(super) fn new(expected: Expected) -> Self {
+    pub(super) fn new(expected: ExpectedClaims) -> Self {
         Self { expected, keys: Arc::default(), fetches: Arc::default() }
     }
 
     /// Verifies a token, and fetches the keys again if it names an unknown one.
-    pub(super) async fn check(&self, token: &str) -> Result<Signed, TokenError> {
+    pub(super) async fn check(&self, token: &str) -> Result<VerifiedToken, TokenError> {
         let check = || {
             let now = Timestamp::now().as_second();
             jwt::check(token, &self.keys.read(), &self.expected, now)
         };
-        let mut checked = check();
-        if checked == Err(Invalid::UnknownKey) {
+        let mut result = check();
+        if result == Err(InvalidToken::UnknownKey) {
             self.refresh_for_login().await?;
-            checked = check();
+            result = check();
         }
-        checked.map_err(|invalid| match invalid {
-            Invalid::UnknownKey => TokenError::Invalid("it is signed with an unknown key".into()),
-            Invalid::Refused(why) => TokenError::Invalid(why),
+        result.map_err(|invalid| match invalid {
+            InvalidToken::UnknownKey => {
+                TokenError::Invalid("it is signed with an unknown key".into())
+            }
+            InvalidToken::Refused(reason) => TokenError::Invalid(reason),
         })
     }
 
     /// Fetches the keys if the rate limits allow it. Fails if the latest fetch failed.
     async fn refresh_for_login(&self) -> Result<(), TokenError> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut fetches = self.fetches.lock().await;
-        match fetches.ended {
+        match fetches.finished_at {
             // A fetch ended while this login waited for the lock.
-            Some(ended) if ended >= began => {}
-            Some(ended) if fetches.failure.is_some() => {
-                sleep_until(ended + RETRY_AFTER).await;
+            Some(finished_at) if finished_at >= started_at => {}
+            Some(finished_at) if fetches.failure.is_some() => {
+                sleep_until(finished_at + LOGIN_RETRY_BACKOFF).await;
                 self.refresh(&mut fetches).await;
             }
-            _ if fetches.triggered.is_some_and(|at| at.elapsed() < FETCH_AGAIN_AFTER) => {}
+            _ if fetches.triggered_at.is_some_and(|at| at.elapsed() < UNKNOWN_KEY_COOLDOWN) => {}
             _ => {
-                fetches.triggered = Some(Instant::now());
+                fetches.triggered_at = Some(Instant::now());
                 self.refresh(&mut fetches).await;
             }
         }
@@ -118,60 +121,59 @@ impl Provider {
         let issuer = &self.expected.issuer;
         match &failure {
             _ if failure == fetches.failure => {}
-            Some(why) => {
-                tracing::warn!("cannot fetch the keys of the identity provider {issuer}: {why}");
+            Some(reason) => {
+                tracing::warn!("cannot fetch the keys of the identity provider {issuer}: {reason}");
             }
             None => tracing::info!("fetched the keys of the identity provider {issuer}"),
         }
-        (fetches.ended, fetches.failure) = (Some(Instant::now()), failure);
+        (fetches.finished_at, fetches.failure) = (Some(Instant::now()), failure);
     }
 
     async fn fetch(&self) -> Result<KeySet, String> {
         let issuer = &self.expected.issuer;
-        let place = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let description: DiscoveryDocument = self.get(&place).await?;
-        if description.issuer != *issuer {
-            return Err(format!(
-                "its discovery document names the issuer {:?}",
-                description.issuer
-            ));
+        let discovery_url =
+            format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let discovery: DiscoveryDocument = self.get(&discovery_url).await?;
+        if discovery.issuer != *issuer {
+            return Err(format!("its discovery document names the issuer {:?}", discovery.issuer));
         }
-        if !is_private(&description.jwks_uri) {
-            return Err(format!("its jwks_uri {:?} is not https", description.jwks_uri));
+        if !is_secure_url(&discovery.jwks_uri) {
+            return Err(format!("its jwks_uri {:?} is not https", discovery.jwks_uri));
         }
-        self.get(&description.jwks_uri).await
+        self.get(&discovery.jwks_uri).await
     }
 
     async fn get<T: DeserializeOwned>(&self, address: &str) -> Result<T, String> {
-        let wrong = |error: reqwest::Error| {
+        let describe_error = |error: reqwest::Error| {
             let error = error.without_url();
             let causes = successors(Some::<&dyn std::error::Error>(&error), |it| (*it).source());
-            causes.fold(address.to_owned(), |why, cause| format!("{why}: {cause}"))
+            causes.fold(address.to_owned(), |message, cause| format!("{message}: {cause}"))
         };
         // Fetches are rare, and a new client picks up root certificates that were installed since the last one.
         let url = address.to_owned();
-        let http = blocking(move || client_for(&url, PATIENCE)).await;
+        let http = blocking(move || client_for(&url, REQUEST_TIMEOUT)).await;
         let http = http.map_err(|error| error.to_string())??;
-        let answer = http.get(address).send().await.map_err(wrong)?;
-        let mut answer = answer.error_for_status().map_err(wrong)?;
+        let response = http.get(address).send().await.map_err(describe_error)?;
+        let mut response = response.error_for_status().map_err(describe_error)?;
         let mut body = Vec::new();
-        while let Some(part) = answer.chunk().await.map_err(wrong)? {
-            body.extend_from_slice(&part);
-            if body.len() > BYTES_MAX {
-                return Err(format!("{address}: more than {BYTES_MAX} bytes"));
+        while let Some(chunk) = response.chunk().await.map_err(describe_error)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(format!("{address}: more than {RESPONSE_BYTES_MAX} bytes"));
             }
         }
         serde_json::from_slice(&body).map_err(|error| format!("{address}: {error}"))
     }
 
     /// Refreshes the keys periodically for the lifetime of the broker.
-    pub(super) async fn keep_fresh(self) {
+    pub(super) async fn refresh_periodically(self) {
         loop {
             let mut fetches = self.fetches.lock().await;
             self.refresh(&mut fetches).await;
-            let pause = if fetches.failure.is_some() { RETRY_EVERY } else { FETCH_EVERY };
+            let interval =
+                if fetches.failure.is_some() { RETRY_INTERVAL } else { REFRESH_INTERVAL };
             drop(fetches);
-            sleep(pause).await;
+            sleep(interval).await;
         }
     }
 }
@@ -183,10 +185,10 @@ mod tests {
     #[test]
     fn provider_url_must_be_https_or_loopback() {
         for address in ["https://id.example/a", "http://127.0.0.1:8/", "http://localhost/x"] {
-            assert!(is_private(address), "{address}");
+            assert!(is_secure_url(address), "{address}");
         }
         for address in ["http://id.example", "ftp://localhost", "id.example", ""] {
-            assert!(!is_private(address), "{address}");
+            assert!(!is_secure_url(address), "{address}");
         }
     }
 }

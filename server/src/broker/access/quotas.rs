@@ -2,7 +2,7 @@
 
 use crate::client_limits::network;
 use crate::metadata::AccessTable;
-use crate::security::quota::{Bucket, EACH, Measured, NAME_BYTES_MAX, QuotaOwner, Rate};
+use crate::security::quota::{Bucket, DEFAULT_ENTITY, NAME_BYTES_MAX, QuotaKind, QuotaOwner, Rate};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,12 +12,12 @@ use storage::planted;
 
 /// The maximum number of clients that have their own token bucket. Full buckets are evicted first. If none can be
 /// evicted, further clients share one bucket.
-const ACCOUNTS_MAX: usize = 10_000;
+const BUCKETS_MAX: usize = 10_000;
 /// The minimum interval between eviction passes, each of which scans all buckets.
-const FORGET_EVERY: Duration = Duration::from_secs(1);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A quota owner and the measured quantity.
-type Key = (QuotaOwner, Measured);
+type BucketKey = (QuotaOwner, QuotaKind);
 
 /// The remaining quota of each client.
 #[derive(Debug, Default)]
@@ -25,16 +25,16 @@ pub(super) struct Quotas(Mutex<QuotaBuckets>);
 
 #[derive(Debug, Default)]
 struct QuotaBuckets {
-    buckets: HashMap<Key, (Bucket, Rate)>,
+    buckets: HashMap<BucketKey, (Bucket, Rate)>,
     /// When the last eviction pass ran.
-    cleaned: Option<Instant>,
+    last_eviction: Option<Instant>,
 }
 
 /// Tracks one client's usage of one quota.
 #[derive(Debug, Clone)]
 pub struct Meter {
     quotas: Arc<Quotas>,
-    key: Key,
+    key: BucketKey,
     rate: Rate,
 }
 
@@ -45,7 +45,7 @@ impl Quotas {
         table: &AccessTable,
         user: &str,
         client_id: &str,
-        measured: Measured,
+        measured: QuotaKind,
     ) -> Option<Meter> {
         if !table.has_quotas() {
             return None;
@@ -56,25 +56,29 @@ impl Quotas {
         let mut limits = owners.filter_map(|it| Some((table.quota(&it)?.rate(measured)?, it)));
         let (rate, owner) = limits.next()?;
         // A default quota applies to each matching client separately.
-        let own = |of: Option<String>, name: &str| {
-            of.map(|of| if of == EACH { name.to_owned() } else { of })
+        let resolve = |entity: Option<String>, name: &str| {
+            entity.map(|entity| if entity == DEFAULT_ENTITY { name.to_owned() } else { entity })
         };
-        let user = own(owner.user, user).filter(|_| !planted!(QuotaByClientId));
-        let owner = QuotaOwner { user, client_id: own(owner.client_id, client_id), ip: None };
+        let user = resolve(owner.user, user).filter(|_| !planted!(QuotaByClientId));
+        let owner = QuotaOwner { user, client_id: resolve(owner.client_id, client_id), ip: None };
         Some(Meter { quotas: Arc::clone(self), key: (owner, measured), rate })
     }
 
     /// Returns the meter for the connection rate of an address, or `None` if it is unlimited.
-    pub(super) fn of_address(self: &Arc<Self>, table: &AccessTable, ip: IpAddr) -> Option<Meter> {
+    pub(super) fn connection_meter(
+        self: &Arc<Self>,
+        table: &AccessTable,
+        ip: IpAddr,
+    ) -> Option<Meter> {
         if !table.has_quotas() {
             return None;
         }
-        let measured = Measured::Connections;
+        let measured = QuotaKind::Connections;
         let rate = |owner: &QuotaOwner| table.quota(owner)?.rate(measured);
-        let [own, each] = QuotaOwner::of_address(ip);
-        let (rate, owner) = match rate(&own) {
-            Some(rate) => (rate, own),
-            None => (rate(&each)?, QuotaOwner::of_address(network(ip))[0].clone()),
+        let [specific, default] = QuotaOwner::of_address(ip);
+        let (rate, owner) = match rate(&specific) {
+            Some(rate) => (rate, specific),
+            None => (rate(&default)?, QuotaOwner::of_address(network(ip))[0].clone()),
         };
         Some(Meter { quotas: Arc::clone(self), key: (owner, measured), rate })
     }
@@ -82,51 +86,82 @@ impl Quotas {
 
 impl QuotaBuckets {
     /// Returns the bucket of a client, and creates a full one if the client has none.
-    fn of(&mut self, key: &Key, rate: Rate, now: Instant) -> &mut Bucket {
-        if self.buckets.len() >= ACCOUNTS_MAX
-            && self.cleaned.is_none_or(|at| now.saturating_duration_since(at) >= FORGET_EVERY)
+    fn bucket_mut(&mut self, key: &BucketKey, rate: Rate, now: Instant) -> &mut Bucket {
+        if self.buckets.len() >= BUCKETS_MAX
+            && self
+                .last_eviction
+                .is_none_or(|at| now.saturating_duration_since(at) >= EVICTION_INTERVAL)
         {
             self.buckets.retain(|_, (bucket, rate)| !bucket.is_full(*rate, now));
-            self.cleaned = Some(now);
+            self.last_eviction = Some(now);
         }
-        let has_place = self.buckets.len() < ACCOUNTS_MAX || self.buckets.contains_key(key);
-        let key = if has_place { key.clone() } else { (QuotaOwner::default(), key.1) };
-        let (bucket, known) =
+        let has_capacity = self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(key);
+        let key = if has_capacity { key.clone() } else { (QuotaOwner::default(), key.1) };
+        let (bucket, stored_rate) =
             self.buckets.entry(key).or_insert_with(|| (Bucket::full(rate, now), rate));
-        *known = rate;
+        *stored_rate = rate;
         bucket
     }
 }
 
 impl Meter {
     /// Returns the Kafka name of the quota.
-    pub fn limit(&self) -> &'static str {
+    pub fn quota_name(&self) -> &'static str {
         self.key.1.kafka_name()
     }
 
     /// Charges `amount` to the quota, even if that exceeds it.
-    pub fn take(&self, amount: usize) {
-        self.with(|bucket, now| bucket.take(amount, self.rate, now));
+    pub fn charge(&self, amount: usize) {
+        self.with_bucket(|bucket, now| bucket.take(amount, self.rate, now));
     }
 
     /// Charges `amount` to the quota, or fails with the throttle time if the client must wait.
-    pub fn claim(&self, amount: usize) -> Result<(), Duration> {
-        self.with(|bucket, now| bucket.claim(amount, self.rate, now))
+    pub fn try_charge(&self, amount: usize) -> Result<(), Duration> {
+        self.with_bucket(|bucket, now| bucket.claim(amount, self.rate, now))
     }
 
     /// Refunds `amount` that was charged but not used.
-    pub fn put_back(&self, amount: usize) {
-        self.with(|bucket, now| bucket.put_back(amount, self.rate, now));
+    pub fn refund(&self, amount: usize) {
+        self.with_bucket(|bucket, now| bucket.refund(amount, self.rate, now));
     }
 
     /// Returns how long the client must wait before its next request.
-    pub fn owed(&self) -> Duration {
-        self.with(|bucket, now| bucket.owed(self.rate, now))
+    pub fn throttle_time(&self) -> Duration {
+        self.with_bucket(|bucket, now| bucket.throttle_time(self.rate, now))
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Bucket, Instant) -> T) -> T {
+    fn with_bucket<T>(&self, action: impl FnOnce(&mut Bucket, Instant) -> T) -> T {
         let now = Instant::now();
-        act(self.quotas.0.lock().of(&self.key, self.rate, now), now)
+        action(self.quotas.0.lock().bucket_mut(&self.key, self.rate, now), now)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Meter {
+    #[deprecated(note = "renamed to `quota_name`")]
+    pub fn limit(&self) -> &'static str {
+        self.quota_name()
+    }
+
+    #[deprecated(note = "renamed to `charge`")]
+    pub fn take(&self, amount: usize) {
+        self.charge(amount);
+    }
+
+    #[deprecated(note = "renamed to `try_charge`")]
+    pub fn claim(&self, amount: usize) -> Result<(), Duration> {
+        self.try_charge(amount)
+    }
+
+    #[deprecated(note = "renamed to `refund`")]
+    pub fn put_back(&self, amount: usize) {
+        self.refund(amount);
+    }
+
+    #[deprecated(note = "renamed to `throttle_time`")]
+    pub fn owed(&self) -> Duration {
+        self.throttle_time()
     }
 }
 
@@ -138,32 +173,33 @@ mod tests {
 
     const RATE: Rate = Rate { per_second: 1000, seconds: 1 };
 
-    fn key(name: usize) -> Key {
+    fn key(name: usize) -> BucketKey {
         let owner = QuotaOwner { client_id: Some(name.to_string()), ..QuotaOwner::default() };
-        (owner, Measured::Produced)
+        (owner, QuotaKind::Produced)
     }
 
     #[test]
     fn users_with_the_same_client_id_have_separate_quotas() {
         let mut image = Image::default();
-        let mut set = |owner: QuotaOwner, measured, limit| {
+        let mut set_quota = |owner: QuotaOwner, measured, limit| {
             let mut quota = Quota::default();
             quota.set(measured, Some(limit));
             image.apply(Command::SetQuota { owner, quota }).unwrap();
         };
         let name = |name: &str| Some(name.to_owned());
-        let of_users = QuotaOwner { user: name("*"), client_id: name("*"), ip: None };
-        set(of_users, Measured::Produced, 1024);
-        set(QuotaOwner::of_address([9; 4].into())[1].clone(), Measured::Connections, 1);
+        let default_owner = QuotaOwner { user: name("*"), client_id: name("*"), ip: None };
+        set_quota(default_owner, QuotaKind::Produced, 1024);
+        set_quota(QuotaOwner::of_address([9; 4].into())[1].clone(), QuotaKind::Connections, 1);
         let (quotas, table) = (Arc::new(Quotas::default()), image.access());
-        let meter = |user| quotas.meter(table, user, "app", Measured::Produced).unwrap();
-        meter("greedy").take(1 << 20);
-        assert!(meter("greedy").claim(1).is_err());
-        assert_eq!(meter("modest").claim(1), Ok(()));
-        assert!(quotas.meter(table, "greedy", "app", Measured::Fetched).is_none());
+        let meter = |user| quotas.meter(table, user, "app", QuotaKind::Produced).unwrap();
+        meter("greedy").charge(1 << 20);
+        assert!(meter("greedy").try_charge(1).is_err());
+        assert_eq!(meter("modest").try_charge(1), Ok(()));
+        assert!(quotas.meter(table, "greedy", "app", QuotaKind::Fetched).is_none());
 
         // An IPv6 client controls its whole network, so the network shares one quota.
-        let connect = |ip: &str| quotas.of_address(table, ip.parse().unwrap()).unwrap().claim(2);
+        let connect =
+            |ip: &str| quotas.connection_meter(table, ip.parse().unwrap()).unwrap().try_charge(2);
         assert_eq!(connect("fd00::1"), Ok(()));
         assert!(connect("fd00::2").is_err());
         assert_eq!((connect("10.0.0.1"), connect("10.0.0.2")), (Ok(()), Ok(())));
@@ -171,22 +207,22 @@ mod tests {
 
     #[test]
     fn quota_bucket_count_is_bounded_for_any_number_of_clients() {
-        let (mut accounts, start) = (QuotaBuckets::default(), Instant::now());
-        for name in 0..ACCOUNTS_MAX {
-            accounts.of(&key(name), RATE, start).take(10_000, RATE, start);
+        let (mut buckets, start) = (QuotaBuckets::default(), Instant::now());
+        for name in 0..BUCKETS_MAX {
+            buckets.bucket_mut(&key(name), RATE, start).take(10_000, RATE, start);
         }
         // No bucket can be evicted, so new clients share one and existing buckets are unaffected.
-        for name in ACCOUNTS_MAX..3 * ACCOUNTS_MAX {
-            accounts.of(&key(name), RATE, start).take(1, RATE, start);
+        for name in BUCKETS_MAX..3 * BUCKETS_MAX {
+            buckets.bucket_mut(&key(name), RATE, start).take(1, RATE, start);
         }
-        assert_eq!(accounts.buckets.len(), ACCOUNTS_MAX + 1);
-        let owed = |accounts: &mut QuotaBuckets, name| {
-            accounts.of(&key(name), RATE, start).owed(RATE, start)
+        assert_eq!(buckets.buckets.len(), BUCKETS_MAX + 1);
+        let throttle_time = |buckets: &mut QuotaBuckets, name| {
+            buckets.bucket_mut(&key(name), RATE, start).throttle_time(RATE, start)
         };
-        assert_eq!(owed(&mut accounts, 0), Duration::from_secs(9));
-        assert_eq!(owed(&mut accounts, ACCOUNTS_MAX), Duration::from_secs(19));
+        assert_eq!(throttle_time(&mut buckets, 0), Duration::from_secs(9));
+        assert_eq!(throttle_time(&mut buckets, BUCKETS_MAX), Duration::from_secs(19));
         // Buckets that have refilled are evicted, which frees capacity.
-        accounts.of(&key(3 * ACCOUNTS_MAX), RATE, start + Duration::from_mins(1));
-        assert_eq!(accounts.buckets.len(), 1);
+        buckets.bucket_mut(&key(3 * BUCKETS_MAX), RATE, start + Duration::from_mins(1));
+        assert_eq!(buckets.buckets.len(), 1);
     }
 }

@@ -46,8 +46,8 @@ impl AccessChange {
                 Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
             }
             Self::SetUser { name, change } => {
-                let before = image.access().user(&name).cloned().unwrap_or_default();
-                Command::SetUser { name, user: change.map(|change| before.with(&change)) }
+                let previous = image.access().user(&name).cloned().unwrap_or_default();
+                Command::SetUser { name, user: change.map(|change| previous.with(&change)) }
             }
             Self::AlterRules { add, remove } => Command::ChangeRules { add, remove },
             Self::SetToken { hash, token } => Command::SetToken { hash, token },
@@ -56,11 +56,11 @@ impl AccessChange {
     }
 
     /// Logs that the change was applied at `revision`.
-    pub(super) fn tell(&self, revision: u64) {
+    pub(super) fn log_applied(&self, revision: u64) {
         match self {
             Self::SetUser { name, change } => {
-                let what = if change.is_some() { "set" } else { "removed" };
-                tracing::info!(user = ?name.as_str(), revision, "a user was {what}");
+                let action = if change.is_some() { "set" } else { "removed" };
+                tracing::info!(user = ?name.as_str(), revision, "a user was {action}");
             }
             Self::AlterRules { add, remove } => {
                 let (added, removed) = (add.len(), remove.len());

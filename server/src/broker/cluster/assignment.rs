@@ -60,9 +60,9 @@ impl ReplicaAssignment {
             let (listed, new) = (self.0.len(), partitions.len());
             return Err(invalid(format!("it lists {listed} partitions, but {new} are new")));
         }
-        for (number, replicas) in partitions.zip(&self.0) {
+        for (partition, replicas) in partitions.zip(&self.0) {
             check_partition(image, replicas, factor)
-                .map_err(|problem| invalid(format!("partition {number} {problem}")))?;
+                .map_err(|reason| invalid(format!("partition {partition} {reason}")))?;
         }
         Ok(())
     }
@@ -94,6 +94,6 @@ fn check_partition(image: &Image, replicas: &[NodeId], factor: u32) -> Result<()
     Ok(())
 }
 
-fn invalid(problem: impl std::fmt::Display) -> Error {
-    Error::new(ErrorKind::InvalidSettings, format!("invalid replica assignment: {problem}"))
+fn invalid(reason: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidSettings, format!("invalid replica assignment: {reason}"))
 }

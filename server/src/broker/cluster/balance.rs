@@ -16,7 +16,7 @@ const MOVES_MAX: usize = 256;
 
 /// The projected load of each broker during planning.
 struct ProjectedBrokerLoad<'a> {
-    sites: &'a [Candidate],
+    brokers: &'a [Candidate],
     loads: BTreeMap<NodeId, u64>,
     /// The number of groups for which each broker is the preferred leader.
     leaders: BTreeMap<NodeId, usize>,
@@ -28,9 +28,9 @@ struct ProjectedBrokerLoad<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CandidateMove {
     /// The load of the more loaded of the two brokers after the move.
-    heavier: u64,
+    peak_load: u64,
     /// Whether the move leaves preferred leaders less evenly spread than they could be.
-    upsets_leaders: bool,
+    skews_leaders: bool,
     /// The weight of the replica that is copied.
     weight: u64,
     group: GroupId,
@@ -40,29 +40,30 @@ struct CandidateMove {
 /// Returns the new placements of the groups that should move. `sizes` has the log size of each group in bytes.
 pub(super) fn balance(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     sizes: &BTreeMap<GroupId, u64>,
 ) -> Vec<NewPlacement> {
-    let mut brokers = room.sites(image, None);
-    brokers.retain(|site| room.takes(site) && !site.is_full);
+    let mut brokers = capacity.candidates(image, None);
+    brokers.retain(|broker| capacity.accepts_replica(broker) && !broker.is_full);
     let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
-    let placements = partitions.chain(image.coordinators().map(|(_, placed)| placed));
-    let is_still = |group: GroupId| image.move_of(group).is_none();
+    let placements = partitions.chain(image.coordinators().map(|(_, placement)| placement));
+    let is_stable = |group: GroupId| image.move_of(group).is_none();
     let groups: BTreeMap<GroupId, Vec<NodeId>> = placements
-        .filter(|placed| is_still(placed.group))
-        .map(|placed| (placed.group, placed.replicas.clone()))
+        .filter(|placement| is_stable(placement.group))
+        .map(|placement| (placement.group, placement.replicas.clone()))
         .collect();
-    let loads = brokers.iter().map(|site| (site.node, 0)).collect();
-    let leaders = brokers.iter().map(|site| (site.node, 0)).collect();
-    let mut spread =
-        ProjectedBrokerLoad { sites: &brokers, loads, leaders, groups: groups.clone(), sizes };
-    spread.weigh();
+    let loads = brokers.iter().map(|broker| (broker.node, 0)).collect();
+    let leaders = brokers.iter().map(|broker| (broker.node, 0)).collect();
+    let mut projection =
+        ProjectedBrokerLoad { brokers: &brokers, loads, leaders, groups: groups.clone(), sizes };
+    projection.compute_loads();
     for _ in 0..MOVES_MAX {
-        let Some((from, shift)) = spread.next() else { break };
-        spread.apply(from, shift);
+        let Some((from, best_move)) = projection.next_move() else { break };
+        projection.apply(from, best_move);
     }
-    let moved = |(group, replicas): &(GroupId, Vec<NodeId>)| groups.get(group) != Some(replicas);
-    let planned = spread.groups.into_iter().filter(moved);
+    let has_moved =
+        |(group, replicas): &(GroupId, Vec<NodeId>)| groups.get(group) != Some(replicas);
+    let planned = projection.groups.into_iter().filter(has_moved);
     planned.map(|(group, replicas)| NewPlacement { group, replicas }).collect()
 }
 
@@ -72,7 +73,7 @@ impl ProjectedBrokerLoad<'_> {
         self.sizes.get(&group).copied().unwrap_or(0) + REPLICA_BYTES
     }
 
-    fn weigh(&mut self) {
+    fn compute_loads(&mut self) {
         for (group, replicas) in &self.groups {
             let weight = self.weight(*group);
             for node in replicas {
@@ -80,64 +81,68 @@ impl ProjectedBrokerLoad<'_> {
                     *load += weight;
                 }
             }
-            if let Some(leads) = replicas.first().and_then(|node| self.leaders.get_mut(node)) {
-                *leads += 1;
+            if let Some(leader_count) = replicas.first().and_then(|node| self.leaders.get_mut(node))
+            {
+                *leader_count += 1;
             }
         }
     }
 
     /// Returns the best move off the most loaded broker that has a movable replica, or `None` if the cluster is
     /// balanced.
-    fn next(&self) -> Option<(NodeId, CandidateMove)> {
-        let mut givers: Vec<(u64, NodeId)> =
+    fn next_move(&self) -> Option<(NodeId, CandidateMove)> {
+        let mut sources: Vec<(u64, NodeId)> =
             self.loads.iter().map(|(node, load)| (*load, *node)).collect();
-        givers.sort_unstable_by(|one, other| other.cmp(one));
-        let (most, _) = *givers.first()?;
-        let count = u64::try_from(givers.len()).unwrap_or(u64::MAX);
-        if !is_much_more(most, self.loads.values().sum::<u64>() / count) {
+        sources.sort_unstable_by(|one, other| other.cmp(one));
+        let (max_load, _) = *sources.first()?;
+        let count = u64::try_from(sources.len()).unwrap_or(u64::MAX);
+        if !exceeds_tolerance(max_load, self.loads.values().sum::<u64>() / count) {
             return None;
         }
-        let takers: Vec<NodeId> = givers.iter().rev().map(|(_, node)| *node).collect();
-        givers.into_iter().find_map(|(_, from)| Some((from, self.best(from, &takers)?)))
+        let targets: Vec<NodeId> = sources.iter().rev().map(|(_, node)| *node).collect();
+        sources.into_iter().find_map(|(_, from)| Some((from, self.best_move(from, &targets)?)))
     }
 
-    /// Returns the best move off broker `from`. `takers` lists all brokers, least loaded first.
-    fn best(&self, from: NodeId, takers: &[NodeId]) -> Option<CandidateMove> {
-        let has = *self.loads.get(&from)?;
-        let shifts = self.groups.iter().filter_map(|(group, replicas)| {
-            let place = replicas.iter().position(|node| *node == from)?;
-            let racks = self.racks(replicas, from, from);
-            let fits =
-                |to: &&NodeId| !replicas.contains(to) && self.racks(replicas, from, **to) >= racks;
-            let to = *takers.iter().find(fits)?;
-            let (weight, had) = (self.weight(*group), *self.loads.get(&to)?);
-            let heavier = (has - weight).max(had + weight);
-            let leads = |node| self.leaders.get(&node).copied().unwrap_or(0);
-            let leader_is_to_go = leads(from) > leads(to) + 1;
-            let upsets_leaders = leader_is_to_go != (place == 0);
-            (heavier < has && is_much_more(has, had)).then_some(CandidateMove {
-                heavier,
-                upsets_leaders,
-                weight,
-                group: *group,
-                to,
-            })
+    /// Returns the best move off broker `from`. `targets` lists all brokers, least loaded first.
+    fn best_move(&self, from: NodeId, targets: &[NodeId]) -> Option<CandidateMove> {
+        let source_load = *self.loads.get(&from)?;
+        let moves = self.groups.iter().filter_map(|(group, replicas)| {
+            let position = replicas.iter().position(|node| *node == from)?;
+            let racks = self.rack_count(replicas, from, from);
+            let fits = |to: &&NodeId| {
+                !replicas.contains(to) && self.rack_count(replicas, from, **to) >= racks
+            };
+            let to = *targets.iter().find(fits)?;
+            let (weight, target_load) = (self.weight(*group), *self.loads.get(&to)?);
+            let peak_load = (source_load - weight).max(target_load + weight);
+            let leader_count = |node| self.leaders.get(&node).copied().unwrap_or(0);
+            let should_move_leader = leader_count(from) > leader_count(to) + 1;
+            let upsets_leaders = should_move_leader != (position == 0);
+            (peak_load < source_load && exceeds_tolerance(source_load, target_load)).then_some(
+                CandidateMove {
+                    peak_load,
+                    skews_leaders: upsets_leaders,
+                    weight,
+                    group: *group,
+                    to,
+                },
+            )
         });
-        shifts.min()
+        moves.min()
     }
 
     /// Returns the number of racks that `replicas` span after moving `from` to `to`. A broker without a rack counts as
     /// its own rack.
-    fn racks(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
-        let placed = replicas.iter().map(|node| if *node == from { to } else { *node });
+    fn rack_count(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
+        let nodes = replicas.iter().map(|node| if *node == from { to } else { *node });
         let rack = |node: NodeId| {
-            let site = self.sites.iter().find(|site| site.node == node);
-            match site.and_then(|site| site.rack.as_deref()) {
+            let broker = self.brokers.iter().find(|broker| broker.node == node);
+            match broker.and_then(|broker| broker.rack.as_deref()) {
                 Some(rack) => (Some(rack), None),
                 None => (None, Some(node)),
             }
         };
-        placed.map(rack).collect::<BTreeSet<_>>().len()
+        nodes.map(rack).collect::<BTreeSet<_>>().len()
     }
 
     fn apply(&mut self, from: NodeId, CandidateMove { weight, group, to, .. }: CandidateMove) {
@@ -157,7 +162,7 @@ impl ProjectedBrokerLoad<'_> {
     }
 }
 
-fn is_much_more(load: u64, other: u64) -> bool {
+fn exceeds_tolerance(load: u64, other: u64) -> bool {
     load > other + other * TOLERANCE_PERCENT / 100
 }
 
@@ -190,46 +195,48 @@ mod tests {
     }
 
     /// Returns the number of replicas on each broker after `plan` is applied.
-    fn counts(image: &Image, plan: &[NewPlacement]) -> Vec<usize> {
+    fn replica_counts(image: &Image, plan: &[NewPlacement]) -> Vec<usize> {
         let topic = image.topics().next().unwrap().1;
         let placed = topic.partitions.iter().map(|placed| {
             let moved = plan.iter().find(|moved| moved.group == placed.group);
             moved.map_or(&placed.replicas, |moved| &moved.replicas)
         });
         let all: Vec<NodeId> = placed.flatten().copied().collect();
-        let of = |id| all.iter().filter(|node| **node == NodeId(id)).count();
-        (1..).map(of).take(image.brokers().count()).collect()
+        let count_on = |id| all.iter().filter(|node| **node == NodeId(id)).count();
+        (1..).map(count_on).take(image.brokers().count()).collect()
     }
 
     #[test]
     fn rebalance_gives_a_new_broker_its_share_with_minimal_moves() {
-        let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
-        let plan = balance(&image, &room, &BTreeMap::new());
-        assert_eq!(counts(&image, &plan), [9; 4]);
+        let (image, capacity) =
+            (image(&[None; 4], 12), PlacementCapacity::with_live(&[1, 2, 3, 4]));
+        let plan = balance(&image, &capacity, &BTreeMap::new());
+        assert_eq!(replica_counts(&image, &plan), [9; 4]);
         assert!(plan.len() <= 9, "no replica moves needlessly: {plan:?}");
-        let leads = |moved: &&NewPlacement| moved.replicas[0] == NodeId(4);
-        assert_eq!(plan.iter().filter(leads).count(), 3, "{plan:?}");
-        let room = PlacementCapacity::of(&[1, 2, 3]);
-        assert_eq!(balance(&image, &room, &BTreeMap::new()), []);
+        let is_led_by_new = |moved: &&NewPlacement| moved.replicas[0] == NodeId(4);
+        assert_eq!(plan.iter().filter(is_led_by_new).count(), 3, "{plan:?}");
+        let capacity = PlacementCapacity::with_live(&[1, 2, 3]);
+        assert_eq!(balance(&image, &capacity, &BTreeMap::new()), []);
     }
 
     #[test]
     fn large_logs_count_more_than_many_small_ones() {
-        let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
+        let (image, capacity) =
+            (image(&[None; 4], 12), PlacementCapacity::with_live(&[1, 2, 3, 4]));
         let sizes = BTreeMap::from([(GroupId::new(1), 10 << 30), (GroupId::new(2), 10 << 30)]);
-        let plan = balance(&image, &room, &sizes);
-        let to_new = |group| {
+        let plan = balance(&image, &capacity, &sizes);
+        let moves_to_new = |group| {
             let moved = plan.iter().find(|moved| moved.group == GroupId::new(group));
             moved.is_some_and(|moved| moved.replicas.contains(&NodeId(4)))
         };
-        assert!(to_new(1) || to_new(2), "{plan:?}");
+        assert!(moves_to_new(1) || moves_to_new(2), "{plan:?}");
     }
 
     #[test]
     fn rebalance_preserves_rack_diversity() {
         let racks = [Some("a"), Some("b"), Some("c"), Some("c")];
-        let (image, room) = (image(&racks, 12), PlacementCapacity::of(&[1, 2, 3, 4]));
-        let plan = balance(&image, &room, &BTreeMap::new());
-        assert_eq!(counts(&image, &plan), [12, 12, 6, 6]);
+        let (image, capacity) = (image(&racks, 12), PlacementCapacity::with_live(&[1, 2, 3, 4]));
+        let plan = balance(&image, &capacity, &BTreeMap::new());
+        assert_eq!(replica_counts(&image, &plan), [12, 12, 6, 6]);
     }
 }

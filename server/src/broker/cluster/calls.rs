@@ -29,8 +29,8 @@ impl Call for Register {
     type Reply = ChangeResult;
     const KIND: u8 = 20;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::Harms
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
     }
 }
 
@@ -97,8 +97,8 @@ impl Call for Change {
     type Reply = ChangeResult;
     const KIND: u8 = 17;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::Harms
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
     }
 }
 
@@ -124,11 +124,11 @@ impl Call for GetStatus {
     type Reply = NodeStatus;
     const KIND: u8 = 18;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         true
     }
 }
@@ -175,11 +175,11 @@ impl Call for AwaitReconciliation {
     type Reply = ();
     const KIND: u8 = 19;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         true
     }
 }
@@ -194,8 +194,8 @@ impl Call for GetReplicaEnds {
     type Reply = Vec<ReplicaEnd>;
     const KIND: u8 = 22;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -222,11 +222,11 @@ impl Call for Probe {
     type Reply = ProbeResponse;
     const KIND: u8 = 29;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         true
     }
 }
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn the_probe_messages_keep_their_encoding() {
         assert_eq!(encode(&Probe { peers: vec![NodeId(2), NodeId(3)] })[..], [1, 2, 2, 3]);
-        let probed = ProbeResponse { is_stopping: true, reached: vec![NodeId(3)] };
-        assert_eq!(encode(&probed)[..], [1, 1, 1, 3]);
+        let response = ProbeResponse { is_stopping: true, reached: vec![NodeId(3)] };
+        assert_eq!(encode(&response)[..], [1, 1, 1, 3]);
     }
 }

@@ -16,19 +16,19 @@ use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 
 /// The divisor that gives the share of file descriptors reserved for logs.
-const LOGS_PART: usize = 2;
+const LOGS_DIVISOR: usize = 2;
 /// The divisor that gives the share of file descriptors reserved for HTTP connections.
-const CONNECTIONS_PART: usize = 4;
+const CONNECTIONS_DIVISOR: usize = 4;
 
 /// Returns this process's limit on open files.
-pub(crate) fn descriptors() -> usize {
+pub(crate) fn descriptor_limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
 /// Returns the maximum number of HTTP connections.
 pub(crate) fn connections_max() -> usize {
-    (descriptors() / CONNECTIONS_PART).max(1)
+    (descriptor_limit() / CONNECTIONS_DIVISOR).max(1)
 }
 
 /// Rejects a command that would give a broker more replicas than it can open.
@@ -37,18 +37,18 @@ pub(super) fn check(
     command: &Command,
     descriptors_of: impl Fn(NodeId) -> usize,
 ) -> Result<(), Error> {
-    let mut more: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut added: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in new_replicas(image, command) {
-        *more.entry(node).or_default() += 1;
+        *added.entry(node).or_default() += 1;
     }
-    for (node, more) in more {
+    for (node, added) in added {
         let descriptors = descriptors_of(node);
-        let most = descriptors / LOGS_PART;
-        let have = image.hosted_by(node).count() + image.coordinators_on(node).count();
-        if have + more > most {
+        let replicas_max = descriptors / LOGS_DIVISOR;
+        let hosted = image.hosted_by(node).count() + image.coordinators_on(node).count();
+        if hosted + added > replicas_max {
             let message = format!(
-                "broker {node} holds {have} replicas and would get {more} more; its limit of {descriptors} open files \
-                (ulimit -n) allows at most {most}"
+                "broker {node} holds {hosted} replicas and would get {added} more; its limit of {descriptors} open files \
+                (ulimit -n) allows at most {replicas_max}"
             );
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
@@ -64,10 +64,10 @@ fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
         | Command::CreateCopy { placement, .. }
         | Command::AddPartitions { placement, .. } => placement.concat(),
         Command::MoveReplicas { moves, .. } => {
-            let joining = |wanted: &NewPlacement| {
-                let placed = image.placed(wanted.group);
-                let is_new = |node: &NodeId| placed.is_none_or(|placed| !placed.is_on(*node));
-                wanted.replicas.iter().copied().filter(is_new).collect::<Vec<NodeId>>()
+            let joining = |target: &NewPlacement| {
+                let current = image.placement(target.group);
+                let is_new = |node: &NodeId| current.is_none_or(|current| !current.is_on(*node));
+                target.replicas.iter().copied().filter(is_new).collect::<Vec<NodeId>>()
             };
             moves.iter().flat_map(joining).collect()
         }
@@ -116,8 +116,8 @@ mod tests {
         assert_eq!(check(&image, &create("t", 10), |_| 20), Ok(()));
         let error = check(&image, &create("t", 11), |_| 20).unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidSettings);
-        for said in ["broker 1", "11 more", "20 open files", "at most 10"] {
-            assert!(error.message.contains(said), "{error}");
+        for expected in ["broker 1", "11 more", "20 open files", "at most 10"] {
+            assert!(error.message.contains(expected), "{error}");
         }
     }
 }

@@ -12,7 +12,7 @@ use super::topic_plans::{
 use super::{Cluster, capacity, relocation};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
-use crate::metadata::command::Answer;
+use crate::metadata::command::CommandResult;
 use crate::metadata::{
     BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,
 };
@@ -25,13 +25,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The retry delay for a consumer group request that arrives before all initial members have registered.
 const COORDINATORS_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How long a change waits for enough responsive brokers. A broker that is starting or busy usually responds soon.
-const BROKERS_PATIENCE: Duration = Duration::from_secs(5);
+const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while a change waits for responsive brokers.
-const BROKERS_LOOK: Duration = Duration::from_millis(50);
+const BROKERS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
 const LEASE_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long a change waits for a reachable broker that is slow to apply it.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A call that changes the metadata.
 #[derive(Debug, Clone, Copy)]
@@ -42,10 +42,10 @@ enum MetadataChangeCall<'a> {
 
 /// Returns when to stop waiting for brokers. It is before `deadline`, so that the caller still learns which brokers are
 /// missing.
-fn patience(deadline: Instant) -> Instant {
+fn brokers_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
-    let left = deadline.saturating_duration_since(now);
-    now + BROKERS_PATIENCE.min(left.mul_f32(0.8))
+    let remaining = deadline.saturating_duration_since(now);
+    now + BROKERS_TIMEOUT.min(remaining.mul_f32(0.8))
 }
 
 impl Serve<Register> for Cluster {
@@ -55,7 +55,7 @@ impl Serve<Register> for Cluster {
         call: Register,
         deadline: Instant,
     ) -> Result<ChangeResult, NotServed> {
-        self.make(MetadataChangeCall::Registration(&call), deadline).await
+        self.execute_change(MetadataChangeCall::Registration(&call), deadline).await
     }
 }
 
@@ -66,7 +66,7 @@ impl Serve<Change> for Cluster {
         call: Change,
         deadline: Instant,
     ) -> Result<ChangeResult, NotServed> {
-        self.make(MetadataChangeCall::Change(&call), deadline).await
+        self.execute_change(MetadataChangeCall::Change(&call), deadline).await
     }
 }
 
@@ -77,7 +77,7 @@ impl Serve<AwaitReconciliation> for Cluster {
         call: AwaitReconciliation,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        Ok(self.replicas.settled(call.revision, &call.groups, deadline).await?)
+        Ok(self.replicas.await_reconciled(call.revision, &call.groups, deadline).await?)
     }
 }
 
@@ -97,54 +97,55 @@ impl Cluster {
     }
 
     /// Sends a change to the controller and waits until every reachable broker has applied it.
-    pub(in crate::broker) async fn change_and_settle(
+    pub(in crate::broker) async fn change_and_propagate(
         &self,
         change: Change,
         deadline: Instant,
     ) -> Result<ChangeResult, Error> {
-        let changed = self.change(change, deadline).await?;
-        self.settle(changed.revision, changed.groups.clone(), deadline).await;
-        Ok(changed)
+        let result = self.change(change, deadline).await?;
+        self.await_propagation(result.revision, result.groups.clone(), deadline).await;
+        Ok(result)
     }
 
     /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout is not an error,
     /// because the change is already committed.
-    async fn settle(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
-        let deadline = deadline.min(Instant::now() + SETTLE_PATIENCE);
+    async fn await_propagation(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + PROPAGATION_TIMEOUT);
         let image = self.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
         let others = join_all(others.map(|broker| {
-            let settle = AwaitReconciliation { revision, groups: groups.clone() };
-            self.router.ask(broker, METADATA_GROUP, settle, deadline)
+            let call = AwaitReconciliation { revision, groups: groups.clone() };
+            self.router.call_broker(broker, METADATA_GROUP, call, deadline)
         }));
-        let here = self.replicas.settled(revision, &groups, deadline);
-        let (here, others) = futures::future::join(here, others).await;
-        let unsettled = others.iter().filter(|answer| !matches!(answer, Ok(Ok(())))).count();
-        if here.is_err() || unsettled > 0 {
+        let local = self.replicas.await_reconciled(revision, &groups, deadline);
+        let (local, others) = futures::future::join(local, others).await;
+        let unconfirmed = others.iter().filter(|response| !matches!(response, Ok(Ok(())))).count();
+        if local.is_err() || unconfirmed > 0 {
             tracing::debug!(
                 revision,
-                unsettled,
-                here = here.is_ok(),
+                unsettled = unconfirmed,
+                here = local.is_ok(),
                 "not every broker has applied the change"
             );
         }
     }
 
     /// Executes a change on the controller, and retries for a while if brokers that it needs are unavailable.
-    async fn make(
+    async fn execute_change(
         &self,
         change: MetadataChangeCall<'_>,
         deadline: Instant,
     ) -> Result<ChangeResult, NotServed> {
-        let patience = patience(deadline);
+        let retry_deadline = brokers_deadline(deadline);
         loop {
             match self.plan_and_propose(change, deadline).await {
                 Err(NotServed::Failed(error))
-                    if error.kind == ErrorKind::BrokerUnavailable && Instant::now() < patience =>
+                    if error.kind == ErrorKind::BrokerUnavailable
+                        && Instant::now() < retry_deadline =>
                 {
-                    sleep(BROKERS_LOOK).await;
+                    sleep(BROKERS_POLL_INTERVAL).await;
                 }
-                made => return made,
+                result => return result,
             }
         }
     }
@@ -158,10 +159,11 @@ impl Cluster {
         let busy = |_elapsed| {
             Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes")
         };
-        let turn = timeout_at(deadline, self.plans.turn.acquire()).await.map_err(busy)?;
-        let _turn = turn.map_err(|_closed| NotServed::no_leader())?;
+        let permit =
+            timeout_at(deadline, self.planning.change_lock.acquire()).await.map_err(busy)?;
+        let _permit = permit.map_err(|_closed| NotServed::no_leader())?;
         loop {
-            self.await_majority(deadline).await?;
+            self.confirm_leadership(deadline).await?;
             let image = self.image();
             let (command, created) = match self.plan(&image, change)? {
                 Plan::Propose { command, created } => (command, created),
@@ -170,9 +172,9 @@ impl Cluster {
                 }
             };
             let descriptors =
-                |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptors);
+                |node| self.liveness.descriptors(node).unwrap_or_else(capacity::descriptor_limit);
             capacity::check(&image, &command, descriptors)?;
-            let deleted = groups_of(&image, &command);
+            let deleted = affected_groups(&image, &command);
             match self.propose(&command, deadline).await? {
                 Ok(revision) => {
                     // A registration takes up to three commands, but is logged only once.
@@ -183,7 +185,7 @@ impl Cluster {
                         log_change(change, revision);
                     }
                     let groups = if deleted.is_empty() {
-                        groups_of(&self.image(), &command)
+                        affected_groups(&self.image(), &command)
                     } else {
                         deleted
                     };
@@ -198,18 +200,18 @@ impl Cluster {
     /// Waits until a quorum of the metadata group confirms this node's leadership. Otherwise an isolated controller
     /// would treat healthy brokers as down, or report that there is nothing to do based on metadata that its successor
     /// has changed.
-    async fn await_majority(&self, deadline: Instant) -> Result<(), NotServed> {
-        let patience = patience(deadline);
+    async fn confirm_leadership(&self, deadline: Instant) -> Result<(), NotServed> {
+        let quorum_deadline = brokers_deadline(deadline);
         loop {
             if !matches!(self.metadata.role(), Role::Leading { .. }) {
-                return Err(self.router.led_by(self.metadata.leader()));
+                return Err(self.router.not_leader(self.metadata.leader()));
             }
-            if self.metadata.renew_lease(patience).await.is_ok() {
+            if self.metadata.renew_lease(quorum_deadline).await.is_ok() {
                 return Ok(());
             }
-            if Instant::now() >= patience {
-                let why = self.metadata_lost(&self.image());
-                return Err(Error::new(ErrorKind::NotReady, why).into());
+            if Instant::now() >= quorum_deadline {
+                let reason = self.describe_quorum_loss(&self.image());
+                return Err(Error::new(ErrorKind::NotReady, reason).into());
             }
             sleep(LEASE_RETRY_DELAY).await;
         }
@@ -220,10 +222,10 @@ impl Cluster {
         &self,
         command: &Command,
         deadline: Instant,
-    ) -> Result<Answer, NotServed> {
+    ) -> Result<CommandResult, NotServed> {
         let proposal = Proposal::command(storage::codec::encode(command));
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
-        let appended = self.router.appended(&Target::metadata(Vec::new()), outcome)?;
+        let appended = self.router.check_appended(&Target::metadata(Vec::new()), outcome)?;
         storage::codec::decode(&appended.answer).map_err(|error| {
             Error::new(
                 ErrorKind::Internal,
@@ -243,9 +245,9 @@ impl Cluster {
                 founders,
                 listeners,
             }) => {
-                self.check_founders(image, broker.id, founders)?;
-                if let Some(why) = software.too_old_for(image.software()) {
-                    return Err(Error::new(ErrorKind::InvalidRequest, why));
+                self.check_initial_member(image, broker.id, founders)?;
+                if let Some(reason) = software.too_old_for(image.software()) {
+                    return Err(Error::new(ErrorKind::InvalidRequest, reason));
                 }
                 // Each call records one fact. The broker registers repeatedly until all are recorded.
                 let id = broker.id;
@@ -260,14 +262,24 @@ impl Cluster {
             MetadataChangeCall::Change(change) => change,
         };
         let create = |topic, assignment| {
-            plan_create(image, &self.room(image), &self.plans.live.now(), topic, assignment)
+            plan_create(
+                image,
+                &self.placement_capacity(image),
+                &self.planning.live.now(),
+                topic,
+                assignment,
+            )
         };
         match change {
             Change::CreateTopic(topic) => create(topic, None),
             Change::CreateAssignedTopic { topic, assignment } => create(topic, Some(assignment)),
-            Change::CreateCopy { topic, origin } => {
-                plan_copy(image, &self.room(image), &self.plans.live.now(), topic, origin)
-            }
+            Change::CreateCopy { topic, origin } => plan_copy(
+                image,
+                &self.placement_capacity(image),
+                &self.planning.live.now(),
+                topic,
+                origin,
+            ),
             Change::Origin(change) => propose(Command::ChangeOrigin(change.clone())),
             Change::DeleteTopic(name) => {
                 let id = image.topic(name)?.id;
@@ -281,16 +293,16 @@ impl Cluster {
                 propose(Command::SetClusterSettings { changes: cluster_settings(image, changes)? })
             }
             Change::AddPartitions { name, count } => {
-                plan_growth(image, &self.room(image), name, *count, None)
+                plan_growth(image, &self.placement_capacity(image), name, *count, None)
             }
             Change::AddAssignedPartitions { name, count, assignment } => {
-                plan_growth(image, &self.room(image), name, *count, Some(assignment))
+                plan_growth(image, &self.placement_capacity(image), name, *count, Some(assignment))
             }
             Change::CreateCoordinators => self.plan_coordinators(image),
             Change::ReserveProducerIds => propose(Command::ReserveProducerIds),
             Change::Finalize => plan_finalize(image),
             Change::Move(request) => {
-                let moves = relocation::plan(image, &self.room(image), request)?;
+                let moves = relocation::plan(image, &self.placement_capacity(image), request)?;
                 if moves.is_empty() {
                     return Ok(Plan::Done { created: None, groups: Vec::new() });
                 }
@@ -305,7 +317,7 @@ impl Cluster {
                     let brokers = vec![*broker];
                     let cause = MoveCause::Decommission;
                     let away = MoveRequest::Away { brokers, to: None, cause };
-                    relocation::plan(image, &self.room(image), &away)?;
+                    relocation::plan(image, &self.placement_capacity(image), &away)?;
                 }
                 propose(Command::SetBrokerState { broker: *broker, state: *state })
             }
@@ -324,30 +336,31 @@ impl Cluster {
             let groups = image.coordinators().map(|(_, placed)| placed.group).collect();
             return Ok(Plan::Done { created: None, groups });
         }
-        if let Some(node) = self.absent(image).first() {
+        if let Some(node) = self.unregistered_nodes(image).first() {
             let message =
                 format!("group coordinators cannot be created until node {node} has registered");
             let error = Error::new(ErrorKind::NotReady, message);
             return Err(error.with_retry_after(COORDINATORS_RETRY_AFTER));
         }
-        let (room, wanted) = (self.room(image), count(self.plans.coordinators));
-        let factor = default_replication_factor(room.brokers(image));
-        let placement = room.place_coordinators(image, wanted, count(factor))?;
+        let (capacity, coordinator_count) =
+            (self.placement_capacity(image), count(self.planning.coordinators));
+        let factor = default_replication_factor(capacity.broker_count(image));
+        let placement = capacity.place_coordinators(image, coordinator_count, count(factor))?;
         let command = Command::CreateCoordinators { placed_at: image.revision(), placement };
         Ok(Plan::Propose { command, created: None })
     }
 
     /// Rejects a node that was started as an initial member of another cluster: it has its own metadata log, so it must
     /// not join.
-    fn check_founders(
+    fn check_initial_member(
         &self,
         image: &Image,
         node: NodeId,
-        founders: &[NodeId],
+        initial_members: &[NodeId],
     ) -> Result<(), Error> {
         image.check_not_removed(node)?;
         let (voters, learners) = self.metadata.members();
-        if founders.is_empty() || voters.contains(&node) || learners.contains(&node) {
+        if initial_members.is_empty() || voters.contains(&node) || learners.contains(&node) {
             return Ok(());
         }
         let message = format!(
@@ -391,13 +404,13 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
 
 /// Returns the groups that a command creates or moves, or those of the topic that it grows or deletes, according to
 /// `image`.
-fn groups_of(image: &Image, command: &Command) -> Vec<GroupId> {
+fn affected_groups(image: &Image, command: &Command) -> Vec<GroupId> {
     if matches!(command, Command::CreateCoordinators { .. }) {
         return image.coordinators().map(|(_, placed)| placed.group).collect();
     }
     if let Command::MoveReplicas { moves, .. } | Command::Recover { survivors: moves, .. } = command
     {
-        return moves.iter().map(|wanted| wanted.group).collect();
+        return moves.iter().map(|target| target.group).collect();
     }
     let (Command::CreateTopic { name, .. }
     | Command::CreateCopy { name, .. }
@@ -454,7 +467,7 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
             tracing::info!(%broker, state = state.name(), revision, "a broker's state was set");
         }
         Change::RemoveBroker(broker) => tracing::info!(%broker, revision, "a broker was removed"),
-        Change::Access(change) => change.tell(revision),
+        Change::Access(change) => change.log_applied(revision),
         Change::Recover { lost, survivors } => {
             let groups = survivors.len();
             tracing::warn!(?lost, groups, revision, "lost brokers were removed");

@@ -37,7 +37,7 @@ impl Cluster {
                     validate_only: claim.validate_only,
                 };
                 let change = Change::CreateCopy { topic, origin };
-                let created = self.change_and_settle(change, deadline).await?.created;
+                let created = self.change_and_propagate(change, deadline).await?.created;
                 let missing = || Error::new(ErrorKind::Internal, "no topic was created");
                 return created.ok_or_else(missing);
             }
@@ -45,7 +45,7 @@ impl Cluster {
         let topic = self.topic_with_id(name, id)?;
         let expected = self.image().origins().get(id).map(|it| (it.session, it.state));
         let conflict =
-            |why: &str| Err(Error::new(ErrorKind::IllegalState, format!("{name} {why}")));
+            |reason: &str| Err(Error::new(ErrorKind::IllegalState, format!("{name} {reason}")));
         match expected {
             Some((_, CopyState::Promoted)) if claim.target != ClaimTarget::Adopt(id) => {
                 return conflict("was promoted");
@@ -89,7 +89,7 @@ impl Cluster {
 
     async fn change_origin(&self, change: OriginChange, deadline: Instant) -> Result<(), Error> {
         self.image().require_copies()?;
-        self.change_and_settle(Change::Origin(change), deadline).await.map(drop)
+        self.change_and_propagate(Change::Origin(change), deadline).await.map(drop)
     }
 
     fn topic_with_id(&self, name: &TopicName, id: Uuid) -> Result<TopicSummary, Error> {
@@ -104,8 +104,8 @@ impl Cluster {
 fn origin_of(claim: &Claim) -> Result<Origin, Error> {
     let timeout = Duration::from_millis(claim.session_timeout_ms.into());
     if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
-        let (least, most) = (TIMEOUT_MIN.as_millis(), TIMEOUT_MAX.as_millis());
-        let message = format!("session_timeout_ms must be from {least} to {most}");
+        let (min_ms, max_ms) = (TIMEOUT_MIN.as_millis(), TIMEOUT_MAX.as_millis());
+        let message = format!("session_timeout_ms must be from {min_ms} to {max_ms}");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     check_epochs(&claim.epochs)?;

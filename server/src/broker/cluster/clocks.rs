@@ -12,30 +12,34 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The clock skew above which a clock is reported as wrong.
-const TOLERATED_MS: i64 = 60_000;
+const SKEW_MAX_MS: i64 = 60_000;
 
 /// The last clock reading of each other broker: when it was taken, and its value in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub(super) struct Clocks(Mutex<BTreeMap<NodeId, (Instant, i64)>>);
 
 impl Clocks {
-    /// Records the clock reading `ms` from a broker's response to a request that was sent at `asked`.
-    pub(super) fn note(&self, broker: NodeId, asked: Instant, ms: i64) {
+    /// Records the clock reading `ms` from a broker's response to a request that was sent at `sent_at`.
+    pub(super) fn record(&self, broker: NodeId, sent_at: Instant, ms: i64) {
         // Assume that the broker read its clock halfway through the round trip.
-        let at = asked + asked.elapsed() / 2;
-        self.0.lock().insert(broker, (at, ms));
+        let read_at = sent_at + sent_at.elapsed() / 2;
+        self.0.lock().insert(broker, (read_at, ms));
     }
 
     /// Discards the clock readings of removed brokers.
-    pub(super) fn forget_removed(&self, image: &Image) {
+    pub(super) fn prune_removed(&self, image: &Image) {
         self.0.lock().retain(|broker, _| image.broker(*broker).is_some());
     }
 
     /// Returns the estimated current reading of every broker's clock, including this broker's.
-    fn now(&self, me: NodeId, own_ms: i64) -> BTreeMap<NodeId, i64> {
-        let told = self.0.lock();
-        let on = |(at, ms): &(Instant, i64)| ms.saturating_add(millis(at.elapsed()));
-        told.iter().map(|(broker, told)| (*broker, on(told))).chain([(me, own_ms)]).collect()
+    fn readings(&self, local_id: NodeId, local_ms: i64) -> BTreeMap<NodeId, i64> {
+        let readings = self.0.lock();
+        let extrapolate = |(at, ms): &(Instant, i64)| ms.saturating_add(millis(at.elapsed()));
+        readings
+            .iter()
+            .map(|(broker, readings)| (*broker, extrapolate(readings)))
+            .chain([(local_id, local_ms)])
+            .collect()
     }
 }
 
@@ -44,43 +48,43 @@ fn millis(time: Duration) -> i64 {
 }
 
 /// Returns the median time. For an even count it picks the earlier one, which deletes less.
-fn middle(times: &BTreeMap<NodeId, i64>) -> i64 {
+fn median(times: &BTreeMap<NodeId, i64>) -> i64 {
     let mut sorted: Vec<i64> = times.values().copied().collect();
     sorted.sort_unstable();
     sorted.get((sorted.len().saturating_sub(1)) / 2).copied().unwrap_or_default()
 }
 
-/// Returns the time that a broker whose clock reads `own_ms` uses for time-based deletion.
-fn removal_time(times: &BTreeMap<NodeId, i64>, own_ms: i64) -> i64 {
-    middle(times).min(own_ms)
+/// Returns the time that a broker whose clock reads `local_ms` uses for time-based deletion.
+fn deletion_time(times: &BTreeMap<NodeId, i64>, local_ms: i64) -> i64 {
+    median(times).min(local_ms)
 }
 
 /// Describes the skew of a broker's clock.
-fn told(broker: NodeId, ahead_ms: i64) -> String {
+fn describe_skew(broker: NodeId, ahead_ms: i64) -> String {
     let minutes = ahead_ms.unsigned_abs() / 60_000;
-    let span = match minutes {
+    let amount = match minutes {
         0..120 => format!("{minutes} minutes"),
         120..2880 => format!("{} hours", minutes / 60),
         _ => format!("{} days", minutes / 1440),
     };
-    let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    format!("the clock of broker {broker} is {span} {side} the others'")
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    format!("the clock of broker {broker} is {amount} {direction} the others'")
 }
 
 impl Cluster {
     /// Returns the time to use for time-based deletion, in milliseconds since the Unix epoch.
     pub(in crate::broker) fn now_ms(&self) -> i64 {
-        let own = self.replicas.now_ms();
-        removal_time(&self.liveness.clocks.now(self.router.id(), own), own)
+        let local_ms = self.replicas.now_ms();
+        deletion_time(&self.liveness.clocks.readings(self.router.id(), local_ms), local_ms)
     }
 
     /// Returns a description of each clock that differs from the median by more than the tolerance.
-    pub(super) fn wrong_clocks(&self) -> BTreeMap<NodeId, String> {
-        let times = self.liveness.clocks.now(self.router.id(), self.replicas.now_ms());
-        let middle = middle(&times);
-        let wrong = times.into_iter().map(|(broker, ms)| (broker, ms - middle));
-        let wrong = wrong.filter(|(_, ahead)| ahead.abs() > TOLERATED_MS);
-        wrong.map(|(broker, ahead)| (broker, told(broker, ahead))).collect()
+    pub(super) fn skewed_clocks(&self) -> BTreeMap<NodeId, String> {
+        let times = self.liveness.clocks.readings(self.router.id(), self.replicas.now_ms());
+        let median_ms = median(&times);
+        let skews = times.into_iter().map(|(broker, ms)| (broker, ms - median_ms));
+        let skews = skews.filter(|(_, ahead)| ahead.abs() > SKEW_MAX_MS);
+        skews.map(|(broker, ahead)| (broker, describe_skew(broker, ahead))).collect()
     }
 }
 
@@ -99,29 +103,29 @@ mod tests {
             (vec![0, 7 * DAY, 7 * DAY + 9], 7 * DAY),
         ] {
             let times = times(&all);
-            assert_eq!(middle(&times), expected, "{all:?}");
-            assert_eq!(removal_time(&times, 15 * DAY), expected, "{all:?}");
-            assert_eq!(removal_time(&times, 0), 0, "a slow clock must not expire its own records");
+            assert_eq!(median(&times), expected, "{all:?}");
+            assert_eq!(deletion_time(&times, 15 * DAY), expected, "{all:?}");
+            assert_eq!(deletion_time(&times, 0), 0, "a slow clock must not expire its own records");
         }
     }
 
     #[test]
     fn removed_brokers_clock_is_ignored() {
         let clocks = Clocks::default();
-        clocks.note(NodeId(2), Instant::now(), 1_000_000);
-        clocks.forget_removed(&Image::default());
-        assert_eq!(clocks.now(NodeId(1), 5), [(NodeId(1), 5)].into());
+        clocks.record(NodeId(2), Instant::now(), 1_000_000);
+        clocks.prune_removed(&Image::default());
+        assert_eq!(clocks.readings(NodeId(1), 5), [(NodeId(1), 5)].into());
     }
 
     #[test]
     fn reported_peer_clock_advances_with_local_time() {
         let clocks = Clocks::default();
-        let asked = Instant::now().checked_sub(Duration::from_secs(20)).unwrap();
-        clocks.note(NodeId(2), asked, 1_000_000);
-        let now = clocks.now(NodeId(1), 5);
+        let sent_at = Instant::now().checked_sub(Duration::from_secs(20)).unwrap();
+        clocks.record(NodeId(2), sent_at, 1_000_000);
+        let now = clocks.readings(NodeId(1), 5);
         assert!(now[&NodeId(2)] >= 1_010_000 && now[&NodeId(1)] == 5, "{now:?}");
         assert_eq!(
-            told(NodeId(2), 8 * 86_400_000),
+            describe_skew(NodeId(2), 8 * 86_400_000),
             "the clock of broker 2 is 8 days ahead of the others'"
         );
     }

@@ -32,11 +32,11 @@ impl Call for GetInSync {
     type Reply = BrokersByGroup;
     const KIND: u8 = 30;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         true
     }
 }
@@ -58,13 +58,14 @@ impl Cluster {
         for (group, (leader, _)) in leaders {
             by_leader.entry(*leader).or_default().push(*group);
         }
-        let reports = by_leader.into_iter().map(|(leader, groups)| self.report_of(leader, groups));
+        let reports =
+            by_leader.into_iter().map(|(leader, groups)| self.query_in_sync(leader, groups));
         let reported: BrokersByGroup =
             join_all(reports).await.into_iter().flatten().flatten().collect();
 
         let image = self.image();
         let mut lagging = self.lagging.0.lock();
-        lagging.retain(|group, _| image.placed(*group).is_some());
+        lagging.retain(|group, _| image.placement(*group).is_some());
         let mut in_sync = BrokersByGroup::new();
         for Placement { group, replicas, .. } in placements {
             let Some((leader, _)) = leaders.get(group) else { continue };
@@ -75,22 +76,21 @@ impl Cluster {
                 let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
                 node == leader || (!lagged && self.is_alive(*node))
             };
-            let (current, behind): (Vec<_>, Vec<_>) =
-                replicas.iter().copied().partition(is_in_sync);
+            let (synced, behind): (Vec<_>, Vec<_>) = replicas.iter().copied().partition(is_in_sync);
             if behind.is_empty() {
                 lagging.remove(group);
             } else if reported.contains_key(group) {
                 lagging.insert(*group, behind);
             }
-            in_sync.insert(*group, current);
+            in_sync.insert(*group, synced);
         }
         in_sync
     }
 
     /// Queries a leader. Returns `None` if it does not respond in time.
-    async fn report_of(&self, leader: NodeId, groups: Vec<GroupId>) -> Option<BrokersByGroup> {
+    async fn query_in_sync(&self, leader: NodeId, groups: Vec<GroupId>) -> Option<BrokersByGroup> {
         if leader == self.router.id() {
-            return Some(self.in_sync_here(&groups));
+            return Some(self.local_in_sync(&groups));
         }
         if self.router.node().is_silent(leader) {
             return None;
@@ -98,19 +98,29 @@ impl Cluster {
         let deadline = Instant::now() + REPORT_TIMEOUT;
         if self.image().has_level(2) {
             let call = GetInSync { groups };
-            return self.router.ask(leader, METADATA_GROUP, call, deadline).await.ok()?.ok();
+            return self
+                .router
+                .call_broker(leader, METADATA_GROUP, call, deadline)
+                .await
+                .ok()?
+                .ok();
         }
         // Older brokers can only report all partitions that they lead.
         let call = GetStatus { groups: None };
-        let mut led =
-            self.router.ask(leader, METADATA_GROUP, call, deadline).await.ok()?.ok()?.groups;
+        let mut led = self
+            .router
+            .call_broker(leader, METADATA_GROUP, call, deadline)
+            .await
+            .ok()?
+            .ok()?
+            .groups;
         led.retain(|status| groups.binary_search(&status.group).is_ok());
         Some(led.into_iter().map(|status| (status.group, status.in_sync)).collect())
     }
 
     /// Returns the in-sync replicas of those of `groups` that this broker leads.
-    fn in_sync_here(&self, groups: &[GroupId]) -> BrokersByGroup {
-        let of_group = |id: &GroupId| {
+    fn local_in_sync(&self, groups: &[GroupId]) -> BrokersByGroup {
+        let group_in_sync = |id: &GroupId| {
             let group = self.router.node().group(*id)?;
             let followers = group.replicas()?;
             // The leader of a new partition has no report from its followers yet, but they cannot lack a record. Kafka also
@@ -123,7 +133,7 @@ impl Cluster {
             let nodes = in_sync.map(|follower| follower.member.node).chain([self.router.id()]);
             Some((*id, nodes.collect()))
         };
-        groups.iter().filter_map(of_group).collect()
+        groups.iter().filter_map(group_in_sync).collect()
     }
 }
 
@@ -134,6 +144,6 @@ impl Serve<GetInSync> for Cluster {
         call: GetInSync,
         _: Instant,
     ) -> Result<BrokersByGroup, NotServed> {
-        Ok(self.in_sync_here(&call.groups))
+        Ok(self.local_in_sync(&call.groups))
     }
 }

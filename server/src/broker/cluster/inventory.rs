@@ -12,9 +12,9 @@ impl Cluster {
     pub async fn inventory(&self) -> Result<Inventory, Error> {
         self.check_caught_up()?;
         let image = self.image();
-        let told = self.gather(&image, None).await;
-        let ends = |placed: &Placement| {
-            told.leader(placed.group).map(|(_, status)| PartitionEnds {
+        let reports = self.gather_status(&image, None).await;
+        let ends = |placement: &Placement| {
+            reports.leader(placement.group).map(|(_, status)| PartitionEnds {
                 log_start_offset: status.log_start,
                 high_watermark: status.high_watermark,
                 leader_epoch: status.term,
@@ -31,7 +31,8 @@ impl Cluster {
         Ok(Inventory {
             cluster_id: image.cluster(),
             feature_level: image.software().level,
-            brokers: u32::try_from(self.room(&image).brokers(&image)).unwrap_or(u32::MAX),
+            brokers: u32::try_from(self.placement_capacity(&image).broker_count(&image))
+                .unwrap_or(u32::MAX),
             user: None,
             denied: Vec::new(),
             hidden_topics: None,

@@ -6,7 +6,7 @@
 //! group with a quorum.
 
 use super::clocks::Clocks;
-use super::status::number;
+use super::status::pluralize;
 use super::{Cluster, GetStatus};
 use crate::broker::routing::NotServed;
 use crate::metadata::{Image, METADATA_GROUP};
@@ -20,29 +20,29 @@ use storage::planted;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The polling interval.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a poll, and how long its response stays valid. Both count from when the request was sent.
-const BELIEVED_FOR: Duration = Duration::from_millis(1750);
+const POLL_TIMEOUT: Duration = Duration::from_millis(1750);
 
 /// The interval at which the warning about partitions without a quorum is repeated.
-const TOLD_AGAIN_AFTER: Duration = Duration::from_mins(1);
+const QUORUM_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The interval at which the error about a skewed clock is repeated.
-const CLOCK_TOLD_AGAIN: Duration = Duration::from_hours(1);
+const SKEW_LOG_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The results of polling the other brokers.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    answers: Mutex<LivenessPollState>,
+    state: Mutex<LivenessPollState>,
     pub(super) clocks: Clocks,
 }
 
 #[derive(Debug)]
 struct LivenessPollState {
     /// When polling began.
-    since: Instant,
+    started_at: Instant,
     /// For each broker, the send time of the last poll to which it responded.
-    at: BTreeMap<NodeId, Instant>,
+    last_response: BTreeMap<NodeId, Instant>,
     /// Each broker's limit on open files.
     descriptors: BTreeMap<NodeId, usize>,
     /// The broker that reported leading the metadata group with a quorum, and the send time of that poll.
@@ -52,8 +52,8 @@ struct LivenessPollState {
 impl Default for LivenessPollState {
     fn default() -> Self {
         Self {
-            since: Instant::now(),
-            at: BTreeMap::new(),
+            started_at: Instant::now(),
+            last_response: BTreeMap::new(),
             descriptors: BTreeMap::new(),
             controller: None,
         }
@@ -63,40 +63,43 @@ impl Default for LivenessPollState {
 impl Liveness {
     /// Returns how long `broker` has not responded to this node.
     pub(super) fn silence(&self, broker: NodeId) -> Duration {
-        let answers = self.answers();
-        answers.at.get(&broker).unwrap_or(&answers.since).elapsed()
+        let state = self.state();
+        state.last_response.get(&broker).unwrap_or(&state.started_at).elapsed()
     }
 
-    fn note(&self, broker: NodeId, leads_metadata: bool, asked: Instant) {
-        let mut answers = self.answers();
-        answers.at.insert(broker, asked);
+    fn record_response(&self, broker: NodeId, leads_metadata: bool, sent_at: Instant) {
+        let mut state = self.state();
+        state.last_response.insert(broker, sent_at);
         if leads_metadata {
-            answers.controller = Some((broker, asked));
-        } else if answers.controller.is_some_and(|(controller, _)| controller == broker) {
-            answers.controller = None;
+            state.controller = Some((broker, sent_at));
+        } else if state.controller.is_some_and(|(controller, _)| controller == broker) {
+            state.controller = None;
         }
     }
 
     /// Returns a broker's limit on open files, if it has reported one.
     pub(super) fn descriptors(&self, broker: NodeId) -> Option<usize> {
-        self.answers().descriptors.get(&broker).copied()
+        self.state().descriptors.get(&broker).copied()
     }
 
-    fn note_descriptors(&self, broker: NodeId, descriptors: usize) {
-        self.answers().descriptors.insert(broker, descriptors);
+    fn record_descriptors(&self, broker: NodeId, descriptors: usize) {
+        self.state().descriptors.insert(broker, descriptors);
     }
 
-    fn answered(&self, broker: NodeId) -> bool {
-        self.answers().at.get(&broker).is_some_and(|asked| asked.elapsed() < BELIEVED_FOR)
+    fn has_responded(&self, broker: NodeId) -> bool {
+        self.state()
+            .last_response
+            .get(&broker)
+            .is_some_and(|sent_at| sent_at.elapsed() < POLL_TIMEOUT)
     }
 
     fn controller(&self) -> Option<NodeId> {
-        let (controller, asked) = self.answers().controller?;
-        (asked.elapsed() < BELIEVED_FOR).then_some(controller)
+        let (controller, sent_at) = self.state().controller?;
+        (sent_at.elapsed() < POLL_TIMEOUT).then_some(controller)
     }
 
-    fn answers(&self) -> MutexGuard<'_, LivenessPollState> {
-        self.answers.lock()
+    fn state(&self) -> MutexGuard<'_, LivenessPollState> {
+        self.state.lock()
     }
 }
 
@@ -108,16 +111,16 @@ struct LivenessLogState {
     /// When the metadata group lost its quorum.
     lost_at: Option<Instant>,
     /// When the warning about locally led groups without a quorum was last logged.
-    groups_lost_at: Option<Instant>,
+    quorum_warned_at: Option<Instant>,
     /// When the skew of the local clock was last logged.
-    clock_told_at: Option<Instant>,
+    skew_logged_at: Option<Instant>,
 }
 
 impl Cluster {
     /// Returns whether `broker` responds. Always true for this broker.
     pub(in crate::broker) fn is_alive(&self, broker: NodeId) -> bool {
         broker == self.router.id()
-            || (self.router.node().reachable(broker).is_ok() && self.liveness.answered(broker))
+            || (self.router.node().reachable(broker).is_ok() && self.liveness.has_responded(broker))
     }
 
     /// Returns the controller, if this node knows of one that has a quorum.
@@ -131,108 +134,114 @@ impl Cluster {
     }
 
     /// Returns the number of groups that this node leads without a quorum.
-    pub(in crate::broker) fn without_quorum(&self) -> usize {
-        let lost = |group: &raft::Group| {
+    pub(in crate::broker) fn groups_without_quorum(&self) -> usize {
+        let lacks_quorum = |group: &raft::Group| {
             matches!(group.role(), Role::Leading { .. }) && !group.has_quorum()
         };
-        self.router.node().groups().iter().filter(|group| lost(group)).count()
+        self.router.node().groups().iter().filter(|group| lacks_quorum(group)).count()
     }
 
     /// Polls the other brokers periodically for the lifetime of this broker.
     pub(in crate::broker) async fn watch_liveness(self: Arc<Self>, tasks: Tasks) {
-        let mut rounds = interval(EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lines = LivenessLogState::default();
+        let mut ticker = interval(POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut log_state = LivenessLogState::default();
         loop {
-            rounds.tick().await;
+            ticker.tick().await;
             let image = self.image();
             let known = image.brokers().map(|broker| broker.id).chain(self.metadata.leader());
             for broker in known.filter(|id| *id != self.router.id()).collect::<BTreeSet<NodeId>>() {
                 // An unresponsive broker must not delay the polls of the others.
-                tasks.spawn("liveness", Arc::clone(&self).ask_whether_alive(broker));
+                tasks.spawn("liveness", Arc::clone(&self).poll_broker(broker));
             }
-            self.liveness.clocks.forget_removed(&image);
-            self.tell_of_quorums(&image, &mut lines);
-            self.tell_of_clock(&mut lines);
+            self.liveness.clocks.prune_removed(&image);
+            self.log_quorum_changes(&image, &mut log_state);
+            self.log_clock_skew(&mut log_state);
         }
     }
 
-    async fn ask_whether_alive(self: Arc<Self>, broker: NodeId) {
-        let asked = Instant::now();
-        let question = GetStatus { groups: Some(vec![METADATA_GROUP]) };
-        let answer = self.router.ask(broker, METADATA_GROUP, question, asked + BELIEVED_FOR).await;
-        match answer {
+    async fn poll_broker(self: Arc<Self>, broker: NodeId) {
+        let sent_at = Instant::now();
+        let request = GetStatus { groups: Some(vec![METADATA_GROUP]) };
+        let response =
+            self.router.call_broker(broker, METADATA_GROUP, request, sent_at + POLL_TIMEOUT).await;
+        match response {
             Ok(Ok(status)) => {
-                let leads = status.groups.iter().any(|group| group.has_quorum);
-                self.liveness.note(broker, leads, asked);
-                self.liveness.note_descriptors(broker, status.descriptors);
-                self.liveness.clocks.note(broker, asked, status.at_ms);
+                let leads_metadata = status.groups.iter().any(|group| group.has_quorum);
+                self.liveness.record_response(broker, leads_metadata, sent_at);
+                self.liveness.record_descriptors(broker, status.descriptors);
+                self.liveness.clocks.record(broker, sent_at, status.at_ms);
             }
-            Ok(Err(NotServed::Removed(error))) => self.end_as(error.message),
+            Ok(Err(NotServed::Removed(error))) => self.shut_down_rejected(error.message),
             Ok(Err(_)) | Err(_) => {}
         }
     }
 
     /// Logs the loss and the recovery of quorums.
-    fn tell_of_quorums(&self, image: &Image, lines: &mut LivenessLogState) {
+    fn log_quorum_changes(&self, image: &Image, log_state: &mut LivenessLogState) {
         let node = self.router.id();
-        match (self.controller(), lines.had_controller) {
+        match (self.controller(), log_state.had_controller) {
             (Some(controller), false) => {
-                if let Some(since) = lines.lost_at.take() {
-                    let took = since.elapsed().as_millis();
+                if let Some(since) = log_state.lost_at.take() {
+                    let elapsed_ms = since.elapsed().as_millis();
                     tracing::info!(
                         %node,
-                        "the metadata group regained its quorum after {took} ms; node {controller} leads it"
+                        "the metadata group regained its quorum after {elapsed_ms} ms; node {controller} leads it"
                     );
                 } else {
                     tracing::info!(%node, "node {controller} leads the metadata group");
                 }
-                lines.had_controller = true;
+                log_state.had_controller = true;
             }
             (None, true) => {
-                tracing::warn!(%node, "{}", self.metadata_lost(image));
-                lines.had_controller = false;
-                lines.lost_at = Some(Instant::now());
+                tracing::warn!(%node, "{}", self.describe_quorum_loss(image));
+                log_state.had_controller = false;
+                log_state.lost_at = Some(Instant::now());
             }
             (Some(_), true) | (None, false) => {}
         }
-        let without = self.without_quorum();
-        if without == 0 {
-            if lines.groups_lost_at.take().is_some() {
+        let count = self.groups_without_quorum();
+        if count == 0 {
+            if log_state.quorum_warned_at.take().is_some() {
                 tracing::info!(%node, "all groups led by this node have their quorum again");
             }
-        } else if lines.groups_lost_at.is_none_or(|told| told.elapsed() >= TOLD_AGAIN_AFTER) {
-            let groups = number(without, "group", "groups");
+        } else if log_state
+            .quorum_warned_at
+            .is_none_or(|logged_at| logged_at.elapsed() >= QUORUM_LOG_INTERVAL)
+        {
+            let groups = pluralize(count, "group", "groups");
             tracing::warn!(%node, "no quorum responds for {groups} led by this node");
-            lines.groups_lost_at = Some(Instant::now());
+            log_state.quorum_warned_at = Some(Instant::now());
         }
     }
 
     /// Logs an error periodically while this node's clock is skewed.
-    fn tell_of_clock(&self, lines: &mut LivenessLogState) {
+    fn log_clock_skew(&self, log_state: &mut LivenessLogState) {
         let node = self.router.id();
-        match self.wrong_clocks().remove(&node) {
-            Some(why) if lines.clock_told_at.is_none_or(|at| at.elapsed() >= CLOCK_TOLD_AGAIN) => {
-                tracing::error!(%node, "{why}: time-based deletion uses the earlier of this clock and the brokers' median");
-                lines.clock_told_at = Some(Instant::now());
+        match self.skewed_clocks().remove(&node) {
+            Some(reason)
+                if log_state.skew_logged_at.is_none_or(|at| at.elapsed() >= SKEW_LOG_INTERVAL) =>
+            {
+                tracing::error!(%node, "{reason}: time-based deletion uses the earlier of this clock and the brokers' median");
+                log_state.skew_logged_at = Some(Instant::now());
             }
             Some(_) => {}
-            None => lines.clock_told_at = None,
+            None => log_state.skew_logged_at = None,
         }
     }
 
     /// Explains that the metadata group has no quorum, and lists the brokers that do not respond.
-    pub(super) fn metadata_lost(&self, image: &Image) -> String {
-        let silent: Vec<String> = image
+    pub(super) fn describe_quorum_loss(&self, image: &Image) -> String {
+        let unresponsive: Vec<String> = image
             .brokers()
             .filter(|broker| !self.is_alive(broker.id))
             .map(|broker| broker.id.to_string())
             .collect();
-        let what = "the metadata group has no leader with a quorum";
-        match silent.as_slice() {
-            [] => what.to_owned(),
-            [one] => format!("{what}: node {one} does not respond"),
-            many => format!("{what}: nodes {} do not respond", many.join(", ")),
+        let summary = "the metadata group has no leader with a quorum";
+        match unresponsive.as_slice() {
+            [] => summary.to_owned(),
+            [one] => format!("{summary}: node {one} does not respond"),
+            many => format!("{summary}: nodes {} do not respond", many.join(", ")),
         }
     }
 }
@@ -244,24 +253,24 @@ mod tests {
     #[test]
     fn peer_counts_as_controller_until_it_reports_otherwise() {
         let (liveness, now) = (Liveness::default(), Instant::now());
-        assert!(!liveness.answered(NodeId(2)));
-        liveness.note(NodeId(2), true, now);
-        liveness.note(NodeId(3), false, now);
-        assert!(liveness.answered(NodeId(2)) && liveness.answered(NodeId(3)));
+        assert!(!liveness.has_responded(NodeId(2)));
+        liveness.record_response(NodeId(2), true, now);
+        liveness.record_response(NodeId(3), false, now);
+        assert!(liveness.has_responded(NodeId(2)) && liveness.has_responded(NodeId(3)));
         assert_eq!(liveness.controller(), Some(NodeId(2)));
         // Read this first, so that elapsed time can only increase the other value.
-        let heard = liveness.silence(NodeId(2));
-        assert!(liveness.silence(NodeId(4)) >= heard);
-        liveness.note(NodeId(2), false, now);
+        let silence = liveness.silence(NodeId(2));
+        assert!(liveness.silence(NodeId(4)) >= silence);
+        liveness.record_response(NodeId(2), false, now);
         assert_eq!(liveness.controller(), None);
     }
 
     #[test]
     fn liveness_response_expires() {
-        let Some(long_ago) = Instant::now().checked_sub(BELIEVED_FOR) else { return };
+        let Some(expired) = Instant::now().checked_sub(POLL_TIMEOUT) else { return };
         let liveness = Liveness::default();
-        liveness.note(NodeId(2), true, long_ago);
-        assert!(!liveness.answered(NodeId(2)));
+        liveness.record_response(NodeId(2), true, expired);
+        assert!(!liveness.has_responded(NodeId(2)));
         assert_eq!(liveness.controller(), None);
     }
 }

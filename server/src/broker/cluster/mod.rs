@@ -57,10 +57,10 @@ mod topic_plans;
 pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
 pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
-pub(crate) use capacity::{connections_max, descriptors};
+pub(crate) use capacity::{connections_max, descriptor_limit};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
-pub use recovery::note_recovery;
+pub use recovery::record_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
 pub use request::{Created, NewTopic};
 pub use status::LedPartition;
@@ -91,11 +91,11 @@ pub struct Cluster {
     replicas: Arc<Replicas>,
     /// The Raft group of the metadata.
     metadata: Group,
-    origin: NodeStartupOptions,
-    plans: ControllerPlanning,
+    startup: NodeStartupOptions,
+    planning: ControllerPlanning,
     liveness: Liveness,
     lagging: LaggingReplicas,
-    standing: NodeMembershipState,
+    membership: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
     producer_ids: Mutex<Range<i64>>,
 }
@@ -118,22 +118,22 @@ pub struct MetadataQuorum {
 /// The identity and bootstrap options with which this node was started.
 pub(super) struct NodeStartupOptions {
     /// The registration that this node sends to the controller.
-    pub(super) me: Registration,
+    pub(super) registration: Registration,
     /// The software version that this node runs.
     pub(super) software: Software,
     /// This node's addresses for Kafka clients.
     pub(super) listeners: Listeners,
     /// The initial members of the cluster, if this node is one of them.
-    pub(super) founders: Vec<NodeId>,
+    pub(super) initial_members: Vec<NodeId>,
     /// The peer addresses given with `--join`, if any.
     pub(super) join: Vec<String>,
     /// The initial state to use if this node bootstraps the cluster.
-    pub(super) founding: Founding,
+    pub(super) initial_state: ClusterBootstrap,
 }
 
 /// The initial state of a newly bootstrapped cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Founding {
+pub struct ClusterBootstrap {
     /// The cluster ID, if the certificates already specify one.
     pub cluster: Option<Uuid>,
     /// The first administrator. It is also created later if the cluster has no administrator.
@@ -149,7 +149,7 @@ pub(super) struct ControllerPlanning {
     /// The settings that can change at run time.
     pub(super) live: LiveConfig,
     /// Held while a change is planned and proposed.
-    turn: Semaphore,
+    change_lock: Semaphore,
 }
 
 /// This node's membership state.
@@ -158,14 +158,14 @@ struct NodeMembershipState {
     /// does not know may still exist.
     caught_up: watch::Sender<bool>,
     /// The reason why the cluster rejects this node, if it does.
-    refused: watch::Sender<Option<String>>,
+    rejection: watch::Sender<Option<String>>,
     /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not ready.
-    leaving: CancellationToken,
+    stopping: CancellationToken,
 }
 
 impl ControllerPlanning {
     pub(super) fn new(replicas_max: usize, coordinators: u32, live: LiveConfig) -> Self {
-        Self { replicas_max, coordinators, live, turn: Semaphore::new(1) }
+        Self { replicas_max, coordinators, live, change_lock: Semaphore::new(1) }
     }
 }
 
@@ -174,23 +174,23 @@ impl Cluster {
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
-        origin: NodeStartupOptions,
-        plans: ControllerPlanning,
+        startup: NodeStartupOptions,
+        planning: ControllerPlanning,
     ) -> Self {
-        let standing = NodeMembershipState {
+        let membership = NodeMembershipState {
             caught_up: watch::Sender::new(false),
-            refused: watch::Sender::new(None),
-            leaving: CancellationToken::new(),
+            rejection: watch::Sender::new(None),
+            stopping: CancellationToken::new(),
         };
         Self {
             router,
             replicas,
             metadata,
-            origin,
-            plans,
+            startup,
+            planning,
             liveness: Liveness::default(),
             lagging: LaggingReplicas::default(),
-            standing,
+            membership,
             producer_ids: Mutex::new(0..0),
         }
     }
@@ -226,18 +226,18 @@ impl Cluster {
         let removed: Vec<NodeId> = image.removed().collect();
         let failures = self.router.node().unreachable().into_iter();
         let failures = failures.filter(|(node, _)| !removed.contains(node));
-        let shown = failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER);
-        shown
-            .map(|(node, why)| match node {
-                NodeId::WHOEVER => format!("the cluster to join ({why})"),
-                node => format!("node {node} ({why})"),
+        let relevant = failures.filter(|(node, _)| !has_joined || *node != NodeId::WHOEVER);
+        relevant
+            .map(|(node, reason)| match node {
+                NodeId::WHOEVER => format!("the cluster to join ({reason})"),
+                node => format!("node {node} ({reason})"),
             })
             .collect()
     }
 
     /// Returns whether this node has peers and all of them have authenticated with the cluster secret since it started.
-    pub fn peers_have_proved(&self) -> bool {
-        self.router.node().all_proved()
+    pub fn all_peers_authenticated(&self) -> bool {
+        self.router.node().all_peers_authenticated()
     }
 
     /// Does nothing, because peers always have to authenticate.
@@ -282,14 +282,14 @@ impl Cluster {
 
     /// Returns a retriable error to send in place of the not-found `error` if this node has not caught up with the
     /// metadata since it started, because the object may exist after all.
-    pub fn not_known_yet(&self, error: &Error) -> Option<Error> {
+    pub fn stale_metadata_error(&self, error: &Error) -> Option<Error> {
         let is_unknown = error.row().status == 404 && error.kind != ErrorKind::NotFound;
         if is_unknown { self.check_caught_up().err() } else { None }
     }
 
     /// Returns the cluster-wide settings that can change at run time.
     pub fn live_settings(&self) -> Vec<SettingView> {
-        self.plans.live.views()
+        self.planning.live.views()
     }
 
     /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own configuration.
@@ -299,22 +299,22 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<(), Error> {
         let changes = topic_plans::cluster_settings(&self.image(), &changes).unwrap_or(changes);
-        self.change_and_settle(Change::AlterCluster(changes), deadline).await?;
-        self.plans.live.set_cluster(self.image().settings());
+        self.change_and_propagate(Change::AlterCluster(changes), deadline).await?;
+        self.planning.live.set_cluster(self.image().settings());
         Ok(())
     }
 
     /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime of the broker.
     pub(in crate::broker) async fn follow_settings(self: Arc<Self>) {
-        let (mut images, mut own) = (self.router.images(), self.plans.live.changes());
+        let (mut images, mut live_changes) = (self.router.images(), self.planning.live.changes());
         loop {
             let settings = images.borrow_and_update().settings().clone();
-            self.plans.live.set_cluster(&settings);
-            let rate = own.borrow_and_update().move_bytes_per_second;
+            self.planning.live.set_cluster(&settings);
+            let rate = live_changes.borrow_and_update().move_bytes_per_second;
             self.router.node().set_catch_up_bytes_per_second(rate);
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
-                _ = own.changed() => {}
+                _ = live_changes.changed() => {}
             }
         }
     }
@@ -322,13 +322,13 @@ impl Cluster {
     /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support. Afterwards,
     /// brokers cannot be downgraded. Fails while any broker supports a lower level than the others.
     pub async fn finalize(&self, deadline: Instant) -> Result<ClusterView, Error> {
-        self.change_and_settle(Change::Finalize, deadline).await?;
+        self.change_and_propagate(Change::Finalize, deadline).await?;
         Ok(self.view())
     }
 
     /// Returns this node's current configuration.
     pub fn config(&self) -> Arc<Config> {
-        self.plans.live.now()
+        self.planning.live.now()
     }
 
     /// Creates a topic, and waits until every partition has a leader or the deadline passes.
@@ -357,8 +357,8 @@ impl Cluster {
             }
             None => Change::CreateTopic(topic),
         };
-        let changed = self.change_and_settle(change, deadline).await?;
-        changed.created.ok_or_else(|| {
+        let result = self.change_and_propagate(change, deadline).await?;
+        result.created.ok_or_else(|| {
             Error::new(
                 ErrorKind::Internal,
                 "the controller's response does not contain the created topic",
@@ -368,7 +368,7 @@ impl Cluster {
 
     /// Deletes a topic and frees its disk space on every replica.
     pub async fn delete_topic(&self, name: &TopicName, deadline: Instant) -> Result<(), Error> {
-        self.change_and_settle(Change::DeleteTopic(name.clone()), deadline).await.map(drop)
+        self.change_and_propagate(Change::DeleteTopic(name.clone()), deadline).await.map(drop)
     }
 
     /// Sets (`Some`) or resets (`None`) settings of a topic.
@@ -380,7 +380,7 @@ impl Cluster {
     ) -> Result<(), Error> {
         let changes = topic_plans::topic_changes(&self.image(), name, &changes).unwrap_or(changes);
         let change = Change::AlterTopic { name: name.clone(), changes };
-        self.change_and_settle(change, deadline).await.map(drop)
+        self.change_and_propagate(change, deadline).await.map(drop)
     }
 
     /// Validates changes of a topic's settings against this node's metadata, and changes nothing.
@@ -404,7 +404,9 @@ impl Cluster {
     /// Returns the replication factor of a new topic that specifies none.
     pub fn default_replication_factor(&self) -> u32 {
         let image = self.image();
-        topic_plans::default_replication_factor(self.room(&image).brokers(&image))
+        topic_plans::default_replication_factor(
+            self.placement_capacity(&image).broker_count(&image),
+        )
     }
 
     /// Grows a topic to `count` partitions.
@@ -438,7 +440,7 @@ impl Cluster {
             }
             None => Change::AddPartitions { name: name.clone(), count },
         };
-        self.change_and_settle(change, deadline).await?;
+        self.change_and_propagate(change, deadline).await?;
         self.topic(name)
     }
 
@@ -446,16 +448,16 @@ impl Cluster {
     /// follow its cluster.
     pub fn metadata_failure(&self) -> Option<(Option<raft::Fault>, String)> {
         match self.metadata.health() {
-            GroupHealth::Broken(why) => Some((self.metadata.fault(), why)),
+            GroupHealth::Broken(reason) => Some((self.metadata.fault(), reason)),
             GroupHealth::Running => None,
         }
     }
 
     /// Waits until the cluster rejects this node, and returns the reason. Never returns otherwise.
-    pub async fn refused(&self) -> String {
-        let mut refused = self.standing.refused.subscribe();
-        match refused.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(why)) => why.clone(),
+    pub async fn await_rejection(&self) -> String {
+        let mut rejection = self.membership.rejection.subscribe();
+        match rejection.wait_for(Option::is_some).await.as_deref() {
+            Ok(Some(reason)) => reason.clone(),
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }
@@ -484,18 +486,18 @@ impl Cluster {
     }
 
     /// Returns whether `broker` responds. Always true for this broker.
-    pub fn answers(&self, broker: NodeId) -> bool {
+    pub fn is_responsive(&self, broker: NodeId) -> bool {
         self.is_alive(broker)
     }
 
     /// Marks this node as not ready, so that clients move to other nodes.
-    pub(super) fn leave(&self) {
-        self.standing.leaving.cancel();
+    pub(super) fn begin_shutdown(&self) {
+        self.membership.stopping.cancel();
     }
 
     /// Fails if this node has not caught up with the metadata since it started.
     pub(crate) fn check_caught_up(&self) -> Result<(), Error> {
-        if *self.standing.caught_up.borrow() {
+        if *self.membership.caught_up.borrow() {
             return Ok(());
         }
         let message = "this node has not loaded the cluster metadata yet; retry";
@@ -503,14 +505,38 @@ impl Cluster {
     }
 
     /// Waits until this node has applied all metadata that was committed before it started.
-    pub(in crate::broker) async fn until_caught_up(&self) {
-        let mut caught_up = self.standing.caught_up.subscribe();
+    pub(in crate::broker) async fn await_caught_up(&self) {
+        let mut caught_up = self.membership.caught_up.subscribe();
         // This cannot fail, because `self` owns the sender.
         drop(caught_up.wait_for(|is_caught_up| *is_caught_up).await);
     }
 
     fn image(&self) -> Arc<Image> {
         self.router.image()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Cluster {
+    #[deprecated(note = "renamed to `all_peers_authenticated`")]
+    pub fn peers_have_proved(&self) -> bool {
+        self.all_peers_authenticated()
+    }
+
+    #[deprecated(note = "renamed to `stale_metadata_error`")]
+    pub fn not_known_yet(&self, error: &Error) -> Option<Error> {
+        self.stale_metadata_error(error)
+    }
+
+    #[deprecated(note = "renamed to `await_rejection`")]
+    pub async fn refused(&self) -> String {
+        self.await_rejection().await
+    }
+
+    #[deprecated(note = "renamed to `is_responsive`")]
+    pub fn answers(&self, broker: NodeId) -> bool {
+        self.is_responsive(broker)
     }
 }
 

@@ -16,10 +16,11 @@ impl Cluster {
     /// Returns the moves that `request` would start, without starting them.
     pub fn plan_moves(&self, request: &MoveRequest) -> Result<Vec<PlannedMove>, Error> {
         let image = self.image();
-        let plan = relocation::plan(&image, &self.room(&image), request)?;
-        let planned =
-            |NewPlacement { group, replicas }: &NewPlacement| planned(&image, *group, replicas);
-        Ok(plan.iter().map(planned).collect())
+        let plan = relocation::plan(&image, &self.placement_capacity(&image), request)?;
+        let to_view = |NewPlacement { group, replicas }: &NewPlacement| {
+            planned_move(&image, *group, replicas)
+        };
+        Ok(plan.iter().map(to_view).collect())
     }
 
     /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for the data to be copied.
@@ -28,38 +29,39 @@ impl Cluster {
         request: MoveRequest,
         deadline: Instant,
     ) -> Result<Vec<PlannedMove>, Error> {
-        let before = self.image();
-        let changed = self.change_and_settle(Change::Move(request), deadline).await?;
+        let previous = self.image();
+        let result = self.change_and_propagate(Change::Move(request), deadline).await?;
         let image = self.image();
-        let planned = |group: &GroupId| {
-            let placed = image.placed(*group)?;
-            let wanted = image.move_of(*group).map_or(&placed.replicas, |pending| &pending.target);
+        let to_view = |group: &GroupId| {
+            let placement = image.placement(*group)?;
+            let target =
+                image.move_of(*group).map_or(&placement.replicas, |pending| &pending.target);
             // Reordering the same replicas takes effect immediately.
-            let from = if before.placed(*group).is_some() { &before } else { &image };
-            Some(planned(from, *group, wanted))
+            let from = if previous.placement(*group).is_some() { &previous } else { &image };
+            Some(planned_move(from, *group, target))
         };
-        Ok(changed.groups.iter().filter_map(planned).collect())
+        Ok(result.groups.iter().filter_map(to_view).collect())
     }
 
     /// Plans moves that even out the load across brokers, using the log sizes that the leaders report.
     pub async fn plan_balance(&self) -> MoveRequest {
         let image = self.image();
         let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
-        let all = partitions.chain(image.coordinators().map(|(_, placed)| placed));
-        let groups: Vec<GroupId> = all.map(|placed| placed.group).collect();
-        let told = self.gather(&image, Some(groups.clone())).await;
-        let size = |group: &GroupId| Some((*group, told.leader(*group)?.1.size_bytes));
+        let all = partitions.chain(image.coordinators().map(|(_, placement)| placement));
+        let groups: Vec<GroupId> = all.map(|placement| placement.group).collect();
+        let reports = self.gather_status(&image, Some(groups.clone())).await;
+        let size = |group: &GroupId| Some((*group, reports.leader(*group)?.1.size_bytes));
         let sizes = groups.iter().filter_map(size).collect();
-        let room = self.room(&image);
+        let capacity = self.placement_capacity(&image);
         // Planning compares every replica with every broker, which is slow with thousands of replicas.
-        let planning = blocking(move || balance(&image, &room, &sizes));
+        let planning = blocking(move || balance(&image, &capacity, &sizes));
         let moves = planning.await.unwrap_or_default();
         MoveRequest::Groups { moves, cause: MoveCause::Balance }
     }
 
     /// Returns whether the move that began at revision `since` is still the group's current move. Checks with the
     /// controller, because the local metadata may be stale.
-    pub(in crate::broker) async fn is_wanted(
+    pub(in crate::broker) async fn is_current_move(
         &self,
         group: GroupId,
         since: u64,
@@ -72,10 +74,11 @@ impl Cluster {
     /// Returns an image that contains every change that was committed before this call.
     pub(super) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
         // An empty change returns the controller's current revision.
-        let nothing = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
-        let now = self.change(Change::Move(nothing), deadline).await?;
+        let noop = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
+        let latest = self.change(Change::Move(noop), deadline).await?;
         let mut images = self.router.images();
-        match timeout_at(deadline, images.wait_for(|image| image.revision() >= now.revision)).await
+        match timeout_at(deadline, images.wait_for(|image| image.revision() >= latest.revision))
+            .await
         {
             Ok(Ok(image)) => Ok(Arc::clone(&image)),
             Ok(Err(_)) | Err(_) => {
@@ -104,13 +107,15 @@ impl Cluster {
     ) -> Result<(), Error> {
         if let Some(to) = successor {
             relocation::check_exists(&self.image(), to)?;
-            self.room(&self.image())
-                .check_takes(&format!("the replicas of broker {broker}"), to)?;
+            self.placement_capacity(&self.image())
+                .check_live(&format!("the replicas of broker {broker}"), to)?;
             let (brokers, cause) = (vec![broker], MoveCause::Decommission);
             let request = MoveRequest::Away { brokers, to: successor, cause };
             self.change(Change::Move(request), deadline).await?;
         }
-        self.change_and_settle(Change::SetBrokerState { broker, state }, deadline).await.map(drop)
+        self.change_and_propagate(Change::SetBrokerState { broker, state }, deadline)
+            .await
+            .map(drop)
     }
 
     /// Permanently removes a broker that has no replicas. A running broker must be decommissioned instead, because
@@ -120,7 +125,7 @@ impl Cluster {
             let message = format!("broker {broker} is running: decommission it, or stop it first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        self.change_and_settle(Change::RemoveBroker(broker), deadline).await.map(drop)
+        self.change_and_propagate(Change::RemoveBroker(broker), deadline).await.map(drop)
     }
 
     /// Returns the moves in progress, with the progress that their leaders report.
@@ -130,8 +135,8 @@ impl Cluster {
         if groups.is_empty() {
             return Vec::new();
         }
-        let told = self.gather(&image, Some(groups)).await;
-        let view = |(group, pending)| self.move_view(&image, group, pending, told.leader(group));
+        let reports = self.gather_status(&image, Some(groups)).await;
+        let view = |(group, pending)| self.move_view(&image, group, pending, reports.leader(group));
         image.moves().map(view).collect()
     }
 
@@ -142,20 +147,21 @@ impl Cluster {
         pending: &Move,
         leader: Option<(NodeId, &GroupStatus)>,
     ) -> MoveView {
-        let at = image.group(group);
-        let placed = image.placed(group);
-        let comes = |node: &&NodeId| placed.is_none_or(|placed| !placed.replicas.contains(node));
-        let joining: Vec<&NodeId> = pending.target.iter().filter(comes).collect();
+        let location = image.group(group);
+        let placement = image.placement(group);
+        let is_joining =
+            |node: &&NodeId| placement.is_none_or(|placement| !placement.replicas.contains(node));
+        let joining: Vec<&NodeId> = pending.target.iter().filter(is_joining).collect();
         let status = leader.map(|(_, status)| status);
         let copied = |node: &&NodeId| {
-            let of_node = |(follower, _): &&(NodeId, u64)| follower == *node;
+            let is_node = |(follower, _): &&(NodeId, u64)| follower == *node;
             status
-                .and_then(|it| it.copied_bytes.iter().find(of_node))
+                .and_then(|it| it.copied_bytes.iter().find(is_node))
                 .map_or(0, |(_, bytes)| *bytes)
         };
-        let silent = pending.target.iter().filter(|node| !self.is_alive(**node));
+        let unresponsive = pending.target.iter().filter(|node| !self.is_alive(**node));
         let mut waits_for: Vec<String> =
-            silent.map(|node| format!("broker {node} does not respond")).collect();
+            unresponsive.map(|node| format!("broker {node} does not respond")).collect();
         if status.is_none_or(|status| !status.has_quorum) {
             waits_for.push("it has no leader with a quorum".to_owned());
         }
@@ -163,9 +169,9 @@ impl Cluster {
         let count = u64::try_from(joining.len()).unwrap_or(0);
         MoveView {
             name: image.name_of(group),
-            topic: at.as_ref().map(|(name, ..)| name.to_string()),
-            partition: at.as_ref().map(|(_, partition, ..)| partition.0),
-            from: placed.map_or_else(Vec::new, |placed| ids(&placed.replicas)),
+            topic: location.as_ref().map(|(name, ..)| name.to_string()),
+            partition: location.as_ref().map(|(_, partition, ..)| partition.0),
+            from: placement.map_or_else(Vec::new, |placement| ids(&placement.replicas)),
             to: ids(&pending.target),
             cause: pending.cause.name().to_owned(),
             leader: leader.map(|(leader, _)| leader.0),
@@ -176,13 +182,13 @@ impl Cluster {
     }
 }
 
-fn planned(image: &Image, group: GroupId, replicas: &[NodeId]) -> PlannedMove {
-    let at = image.group(group);
+fn planned_move(image: &Image, group: GroupId, replicas: &[NodeId]) -> PlannedMove {
+    let location = image.group(group);
     PlannedMove {
         name: image.name_of(group),
-        topic: at.as_ref().map(|(name, ..)| name.to_string()),
-        partition: at.as_ref().map(|(_, partition, ..)| partition.0),
-        from: image.placed(group).map_or_else(Vec::new, |placed| ids(&placed.replicas)),
+        topic: location.as_ref().map(|(name, ..)| name.to_string()),
+        partition: location.as_ref().map(|(_, partition, ..)| partition.0),
+        from: image.placement(group).map_or_else(Vec::new, |placement| ids(&placement.replicas)),
         to: ids(replicas),
     }
 }

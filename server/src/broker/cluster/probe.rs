@@ -45,7 +45,7 @@ impl Survey {
     }
 
     /// Returns whether `from` is known to be unable to reach `to`.
-    pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+    pub(super) fn is_partitioned(&self, from: NodeId, to: NodeId) -> bool {
         let reached = self.0.get(&from).and_then(|report| report.reached.as_ref());
         reached.is_some_and(|peers| !peers.contains(&to))
     }
@@ -60,7 +60,7 @@ impl Cluster {
                 self.probe(peers).await
             } else if image.version_of(broker).is_some_and(|it| it.level >= PROBE_LEVEL) {
                 let probe = Probe { peers: peers.to_vec() };
-                self.router.ask(broker, METADATA_GROUP, probe, deadline).await.ok()?.ok()?
+                self.router.call_broker(broker, METADATA_GROUP, probe, deadline).await.ok()?.ok()?
             } else {
                 return self.ping(broker).await.then(|| (broker, Report::default()));
             };
@@ -86,7 +86,7 @@ impl Cluster {
         let pings = known.into_iter().map(async |peer| self.ping(peer).await.then_some(peer));
         let reached = join_all(pings).await.into_iter().flatten().collect();
         let is_stopping =
-            self.standing.leaving.is_cancelled() || self.replicas.store().failure().is_some();
+            self.membership.stopping.is_cancelled() || self.replicas.store().failure().is_some();
         ProbeResponse { is_stopping, reached }
     }
 
@@ -96,7 +96,7 @@ impl Cluster {
         }
         let (ping, deadline) =
             (GetStatus { groups: Some(Vec::new()) }, Instant::now() + PING_TIMEOUT);
-        matches!(self.router.ask(broker, METADATA_GROUP, ping, deadline).await, Ok(Ok(_)))
+        matches!(self.router.call_broker(broker, METADATA_GROUP, ping, deadline).await, Ok(Ok(_)))
     }
 }
 

@@ -11,17 +11,17 @@ use std::ops::Range;
 use tokio::time::Instant;
 
 /// The number of IDs in a block. Each block costs one request to the controller.
-const BLOCK_IDS: i64 = 1000;
+const BLOCK_SIZE: i64 = 1000;
 
 impl Cluster {
     /// Allocates an ID that no other idempotent producer has ever had.
     pub async fn new_producer(&self, deadline: Instant) -> Result<ProducerId, Error> {
-        let left = self.producer_ids().next();
-        let id = if left.is_some() {
-            left
+        let reserved = self.producer_ids().next();
+        let id = if reserved.is_some() {
+            reserved
         } else {
-            let changed = self.change(Change::ReserveProducerIds, deadline).await?;
-            let mut block = block(changed.revision)?;
+            let result = self.change(Change::ReserveProducerIds, deadline).await?;
+            let mut block = block(result.revision)?;
             let first = block.next();
             // A concurrent caller may have reserved a block too. The rest of one block is then discarded.
             *self.producer_ids() = block;
@@ -37,8 +37,8 @@ impl Cluster {
 
 /// Returns the ID block that belongs to a metadata revision.
 fn block(revision: u64) -> Result<Range<i64>, Error> {
-    let first = i64::try_from(revision).ok().and_then(|revision| revision.checked_mul(BLOCK_IDS));
-    let block = first.and_then(|first| Some(first..first.checked_add(BLOCK_IDS)?));
+    let first = i64::try_from(revision).ok().and_then(|revision| revision.checked_mul(BLOCK_SIZE));
+    let block = first.and_then(|first| Some(first..first.checked_add(BLOCK_SIZE)?));
     let is_allocated =
         |block: &Range<i64>| ProducerId::new(block.end).is_some_and(ProducerId::is_allocated);
     block.filter(is_allocated).ok_or_else(exhausted)

@@ -22,17 +22,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The interval between checks for damaged replicas.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`. Runs for the lifetime
     /// of the broker.
-    pub(in crate::broker) async fn keep_rebuilding(self: Arc<Self>) {
-        self.until_caught_up().await;
+    pub(in crate::broker) async fn run_rebuilds(self: Arc<Self>) {
+        self.await_caught_up().await;
         let mut waiting: Vec<((GroupId, Member), Instant)> = Vec::new();
         loop {
-            sleep(EVERY).await;
-            let (image, after) = (self.image(), self.plans.live.now().repair_after);
+            sleep(CHECK_INTERVAL).await;
+            let (image, delay) = (self.image(), self.planning.live.now().repair_after);
             let since = |group| {
                 let replica = (group, image.member(group, self.router.id()));
                 let known = waiting.iter().find(|(known, _)| *known == replica);
@@ -44,25 +44,25 @@ impl Cluster {
                 stopped.into_iter().chain(running.iter().map(|(id, _)| *id)).map(since).collect();
             let mut due = Vec::new();
             for ((group, member), since) in &mut waiting {
-                if after.is_zero() || since.elapsed() < after {
+                if delay.is_zero() || since.elapsed() < delay {
                     continue;
                 }
                 match running.iter().find(|(id, _)| id == group) {
-                    Some((_, why)) if !self.step_back(&image, *group, why).await => {
+                    Some((_, reason)) if !self.try_retire(&image, *group, reason).await => {
                         *since = Instant::now();
                     }
                     Some(_) | None => due.push((*group, *member)),
                 }
             }
-            if due.is_empty() && image.short_of_a_replica().next().is_none() {
+            if due.is_empty() && image.under_replicated().next().is_none() {
                 continue;
             }
             let request = MoveRequest::Rebuild(due);
-            if relocation::plan(&image, &self.room(&image), &request)
+            if relocation::plan(&image, &self.placement_capacity(&image), &request)
                 .is_ok_and(|plan| !plan.is_empty())
-                && let Some(why) = self.attempt(Change::Move(request)).await
+                && let Some(reason) = self.try_change(Change::Move(request)).await
             {
-                tracing::debug!(why, "cannot replace damaged replicas yet");
+                tracing::debug!(why = reason, "cannot replace damaged replicas yet");
             }
         }
     }
@@ -79,21 +79,21 @@ impl Cluster {
 
     /// Retires the damaged local replica if its group can do without it, and returns whether it did. A damaged leader
     /// transfers leadership, because it could not replicate its log to the replacement.
-    async fn step_back(&self, image: &Image, group: GroupId, why: &str) -> bool {
-        let mut others = image.placed(group).map(Placement::candidates).unwrap_or_default();
+    async fn try_retire(&self, image: &Image, group: GroupId, reason: &str) -> bool {
+        let mut others = image.placement(group).map(Placement::candidates).unwrap_or_default();
         others.retain(|node| *node != self.router.id());
         if others.is_empty() {
             return false;
         }
-        let told = self.gather(image, None).await;
-        if !others.iter().all(|node| told.is_whole(*node, group)) {
+        let reports = self.gather_status(image, None).await;
+        if !others.iter().all(|node| reports.is_replica_healthy(*node, group)) {
             tracing::warn!(
                 "{} is damaged on this node and is not replaced: another of its replicas is damaged, stopped or unreachable",
                 image.name_of(group)
             );
             return false;
         }
-        self.router.node().retire(group, why).await;
+        self.router.node().retire(group, reason).await;
         true
     }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout for a broker to report the log ends of its replicas.
-const ENDS_PATIENCE: Duration = Duration::from_secs(5);
+const LOG_ENDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The log ends of each group's reachable replicas.
 pub(super) type ReplicaLogEnds = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
@@ -41,12 +41,12 @@ pub struct Recovery {
 }
 
 /// The audit file of recoveries, in the data directory.
-const RECOVERIES: &str = "recovered.jsonl";
+const RECOVERIES_FILE: &str = "recovered.jsonl";
 
 /// Appends a pending recovery to the audit file: the lost brokers, and the state of the surviving replicas.
-pub fn note_recovery(dir: &Path, lost: &[u64], had: &Value) -> io::Result<()> {
-    let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": had });
-    let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES))?;
+pub fn record_recovery(dir: &Path, lost: &[u64], state: &Value) -> io::Result<()> {
+    let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": state });
+    let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES_FILE))?;
     writeln!(file, "{line}")?;
     file.sync_all()
 }
@@ -61,100 +61,107 @@ impl Cluster {
             image.broker(**broker).is_some() || image.removed().any(|removed| removed == **broker)
         };
         if let Some(broker) = lost.iter().find(|broker| !is_known(broker)) {
-            let why = format!("there is no broker {broker}");
-            return Err(Error::new(ErrorKind::PolicyViolation, why));
+            let message = format!("there is no broker {broker}");
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         if let Some(broker) = self.first_running(lost).await {
-            let why = format!("broker {broker} is running, so it is not lost");
-            return Err(Error::new(ErrorKind::PolicyViolation, why));
+            let message = format!("broker {broker} is running, so it is not lost");
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        let gone = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
+        let is_lost = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
         let partitions = image.topics().flat_map(|(_, topic)| &topic.partitions);
-        let all = partitions.chain(image.coordinators().map(|(_, placed)| placed));
-        let broken: Vec<&Placement> = all
-            .filter(|placed| {
-                let left = placed.replicas.iter().filter(|node| !gone(node)).count();
-                left <= placed.replicas.len() / 2
+        let all = partitions.chain(image.coordinators().map(|(_, placement)| placement));
+        let without_quorum: Vec<&Placement> = all
+            .filter(|placement| {
+                let remaining = placement.replicas.iter().filter(|node| !is_lost(node)).count();
+                remaining <= placement.replicas.len() / 2
             })
             .collect();
-        let groups: Vec<GroupId> = broken.iter().map(|placed| placed.group).collect();
-        let holders = broken.iter().flat_map(|placed| &placed.replicas).filter(|node| !gone(node));
-        let holders: Vec<NodeId> = holders.copied().collect::<BTreeSet<_>>().into_iter().collect();
-        let (ends, silent) = self.ends_on(&holders, &groups).await;
-        if let Some(broker) = silent.first() {
+        let groups: Vec<GroupId> = without_quorum.iter().map(|placement| placement.group).collect();
+        let hosts = without_quorum
+            .iter()
+            .flat_map(|placement| &placement.replicas)
+            .filter(|node| !is_lost(node));
+        let hosts: Vec<NodeId> = hosts.copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let (ends, unresponsive) = self.query_log_ends(&hosts, &groups).await;
+        if let Some(broker) = unresponsive.first() {
             // Its log may be the most complete one, and a recovery without it would discard that log.
             let message = format!(
                 "broker {broker} has replicas to recover but does not respond; start it, or add it to the lost brokers"
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
-        Ok(plan(&image, &self.room(&image), lost, &broken, &ends))
+        Ok(plan(&image, &self.placement_capacity(&image), lost, &without_quorum, &ends))
     }
 
     /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas, using a fresh plan.
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         let Recovery { survivors, view } = self.plan_recovery(lost).await?;
         tracing::warn!(plan = ?view, "recovering replicas without their quorum, as requested");
-        let (dir, plan) = (self.plans.live.now().data.clone(), json!(view));
+        let (dir, plan) = (self.planning.live.now().data.clone(), json!(view));
         let ids: Vec<u64> = lost.iter().map(|node| node.0).collect();
         // A full disk must not block a recovery. The plan was also logged above.
-        if let Ok(Err(error)) = blocking(move || note_recovery(&dir, &ids, &plan)).await {
-            tracing::error!("{RECOVERIES} cannot be written: {error}");
+        if let Ok(Err(error)) = blocking(move || record_recovery(&dir, &ids, &plan)).await {
+            tracing::error!("{RECOVERIES_FILE} cannot be written: {error}");
         }
         let change = Change::Recover { lost: lost.to_vec(), survivors };
-        self.change_and_settle(change, deadline).await?;
+        self.change_and_propagate(change, deadline).await?;
         Ok(view)
     }
 
     /// Returns the log ends of the replicas of `groups` that are open on `brokers`, and the brokers that did not respond.
-    pub(super) async fn ends_on(
+    pub(super) async fn query_log_ends(
         &self,
         brokers: &[NodeId],
         groups: &[GroupId],
     ) -> (ReplicaLogEnds, Vec<NodeId>) {
-        let deadline = Instant::now() + ENDS_PATIENCE;
-        let asked = brokers.iter().copied().map(|broker| async move {
+        let deadline = Instant::now() + LOG_ENDS_TIMEOUT;
+        let queries = brokers.iter().copied().map(|broker| async move {
             if broker == self.router.id() {
-                return (broker, Some(self.ends_here(groups)));
+                return (broker, Some(self.local_log_ends(groups)));
             }
-            let question = GetReplicaEnds { groups: groups.to_vec() };
-            let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
-            (broker, answer.ok().and_then(Result::ok))
+            let request = GetReplicaEnds { groups: groups.to_vec() };
+            let response = self.router.call_broker(broker, METADATA_GROUP, request, deadline).await;
+            (broker, response.ok().and_then(Result::ok))
         });
-        let (mut ends, mut silent) = (ReplicaLogEnds::new(), Vec::new());
-        for (broker, of_broker) in join_all(asked).await {
-            if of_broker.is_none() {
-                silent.push(broker);
+        let (mut ends, mut unresponsive) = (ReplicaLogEnds::new(), Vec::new());
+        for (broker, broker_ends) in join_all(queries).await {
+            if broker_ends.is_none() {
+                unresponsive.push(broker);
             }
-            for end in of_broker.into_iter().flatten() {
+            for end in broker_ends.into_iter().flatten() {
                 ends.entry(end.group).or_default().push((broker, end));
             }
         }
-        (ends, silent)
+        (ends, unresponsive)
     }
 
     /// Returns the log start offset and the high watermark of each group, from the local replica if there is one and
     /// otherwise from other brokers.
-    pub(in crate::broker) async fn spans(&self, groups: &BTreeSet<GroupId>) -> GroupOffsetRanges {
-        let span = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
-        let here: Vec<GroupId> = groups.iter().copied().collect();
-        let mut spans: GroupOffsetRanges = self.ends_here(&here).iter().map(span).collect();
+    pub(in crate::broker) async fn offset_ranges(
+        &self,
+        groups: &BTreeSet<GroupId>,
+    ) -> GroupOffsetRanges {
+        let range = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
+        let requested: Vec<GroupId> = groups.iter().copied().collect();
+        let mut ranges: GroupOffsetRanges =
+            self.local_log_ends(&requested).iter().map(range).collect();
         let others =
-            here.into_iter().filter(|group| !spans.contains_key(group)).collect::<Vec<_>>();
+            requested.into_iter().filter(|group| !ranges.contains_key(group)).collect::<Vec<_>>();
         if !others.is_empty() {
             let brokers: Vec<NodeId> = self.image().brokers().map(|broker| broker.id).collect();
-            for (group, ends) in self.ends_on(&brokers, &others).await.0 {
+            for (group, ends) in self.query_log_ends(&brokers, &others).await.0 {
                 let start = ends.iter().map(|(_, end)| end.log_start).max().unwrap_or(0);
                 let high_watermark = ends.iter().map(|(_, end)| end.high_watermark).max();
-                spans.insert(group, (start, high_watermark.unwrap_or(0)));
+                ranges.insert(group, (start, high_watermark.unwrap_or(0)));
             }
         }
-        spans
+        ranges
     }
 
-    fn ends_here(&self, groups: &[GroupId]) -> Vec<ReplicaEnd> {
+    fn local_log_ends(&self, groups: &[GroupId]) -> Vec<ReplicaEnd> {
         let open = groups.iter().filter_map(|group| self.router.node().group(*group));
-        open.map(|group| end_of(&group)).collect()
+        open.map(|group| log_end(&group)).collect()
     }
 }
 
@@ -165,11 +172,11 @@ impl Serve<GetReplicaEnds> for Cluster {
         call: GetReplicaEnds,
         _: Instant,
     ) -> Result<Vec<ReplicaEnd>, NotServed> {
-        Ok(self.ends_here(&call.groups))
+        Ok(self.local_log_ends(&call.groups))
     }
 }
 
-fn end_of(group: &Group) -> ReplicaEnd {
+fn log_end(group: &Group) -> ReplicaEnd {
     let (state, watermark) = (group.log().state(), group.watermark());
     ReplicaEnd {
         group: group.id(),
@@ -182,17 +189,17 @@ fn end_of(group: &Group) -> ReplicaEnd {
 
 fn plan(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     lost: &[NodeId],
-    broken: &[&Placement],
+    without_quorum: &[&Placement],
     ends: &ReplicaLogEnds,
 ) -> Recovery {
-    let mut sites: Vec<Candidate> = room.sites(image, None);
+    let mut brokers: Vec<Candidate> = capacity.candidates(image, None);
     let (mut survivors, mut views, mut nothing_left) = (Vec::new(), Vec::new(), Vec::new());
-    for placed in broken {
-        let name = image.name_of(placed.group);
-        let candidates = ends.get(&placed.group).into_iter().flatten();
-        let mut candidates = candidates.filter(|(node, _)| placed.replicas.contains(node));
+    for placement in without_quorum {
+        let name = image.name_of(placement.group);
+        let candidates = ends.get(&placement.group).into_iter().flatten();
+        let mut candidates = candidates.filter(|(node, _)| placement.replicas.contains(node));
         // The log with the later last entry has every committed entry that either log has (Raft, section 5.4.1).
         let first = candidates.next();
         let best = candidates.fold(first, |best, other| match best {
@@ -204,9 +211,11 @@ fn plan(
             continue;
         };
         let mut replicas = vec![*survivor];
-        while replicas.len() < placed.replicas.len() {
-            let takes = |site: &Candidate| !lost.contains(&site.node) && room.takes(site);
-            let Some(next) = successor(&mut sites, &replicas, takes) else { break };
+        while replicas.len() < placement.replicas.len() {
+            let is_eligible = |broker: &Candidate| {
+                !lost.contains(&broker.node) && capacity.accepts_replica(broker)
+            };
+            let Some(next) = successor(&mut brokers, &replicas, is_eligible) else { break };
             replicas.push(next);
         }
         if replicas.len().is_multiple_of(2) {
@@ -215,14 +224,14 @@ fn plan(
         }
         views.push(SurvivorView {
             name,
-            had: placed.replicas.iter().map(|node| node.0).collect(),
+            had: placement.replicas.iter().map(|node| node.0).collect(),
             survivor: survivor.0,
             replicas: replicas.iter().map(|node| node.0).collect(),
             log_start_offset: end.log_start,
             high_watermark: end.high_watermark,
             end_offset: end.end,
         });
-        survivors.push(NewPlacement { group: placed.group, replicas });
+        survivors.push(NewPlacement { group: placement.group, replicas });
     }
     let lost = lost.iter().map(|node| node.0).collect();
     Recovery { survivors, view: RecoveryView { lost, survivors: views, nothing_left } }
@@ -256,18 +265,19 @@ mod tests {
         };
         image.apply(command).unwrap();
         let topic = image.topics().next().unwrap().1;
-        let broken: Vec<&Placement> = topic.partitions.iter().collect();
-        let of_first = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
-        let ends = ReplicaLogEnds::from([(GroupId::new(1), of_first)]);
-        let room = PlacementCapacity::of(&[4, 5]);
-        let Recovery { survivors, view } = plan(&image, &room, &nodes(&[1, 2, 3]), &broken, &ends);
+        let without_quorum: Vec<&Placement> = topic.partitions.iter().collect();
+        let first_ends = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
+        let ends = ReplicaLogEnds::from([(GroupId::new(1), first_ends)]);
+        let capacity = PlacementCapacity::with_live(&[4, 5]);
+        let Recovery { survivors, view } =
+            plan(&image, &capacity, &nodes(&[1, 2, 3]), &without_quorum, &ends);
         assert_eq!(survivors, [NewPlacement { group: GroupId::new(1), replicas: nodes(&[5]) }]);
         assert_eq!((view.survivors[0].survivor, view.survivors[0].end_offset), (5, 9));
         assert_eq!(view.nothing_left, ["t-1"]);
 
         image.apply(Command::Recover { lost: nodes(&[1, 2, 3]), survivors }).unwrap();
-        let placed = image.placed(GroupId::new(1)).unwrap();
-        assert_eq!(placed.replicas, nodes(&[5]));
+        let placement = image.placement(GroupId::new(1)).unwrap();
+        assert_eq!(placement.replicas, nodes(&[5]));
         assert!(image.takes_over(GroupId::new(1), NodeId(5)));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         assert!(image.check_not_removed(NodeId(1)).is_err());

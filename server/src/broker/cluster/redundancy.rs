@@ -19,12 +19,12 @@ impl Cluster {
         if unreplicated(image).next().is_none() {
             return;
         }
-        let moves = plan(image, &self.room(image));
+        let moves = plan(image, &self.placement_capacity(image));
         if moves.is_empty() {
             return;
         }
         let request = MoveRequest::Groups { moves, cause: MoveCause::Repair };
-        if let Some(error) = self.attempt(Change::Move(request)).await {
+        if let Some(error) = self.try_change(Change::Move(request)).await {
             tracing::debug!(error, "could not add replicas to the coordinators");
         }
     }
@@ -58,27 +58,33 @@ pub(super) fn warnings(image: &Image, metadata_voters: usize) -> Vec<String> {
 }
 
 fn unreplicated(image: &Image) -> impl Iterator<Item = &Placement> {
-    image.coordinators().map(|(_, placed)| placed).filter(|placed| placed.replicas.len() == 1)
+    image
+        .coordinators()
+        .map(|(_, placement)| placement)
+        .filter(|placement| placement.replicas.len() == 1)
 }
 
 /// Plans [`REPLICAS`] replicas for each coordinator that has one, is not moving, and for which there are enough brokers.
 fn plan(image: &Image, capacity: &PlacementCapacity) -> Vec<NewPlacement> {
-    let mut sites = capacity.sites(image, None);
+    let mut candidates = capacity.candidates(image, None);
     let mut moves = Vec::new();
-    for placed in unreplicated(image).filter(|placed| image.move_of(placed.group).is_none()) {
-        let mut replicas = placed.replicas.clone();
+    for placement in
+        unreplicated(image).filter(|placement| image.move_of(placement.group).is_none())
+    {
+        let mut replicas = placement.replicas.clone();
         if !replicas.iter().all(|node| capacity.is_live(*node)) {
             continue;
         }
         while replicas.len() < REPLICAS
-            && let Some(next) = successor(&mut sites, &replicas, |site| capacity.takes(site))
+            && let Some(next) =
+                successor(&mut candidates, &replicas, |broker| capacity.accepts_replica(broker))
         {
             replicas.push(next);
         }
         if replicas.len() == REPLICAS {
             // The first replica is the preferred leader. Rotating spreads the leaders over the brokers.
             replicas.rotate_left(moves.len() % REPLICAS);
-            moves.push(NewPlacement { group: placed.group, replicas });
+            moves.push(NewPlacement { group: placement.group, replicas });
         }
     }
     moves
@@ -102,10 +108,14 @@ mod tests {
 
     #[test]
     fn coordinators_grow_only_when_three_brokers_are_up() {
-        assert_eq!(plan(&image(2), &PlacementCapacity::of(&[1, 2])), []);
-        assert_eq!(plan(&image(3), &PlacementCapacity::of(&[1, 2])), []);
-        assert_eq!(plan(&image(4), &PlacementCapacity::of(&[2, 3, 4])), [], "its replica is down");
-        let moves = plan(&image(3), &PlacementCapacity::of(&[1, 2, 3]));
+        assert_eq!(plan(&image(2), &PlacementCapacity::with_live(&[1, 2])), []);
+        assert_eq!(plan(&image(3), &PlacementCapacity::with_live(&[1, 2])), []);
+        assert_eq!(
+            plan(&image(4), &PlacementCapacity::with_live(&[2, 3, 4])),
+            [],
+            "its replica is down"
+        );
+        let moves = plan(&image(3), &PlacementCapacity::with_live(&[1, 2, 3]));
         assert!(moves.iter().all(|it| it.replicas.len() == 3), "{moves:?}");
         let leaders: Vec<u64> = moves.iter().map(|it| it.replicas[0].0).collect();
         assert_eq!(leaders, [1, 2, 3]);
@@ -115,7 +125,7 @@ mod tests {
     fn the_warning_lasts_until_the_last_move_has_finished() {
         assert_eq!(warnings(&image(1), 1), [""; 0]);
         assert_eq!(warnings(&image(2), 1).len(), 2);
-        let (mut image, capacity) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
+        let (mut image, capacity) = (image(3), PlacementCapacity::with_live(&[1, 2, 3]));
         let (placed_at, moves) = (image.revision(), plan(&image, &capacity));
         let command =
             Command::MoveReplicas { placed_at, moves: moves.clone(), cause: MoveCause::Repair };

@@ -72,19 +72,23 @@ impl MoveRequest {
 /// Returns the target placements for `request`, omitting groups whose target does not change.
 pub(super) fn plan(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     request: &MoveRequest,
 ) -> Result<Vec<NewPlacement>, Error> {
     let mut plan = match request {
-        MoveRequest::Partitions(moves) => {
-            moves.iter().map(|wanted| explicit(image, room, wanted)).collect::<Result<_, _>>()?
+        MoveRequest::Partitions(moves) => moves
+            .iter()
+            .map(|target| plan_explicit(image, capacity, target))
+            .collect::<Result<_, _>>()?,
+        MoveRequest::ReplicationFactor { topic, factor } => {
+            plan_resize(image, capacity, topic, *factor)?
         }
-        MoveRequest::ReplicationFactor { topic, factor } => resize(image, room, topic, *factor)?,
-        MoveRequest::CallOff(partitions) => call_off(image, partitions)?,
-        MoveRequest::Rebuild(damaged) => rebuild(image, room, damaged),
+        MoveRequest::CallOff(partitions) => plan_cancel(image, partitions)?,
+        MoveRequest::Rebuild(damaged) => plan_rebuild(image, capacity, damaged),
         MoveRequest::Groups { moves, .. } => {
-            let checked =
-                |wanted: &NewPlacement| check_room(image, room, wanted).map(|()| wanted.clone());
+            let checked = |target: &NewPlacement| {
+                check_targets(image, capacity, target).map(|()| target.clone())
+            };
             moves.iter().map(checked).collect::<Result<_, _>>()?
         }
         MoveRequest::Away { brokers, to, cause } => {
@@ -92,17 +96,17 @@ pub(super) fn plan(
             if *cause != MoveCause::Repair {
                 brokers.iter().chain(to).try_for_each(|broker| check_exists(image, *broker))?;
             }
-            empty(image, room, brokers, *to, *cause)?
+            plan_drain(image, capacity, brokers, *to, *cause)?
         }
     };
-    plan.retain(|wanted: &NewPlacement| wanted_replicas(image, wanted.group) != wanted.replicas);
+    plan.retain(|target: &NewPlacement| target_replicas(image, target.group) != target.replicas);
     Ok(plan)
 }
 
 /// Returns the target replicas of a group if it is moving, and otherwise its current replicas.
-fn wanted_replicas(image: &Image, group: GroupId) -> &[NodeId] {
-    let placed = image.placed(group).map_or(&[][..], |placed| &placed.replicas);
-    image.move_of(group).map_or(placed, |pending| &pending.target)
+fn target_replicas(image: &Image, group: GroupId) -> &[NodeId] {
+    let current = image.placement(group).map_or(&[][..], |current| &current.replicas);
+    image.move_of(group).map_or(current, |pending| &pending.target)
 }
 
 /// Fails if `broker` is not in the cluster.
@@ -117,32 +121,36 @@ fn invalid<T>(message: String) -> Result<T, Error> {
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
-fn explicit(
+fn plan_explicit(
     image: &Image,
-    room: &PlacementCapacity,
-    wanted: &PartitionMove,
+    capacity: &PlacementCapacity,
+    target: &PartitionMove,
 ) -> Result<NewPlacement, Error> {
-    let PartitionMove { topic, partition, replicas } = wanted;
-    let (_, placed) = image.partition(topic, *partition)?;
+    let PartitionMove { topic, partition, replicas } = target;
+    let (_, current) = image.partition(topic, *partition)?;
     let name = format!("{topic}-{partition}");
     check_factor(&name, replicas.len())?;
     let distinct: BTreeSet<&NodeId> = replicas.iter().collect();
     if distinct.len() < replicas.len() {
         return invalid(format!("{name}: a broker is listed twice"));
     }
-    let wanted = NewPlacement { group: placed.group, replicas: replicas.clone() };
-    check_room(image, room, &wanted)?;
-    Ok(wanted)
+    let target = NewPlacement { group: current.group, replicas: replicas.clone() };
+    check_targets(image, capacity, &target)?;
+    Ok(target)
 }
 
 /// Fails if a target broker does not exist or cannot accept a new replica now.
-fn check_room(image: &Image, room: &PlacementCapacity, wanted: &NewPlacement) -> Result<(), Error> {
-    let name = image.name_of(wanted.group);
-    for node in &wanted.replicas {
+fn check_targets(
+    image: &Image,
+    capacity: &PlacementCapacity,
+    target: &NewPlacement,
+) -> Result<(), Error> {
+    let name = image.name_of(target.group);
+    for node in &target.replicas {
         check_exists(image, *node)
             .map_err(|error| Error::new(error.kind, format!("{name}: {}", error.message)))?;
-        if image.placed(wanted.group).is_none_or(|placed| !placed.is_on(*node)) {
-            room.check_takes(&name, *node)?;
+        if image.placement(target.group).is_none_or(|current| !current.is_on(*node)) {
+            capacity.check_live(&name, *node)?;
         }
     }
     Ok(())
@@ -156,173 +164,186 @@ fn check_factor(name: &str, factor: usize) -> Result<(), Error> {
     Err(Error::new(ErrorKind::InvalidReplicationFactor, message))
 }
 
-fn resize(
+fn plan_resize(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     name: &TopicName,
     factor: u32,
 ) -> Result<Vec<NewPlacement>, Error> {
     let (topic, factor) = (image.topic(name)?, count(factor));
     check_factor(&format!("topic {name}"), factor)?;
-    let mut sites = room.sites(image, Some(topic));
-    let each = topic.partitions.iter().map(|placed| {
-        let mut replicas = wanted_replicas(image, placed.group).to_vec();
+    let mut candidates = capacity.candidates(image, Some(topic));
+    let moves = topic.partitions.iter().map(|placement| {
+        let mut replicas = target_replicas(image, placement.group).to_vec();
         if replicas.len() > factor {
             // Drop unresponsive replicas first, then those at the end of the list.
-            let mut by_worth = replicas.clone();
-            by_worth.sort_by_key(|node| !room.is_live(*node));
-            by_worth.truncate(factor);
-            replicas.retain(|node| by_worth.contains(node));
+            let mut retained = replicas.clone();
+            retained.sort_by_key(|node| !capacity.is_live(*node));
+            retained.truncate(factor);
+            replicas.retain(|node| retained.contains(node));
         }
         while replicas.len() < factor {
-            let Some(node) = next(&mut sites, room, &replicas, &[]) else {
-                return Err(too_few(&format!("topic {name}"), factor, room, image, &[]));
+            let Some(node) = choose_broker(&mut candidates, capacity, &replicas, &[]) else {
+                return Err(too_few_brokers(
+                    &format!("topic {name}"),
+                    factor,
+                    capacity,
+                    image,
+                    &[],
+                ));
             };
             replicas.push(node);
         }
-        Ok(NewPlacement { group: placed.group, replicas })
+        Ok(NewPlacement { group: placement.group, replicas })
     });
-    each.collect()
+    moves.collect()
 }
 
-fn call_off(
+fn plan_cancel(
     image: &Image,
     partitions: &[(TopicName, PartitionId)],
 ) -> Result<Vec<NewPlacement>, Error> {
-    let stay = |placed: &Placement| NewPlacement {
-        group: placed.group,
-        replicas: placed.replicas.clone(),
+    let unchanged = |current: &Placement| NewPlacement {
+        group: current.group,
+        replicas: current.replicas.clone(),
     };
     if partitions.is_empty() {
-        return Ok(image.moves().filter_map(|(group, _)| image.placed(group)).map(stay).collect());
+        return Ok(image
+            .moves()
+            .filter_map(|(group, _)| image.placement(group))
+            .map(unchanged)
+            .collect());
     }
-    let named = partitions.iter().map(|(topic, partition)| {
-        let (_, placed) = image.partition(topic, *partition)?;
-        if image.move_of(placed.group).is_none() {
+    let moves = partitions.iter().map(|(topic, partition)| {
+        let (_, current) = image.partition(topic, *partition)?;
+        if image.move_of(current.group).is_none() {
             let message = format!("{topic}-{partition} is not moving");
             return Err(Error::new(ErrorKind::NotFound, message));
         }
-        Ok(stay(placed))
+        Ok(unchanged(current))
     });
-    named.collect()
+    moves.collect()
 }
 
-/// Chooses a new broker for each replica on `away`. A repair skips replicas for which no broker is available.
-fn empty(
+/// Chooses a new broker for each replica on `drained`. A repair skips replicas for which no broker is available.
+fn plan_drain(
     image: &Image,
-    room: &PlacementCapacity,
-    away: &[NodeId],
+    capacity: &PlacementCapacity,
+    drained: &[NodeId],
     to: Option<NodeId>,
     cause: MoveCause,
 ) -> Result<Vec<NewPlacement>, Error> {
     let mut plan = Vec::new();
     let topics = image.topics().map(|(_, topic)| (Some(&**topic), &topic.partitions));
     let coordinators: Vec<Placement> =
-        image.coordinators().map(|(_, placed)| placed.clone()).collect();
+        image.coordinators().map(|(_, placement)| placement.clone()).collect();
     let mut added: Vec<NodeId> = Vec::new();
     for (topic, placements) in topics.chain([(None, &coordinators)]) {
-        let is_concerned = |placed: &&Placement| {
-            wanted_replicas(image, placed.group).iter().any(|it| away.contains(it))
+        let is_affected = |placement: &&Placement| {
+            target_replicas(image, placement.group).iter().any(|it| drained.contains(it))
         };
-        let concerned: Vec<&Placement> = placements.iter().filter(is_concerned).collect();
-        if concerned.is_empty() {
+        let affected: Vec<&Placement> = placements.iter().filter(is_affected).collect();
+        if affected.is_empty() {
             continue;
         }
-        let mut sites = room.sites(image, topic);
-        for site in &mut sites {
-            site.load.all_replicas += added.iter().filter(|node| **node == site.node).count();
+        let mut brokers = capacity.candidates(image, topic);
+        for broker in &mut brokers {
+            broker.load.all_replicas += added.iter().filter(|node| **node == broker.node).count();
         }
-        for placed in concerned {
-            let mut replicas = wanted_replicas(image, placed.group).to_vec();
+        for placement in affected {
+            let mut replicas = target_replicas(image, placement.group).to_vec();
             // A group that is dropping a damaged replica must not get that replica back.
             let is_rebuilt = replicas.len().is_multiple_of(2);
-            let barred = [away, if is_rebuilt { &placed.replicas } else { &[] }].concat();
-            for at in 0..replicas.len() {
-                let Some(node) = replicas.get(at).copied().filter(|node| away.contains(node))
+            let excluded = [drained, if is_rebuilt { &placement.replicas } else { &[] }].concat();
+            for index in 0..replicas.len() {
+                let Some(node) = replicas.get(index).copied().filter(|node| drained.contains(node))
                 else {
                     continue;
                 };
-                let chosen = to.filter(|to| room.is_live(*to) && !replicas.contains(to));
-                let chosen = chosen.filter(|to| !barred.contains(to));
-                let new = chosen.or_else(|| next(&mut sites, room, &replicas, &barred));
+                let chosen = to.filter(|to| capacity.is_live(*to) && !replicas.contains(to));
+                let chosen = chosen.filter(|to| !excluded.contains(to));
+                let new =
+                    chosen.or_else(|| choose_broker(&mut brokers, capacity, &replicas, &excluded));
                 let Some(new) = new else {
                     if cause == MoveCause::Repair {
                         continue;
                     }
-                    let name = image.name_of(placed.group);
-                    return Err(too_few(&name, replicas.len(), room, image, away));
+                    let name = image.name_of(placement.group);
+                    return Err(too_few_brokers(&name, replicas.len(), capacity, image, drained));
                 };
                 added.push(new);
                 // Keep the position in the list, so that preferred leaders stay evenly spread.
                 replicas.iter_mut().filter(|it| **it == node).for_each(|it| *it = new);
             }
-            plan.push(NewPlacement { group: placed.group, replicas });
+            plan.push(NewPlacement { group: placement.group, replicas });
         }
     }
     Ok(plan)
 }
 
 /// Plans the next step of [`super::rebuild`] for each group that needs one.
-fn rebuild(
+fn plan_rebuild(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     damaged: &[(GroupId, Member)],
 ) -> Vec<NewPlacement> {
-    let (mut plan, mut sites) = (Vec::new(), room.sites(image, None));
+    let (mut plan, mut candidates) = (Vec::new(), capacity.candidates(image, None));
     for (group, member) in damaged.iter().copied() {
-        let mut replicas = wanted_replicas(image, group).to_vec();
-        let Some(at) = replicas.iter().position(|node| *node == member.node) else { continue };
+        let mut replicas = target_replicas(image, group).to_vec();
+        let Some(index) = replicas.iter().position(|node| *node == member.node) else { continue };
         // Ignore a newer replica on the same node. Never drop the only copy, and drop one replica of a group at a time.
         if image.member(group, member.node) == member && matches!(replicas.len(), 3 | 5) {
             // A replica that is being removed may be damaged too.
-            let barred = image.placed(group).map(Placement::candidates).unwrap_or_default();
-            let spare = next(&mut sites, room, &replicas, &barred);
-            replicas.splice(at..=at, spare);
+            let excluded = image.placement(group).map(Placement::candidates).unwrap_or_default();
+            let spare = choose_broker(&mut candidates, capacity, &replicas, &excluded);
+            replicas.splice(index..=index, spare);
             plan.push(NewPlacement { group, replicas });
         }
     }
-    for placed in image.short_of_a_replica() {
-        let mut replicas = placed.replicas.clone();
-        replicas.extend(next(&mut sites, room, &replicas, &[]));
-        plan.push(NewPlacement { group: placed.group, replicas });
+    for placement in image.under_replicated() {
+        let mut replicas = placement.replicas.clone();
+        replicas.extend(choose_broker(&mut candidates, capacity, &replicas, &[]));
+        plan.push(NewPlacement { group: placement.group, replicas });
     }
     plan
 }
 
-fn next(
-    sites: &mut [Candidate],
-    room: &PlacementCapacity,
+fn choose_broker(
+    candidates: &mut [Candidate],
+    capacity: &PlacementCapacity,
     replicas: &[NodeId],
-    away: &[NodeId],
+    excluded: &[NodeId],
 ) -> Option<NodeId> {
-    successor(sites, replicas, |site| !away.contains(&site.node) && room.takes(site))
+    successor(candidates, replicas, |broker| {
+        !excluded.contains(&broker.node) && capacity.accepts_replica(broker)
+    })
 }
 
 /// Returns the error for a replica that no broker can accept. It is retriable if an unresponsive broker could accept it
 /// later: right after a start, no broker has responded yet.
-fn too_few(
+fn too_few_brokers(
     name: &str,
     factor: usize,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     image: &Image,
-    away: &[NodeId],
+    excluded: &[NodeId],
 ) -> Error {
     let may_return = image.brokers().any(|broker| {
-        let is_wanted = image.state_of(broker.id) == BrokerState::Active;
-        is_wanted && !room.is_live(broker.id) && !away.contains(&broker.id)
+        let is_active = image.state_of(broker.id) == BrokerState::Active;
+        is_active && !capacity.is_live(broker.id) && !excluded.contains(&broker.id)
     });
-    let unfit: Vec<String> = image
+    let unavailable: Vec<String> = image
         .brokers()
-        .filter(|broker| !room.is_live(broker.id))
+        .filter(|broker| !capacity.is_live(broker.id))
         .map(|broker| broker.id.to_string())
         .collect();
-    let unfit = if unfit.is_empty() {
+    let unavailable = if unavailable.is_empty() {
         String::new()
     } else {
-        format!("; broker {} does not respond or accepts no new replicas", unfit.join(", "))
+        format!("; broker {} does not respond or accepts no new replicas", unavailable.join(", "))
     };
     let message = format!(
-        "{name}: no broker is available for one of its {factor} replicas: each needs a separate broker{unfit}. Start another \
+        "{name}: no broker is available for one of its {factor} replicas: each needs a separate broker{unavailable}. Start another \
         node first"
     );
     let kind = if may_return { ErrorKind::BrokerUnavailable } else { ErrorKind::PolicyViolation };
@@ -360,33 +381,35 @@ mod tests {
     }
 
     fn replicas(plan: &[NewPlacement]) -> Vec<Vec<NodeId>> {
-        plan.iter().map(|wanted| wanted.replicas.clone()).collect()
+        plan.iter().map(|target| target.replicas.clone()).collect()
     }
 
     #[test]
     fn draining_a_broker_spreads_its_replicas_evenly_and_moves_no_others() {
         let image = image(5);
-        let room = PlacementCapacity::of(&[1, 2, 4, 5]);
+        let capacity = PlacementCapacity::with_live(&[1, 2, 4, 5]);
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Repair };
-        let plan = plan(&image, &room, &request).unwrap();
+        let plan = plan(&image, &capacity, &request).unwrap();
         assert_eq!(plan.len(), 6);
-        for (wanted, before) in plan.iter().zip(image.topic(&topic()).unwrap().partitions.iter()) {
-            let stays =
-                wanted.replicas.iter().zip(&before.replicas).filter(|(new, old)| new == old);
-            assert_eq!(stays.count(), 2, "{wanted:?}");
+        for (target, previous) in plan.iter().zip(image.topic(&topic()).unwrap().partitions.iter())
+        {
+            let unchanged =
+                target.replicas.iter().zip(&previous.replicas).filter(|(new, old)| new == old);
+            assert_eq!(unchanged.count(), 2, "{target:?}");
         }
-        let to = |node| replicas(&plan).concat().iter().filter(|it| **it == NodeId(node)).count();
-        assert_eq!((to(3), to(4), to(5)), (0, 3, 3));
+        let count_on =
+            |node| replicas(&plan).concat().iter().filter(|it| **it == NodeId(node)).count();
+        assert_eq!((count_on(3), count_on(4), count_on(5)), (0, 3, 3));
         let (brokers, cause) = (nodes(&[3]), MoveCause::Decommission);
         let request = MoveRequest::Away { brokers, to: Some(NodeId(5)), cause };
-        let all_to_one = replicas(&super::plan(&image, &room, &request).unwrap());
+        let all_to_one = replicas(&super::plan(&image, &capacity, &request).unwrap());
         assert!(all_to_one.iter().all(|replicas| replicas.contains(&NodeId(5))));
     }
 
     #[test]
     fn move_with_an_unknown_broker_is_rejected_with_its_id() {
-        let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
+        let (image, capacity) = (image(3), PlacementCapacity::with_live(&[1, 2, 3]));
         let away = |from, to| MoveRequest::Away {
             brokers: nodes(&[from]),
             to: Some(NodeId(to)),
@@ -398,7 +421,7 @@ mod tests {
             replicas: nodes(&[1, 2, 9]),
         };
         for request in [away(1, 9), away(9, 1), MoveRequest::Partitions(vec![explicit])] {
-            let error = plan(&image, &room, &request).unwrap_err();
+            let error = plan(&image, &capacity, &request).unwrap_err();
             assert_eq!(error.kind, ErrorKind::UnknownBroker, "{request:?}");
             assert!(error.message.ends_with("there is no broker 9"), "{error}");
         }
@@ -406,94 +429,101 @@ mod tests {
 
     #[test]
     fn decommission_is_rejected_when_replicas_have_no_destination() {
-        let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
+        let (image, capacity) = (image(3), PlacementCapacity::with_live(&[1, 2, 3]));
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Decommission };
-        let error = plan(&image, &room, &request).unwrap_err();
+        let error = plan(&image, &capacity, &request).unwrap_err();
         assert_eq!(error.kind, ErrorKind::PolicyViolation);
         assert!(error.message.contains("Start another node"), "{error}");
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Repair };
-        assert_eq!(plan(&image, &room, &request), Ok(Vec::new()));
+        assert_eq!(plan(&image, &capacity, &request), Ok(Vec::new()));
     }
 
     #[test]
     fn replication_factor_can_be_raised_or_lowered() {
-        let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 4, 5]));
-        let to = |factor| MoveRequest::ReplicationFactor { topic: topic(), factor };
-        let nobody_answers_yet = plan(&image, &PlacementCapacity::of(&[1]), &to(5)).unwrap_err();
-        assert_eq!(nobody_answers_yet.kind, ErrorKind::BrokerUnavailable);
-        let fewer = replicas(&plan(&image, &room, &to(1)).unwrap());
+        let (image, capacity) = (image(5), PlacementCapacity::with_live(&[1, 2, 4, 5]));
+        let resize_to = |factor| MoveRequest::ReplicationFactor { topic: topic(), factor };
+        let unavailable =
+            plan(&image, &PlacementCapacity::with_live(&[1]), &resize_to(5)).unwrap_err();
+        assert_eq!(unavailable.kind, ErrorKind::BrokerUnavailable);
+        let fewer = replicas(&plan(&image, &capacity, &resize_to(1)).unwrap());
         assert_eq!(fewer[..3], [nodes(&[1]), nodes(&[2]), nodes(&[1])], "3 does not respond");
-        assert_eq!(plan(&image, &room, &to(3)), Ok(Vec::new()));
+        assert_eq!(plan(&image, &capacity, &resize_to(3)), Ok(Vec::new()));
         assert_eq!(
-            plan(&image, &room, &to(2)).unwrap_err().kind,
+            plan(&image, &capacity, &resize_to(2)).unwrap_err().kind,
             ErrorKind::InvalidReplicationFactor
         );
-        let more =
-            replicas(&plan(&image, &PlacementCapacity::of(&[1, 2, 3, 4, 5]), &to(5)).unwrap());
+        let more = replicas(
+            &plan(&image, &PlacementCapacity::with_live(&[1, 2, 3, 4, 5]), &resize_to(5)).unwrap(),
+        );
         assert!(more.iter().all(|replicas| replicas.len() == 5));
     }
 
     #[test]
     fn explicit_reassignment_is_applied_only_if_valid() {
-        let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 3, 4]));
-        let to = |replicas: &[u64]| {
+        let (image, capacity) = (image(5), PlacementCapacity::with_live(&[1, 2, 3, 4]));
+        let move_to = |replicas: &[u64]| {
             let (topic, partition) = (topic(), PartitionId(0));
             let moves = vec![PartitionMove { topic, partition, replicas: nodes(replicas) }];
-            plan(&image, &room, &MoveRequest::Partitions(moves))
+            plan(&image, &capacity, &MoveRequest::Partitions(moves))
         };
-        assert_eq!(replicas(&to(&[4, 1, 2]).unwrap()), [nodes(&[4, 1, 2])]);
-        for (replicas, part) in [
+        assert_eq!(replicas(&move_to(&[4, 1, 2]).unwrap()), [nodes(&[4, 1, 2])]);
+        for (replicas, expected) in [
             (&[1, 2][..], "2 replicas"),
             (&[1, 2, 9], "no broker 9"),
             (&[1, 2, 2], "listed twice"),
             (&[1, 2, 5], "broker 5 does not respond"),
         ] {
-            let error = to(replicas).unwrap_err();
-            assert!(error.message.contains(part) && error.message.contains("t-0"), "{error}");
+            let error = move_to(replicas).unwrap_err();
+            assert!(error.message.contains(expected) && error.message.contains("t-0"), "{error}");
         }
     }
 
     #[test]
     fn only_an_in_progress_move_can_be_cancelled() {
-        let (mut image, room) = (image(4), PlacementCapacity::of(&[1, 2, 3, 4]));
-        let of = |partition| MoveRequest::CallOff(vec![(topic(), PartitionId(partition))]);
-        assert_eq!(plan(&image, &room, &of(0)).unwrap_err().kind, ErrorKind::NotFound);
+        let (mut image, capacity) = (image(4), PlacementCapacity::with_live(&[1, 2, 3, 4]));
+        let cancel = |partition| MoveRequest::CallOff(vec![(topic(), PartitionId(partition))]);
+        assert_eq!(plan(&image, &capacity, &cancel(0)).unwrap_err().kind, ErrorKind::NotFound);
         let group = image.topic(&topic()).unwrap().partitions[0].group;
         let moves = vec![NewPlacement { group, replicas: nodes(&[1, 2, 4]) }];
         let placed_at = image.revision();
         let cause = MoveCause::Operator;
         image.apply(Command::MoveReplicas { placed_at, moves, cause }).unwrap();
-        let back = [NewPlacement { group, replicas: nodes(&[1, 2, 3]) }];
-        for request in [of(0), MoveRequest::CallOff(Vec::new())] {
-            assert_eq!(plan(&image, &room, &request).unwrap(), back);
+        let original = [NewPlacement { group, replicas: nodes(&[1, 2, 3]) }];
+        for request in [cancel(0), MoveRequest::CallOff(Vec::new())] {
+            assert_eq!(plan(&image, &capacity, &request).unwrap(), original);
         }
     }
 
     #[test]
     fn damaged_replica_moves_to_a_spare_broker_or_is_rebuilt_in_place() {
         let group = GroupId::new(1);
-        let request = MoveRequest::Rebuild(vec![(group, Member::founder(NodeId(2)))]);
-        let spare = plan(&image(4), &PlacementCapacity::of(&[1, 2, 3, 4]), &request).unwrap();
+        let request = MoveRequest::Rebuild(vec![(group, Member::initial(NodeId(2)))]);
+        let spare =
+            plan(&image(4), &PlacementCapacity::with_live(&[1, 2, 3, 4]), &request).unwrap();
         assert_eq!(replicas(&spare), [nodes(&[1, 4, 3])]);
 
-        let (mut image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
+        let (mut image, capacity) = (image(3), PlacementCapacity::with_live(&[1, 2, 3]));
         for step in [&[1, 3][..], &[1, 3, 2]] {
-            let moves = plan(&image, &room, &request).unwrap();
+            let moves = plan(&image, &capacity, &request).unwrap();
             assert_eq!(replicas(&moves), [nodes(step)]);
             let (placed_at, cause) = (image.revision(), request.cause());
             let since = image.apply(Command::MoveReplicas { placed_at, moves, cause }).unwrap();
-            assert_eq!(plan(&image, &room, &request).unwrap(), [], "the request is idempotent");
+            assert_eq!(plan(&image, &capacity, &request).unwrap(), [], "the request is idempotent");
             let lost = MoveRequest::Away { brokers: nodes(&[3]), to: None, cause };
             assert_eq!(
-                plan(&image, &room, &lost).unwrap(),
+                plan(&image, &capacity, &lost).unwrap(),
                 [],
                 "the damaged replica is not a spare"
             );
             image.apply(Command::FinishMove { group, since }).unwrap();
             assert_eq!(image.topic(&topic()).unwrap().replication_factor(), 3);
         }
-        assert_eq!(plan(&image, &room, &request).unwrap(), [], "the new replica is not replaced");
+        assert_eq!(
+            plan(&image, &capacity, &request).unwrap(),
+            [],
+            "the new replica is not replaced"
+        );
     }
 }

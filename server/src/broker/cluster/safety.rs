@@ -55,29 +55,35 @@ impl Cluster {
         }
         let others: Vec<NodeId> =
             image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
-        let (status, survey) = join(self.gather(&image, None), self.survey(&image, &others)).await;
+        let (status, survey) =
+            join(self.gather_status(&image, None), self.survey(&image, &others)).await;
         let full_disks = others.into_iter().filter(|id| self.replicas.is_disk_full(*id)).collect();
         let evidence = BrokerReports { image: &image, stopped: broker, status, survey, full_disks };
 
         let metadata = Placement::new(METADATA_GROUP, self.metadata.members().0);
-        let partitions = image.hosted_by(broker).map(|(_, placed)| placed);
+        let partitions = image.hosted_by(broker).map(|(_, placement)| placement);
         let (mut quorums, mut unavailable) = (Vec::new(), Vec::new());
-        for placed in partitions.chain(image.coordinators_on(broker)).chain([&metadata]) {
-            if placed.replicas == [broker] {
-                unavailable.push(image.name_of(placed.group));
+        for placement in partitions.chain(image.coordinators_on(broker)).chain([&metadata]) {
+            if placement.replicas == [broker] {
+                unavailable.push(image.name_of(placement.group));
             } else {
-                quorums.extend(evidence.quorums(placed));
+                quorums.extend(evidence.quorums(placement));
             }
         }
 
-        let mut in_the_way = evidence.obstacles(&quorums, |_, _| true);
+        let mut obstacles = evidence.obstacles(&quorums, |_, _| true);
         if let Err(error) = current {
-            in_the_way.push(format!("the metadata could not be confirmed: {}", error.message));
+            obstacles.push(format!("the metadata could not be confirmed: {}", error.message));
         }
-        if in_the_way.is_empty() {
-            in_the_way = self.await_catch_up(&evidence, &quorums).await;
+        if obstacles.is_empty() {
+            obstacles = self.await_catch_up(&evidence, &quorums).await;
         }
-        Ok(StopView { broker: broker.0, safe: in_the_way.is_empty(), in_the_way, unavailable })
+        Ok(StopView {
+            broker: broker.0,
+            safe: obstacles.is_empty(),
+            in_the_way: obstacles,
+            unavailable,
+        })
     }
 
     /// Waits for enough followers to reach the current end of their leader's log, and returns the obstacles that remain.
@@ -90,27 +96,27 @@ impl Cluster {
         let groups: Vec<GroupId> = groups.into_iter().collect();
         let brokers: Vec<NodeId> = evidence.survey.0.keys().copied().collect();
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        let (first, _) = self.ends_on(&brokers, &groups).await;
-        let mut ends = first.clone();
+        let (initial_ends, _) = self.query_log_ends(&brokers, &groups).await;
+        let mut ends = initial_ends.clone();
         loop {
             let obstacles = evidence.obstacles(quorums, |group, node| {
                 let leader = evidence.status.leader(group).map(|(leader, _)| leader);
-                let target = leader.and_then(|leader| last_entry(&first, group, leader));
+                let target = leader.and_then(|leader| last_entry(&initial_ends, group, leader));
                 target.is_some() && last_entry(&ends, group, node) >= target
             });
             if obstacles.is_empty() || Instant::now() >= deadline {
                 return obstacles;
             }
             sleep(CATCH_UP_INTERVAL).await;
-            (ends, _) = self.ends_on(&brokers, &groups).await;
+            (ends, _) = self.query_log_ends(&brokers, &groups).await;
         }
     }
 }
 
 impl BrokerReports<'_> {
     /// Returns the quorums that a group needs in order to accept writes.
-    fn quorums(&self, placed: &Placement) -> Vec<Quorum> {
-        let group = placed.group;
+    fn quorums(&self, placement: &Placement) -> Vec<Quorum> {
+        let group = placement.group;
         let topic = self.image.group(group).map(|(_, _, topic, _)| topic);
         let in_sync_min = topic.map_or(0, |topic| topic.settings.in_sync_min());
         let quorum = |replicas: &[NodeId]| Quorum {
@@ -125,7 +131,7 @@ impl BrokerReports<'_> {
             let caught_up = target.iter().filter(|node| in_sync.contains(node)).count();
             **target != [self.stopped] && caught_up > target.len() / 2
         });
-        [&placed.replicas].into_iter().chain(target).map(|replicas| quorum(replicas)).collect()
+        [&placement.replicas].into_iter().chain(target).map(|replicas| quorum(replicas)).collect()
     }
 
     /// Describes each quorum that would be lost.
@@ -145,12 +151,13 @@ impl BrokerReports<'_> {
                     && status.in_sync.contains(node)
                     && self.survey.stays_up(*node)
                     && !(holds_records && self.full_disks.contains(node))
-                    && self.status.is_whole(*node, *group)
+                    && self.status.is_replica_healthy(*node, *group)
                     && has_caught_up(*group, *node)
             };
             let remaining: Vec<NodeId> = replicas.iter().copied().filter(counts).collect();
-            let (left, all) = (connected(&self.survey, &remaining), replicas.len());
-            (left < *needed).then(|| format!("{name} would have {left} of {all} replicas in sync"))
+            let (surviving, total) = (connected_count(&self.survey, &remaining), replicas.len());
+            (surviving < *needed)
+                .then(|| format!("{name} would have {surviving} of {total} replicas in sync"))
         };
         let mut obstacles: Vec<String> = quorums.iter().filter_map(obstacle).collect();
         obstacles.dedup();
@@ -159,10 +166,12 @@ impl BrokerReports<'_> {
 }
 
 /// Returns the largest number of `nodes` that one of them could lead, itself included.
-fn connected(survey: &Survey, nodes: &[NodeId]) -> usize {
+fn connected_count(survey: &Survey, nodes: &[NodeId]) -> usize {
     let followers = |leader: &NodeId| {
         let is_linked = |node: &&NodeId| {
-            *node == leader || !(survey.is_cut(*leader, **node) || survey.is_cut(**node, *leader))
+            *node == leader
+                || !(survey.is_partitioned(*leader, **node)
+                    || survey.is_partitioned(**node, *leader))
         };
         nodes.iter().filter(is_linked).count()
     };
@@ -171,7 +180,7 @@ fn connected(survey: &Survey, nodes: &[NodeId]) -> usize {
 
 /// Returns the term and index of the last entry of a replica, if the replica is open.
 fn last_entry(ends: &ReplicaLogEnds, group: GroupId, node: NodeId) -> Option<(u64, u64)> {
-    ends.get(&group)?.iter().find(|(on, _)| *on == node).map(|(_, end)| end.last)
+    ends.get(&group)?.iter().find(|(host, _)| *host == node).map(|(_, end)| end.last)
 }
 
 #[cfg(test)]
@@ -190,10 +199,10 @@ mod tests {
     #[test]
     fn replicas_that_cannot_reach_each_other_form_no_majority() {
         let both = [NodeId(1), NodeId(2)];
-        assert_eq!(connected(&survey(&[(1, Some(&[1, 2])), (2, Some(&[1, 2]))]), &both), 2);
-        assert_eq!(connected(&survey(&[(1, Some(&[1])), (2, Some(&[2]))]), &both), 1);
-        assert_eq!(connected(&survey(&[(1, Some(&[1, 2])), (2, Some(&[2]))]), &both), 1);
-        assert_eq!(connected(&survey(&[(1, None), (2, None)]), &both), 2, "an older version");
-        assert_eq!(connected(&survey(&[]), &[]), 0);
+        assert_eq!(connected_count(&survey(&[(1, Some(&[1, 2])), (2, Some(&[1, 2]))]), &both), 2);
+        assert_eq!(connected_count(&survey(&[(1, Some(&[1])), (2, Some(&[2]))]), &both), 1);
+        assert_eq!(connected_count(&survey(&[(1, Some(&[1, 2])), (2, Some(&[2]))]), &both), 1);
+        assert_eq!(connected_count(&survey(&[(1, None), (2, None)]), &both), 2, "an older version");
+        assert_eq!(connected_count(&survey(&[]), &[]), 0);
     }
 }

@@ -2,9 +2,9 @@
 //! not respond is reported as down, and its partitions as leaderless unless another broker leads them.
 
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
-use super::membership::voters_wanted;
+use super::membership::desired_voter_count;
 use super::{Cluster, capacity, redundancy};
-use crate::broker::replicas::describe;
+use crate::broker::replicas::describe_disk;
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::Error;
 use crate::metadata::settings::{Setting, TABLE};
@@ -21,14 +21,14 @@ use storage::{DiskState, Log};
 use tokio::time::Instant;
 
 /// The timeout of a health query to a broker. It is short, so that problems are reported within two seconds.
-const HEALTH_PATIENCE: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a broker to describe the partitions that it leads.
-const DESCRIBE_PATIENCE: Duration = Duration::from_secs(2);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The combined status reports of all brokers.
 pub(super) struct ClusterStatusReports {
     leaders: BTreeMap<GroupId, (NodeId, GroupStatus)>,
-    silent: Vec<NodeId>,
+    unresponsive: Vec<NodeId>,
     broken: Vec<(NodeId, GroupId, String)>,
     lost: Vec<(NodeId, GroupId, String)>,
 }
@@ -42,26 +42,26 @@ struct UnhealthyGroups {
 }
 
 /// Formats `count` followed by the singular or the plural noun.
-pub(super) fn number(count: usize, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
+pub(super) fn pluralize(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
 impl Cluster {
     /// Returns the status of this broker and its replicas.
     async fn status(&self, groups: Option<&[GroupId]>) -> NodeStatus {
         let node = self.router.node();
-        let (asked, broken): (Vec<Group>, _) = match groups {
+        let (requested, broken): (Vec<Group>, _) = match groups {
             // Every other broker sends this request twice a second, so it must not scan all groups.
             Some(groups) => (groups.iter().filter_map(|id| node.group(*id)).collect(), Vec::new()),
             None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
-        let lost = asked.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
-        let leads = |group: &Group| matches!(group.role(), Role::Leading { .. });
-        let leading: Vec<Group> = asked.into_iter().filter(leads).collect();
+        let lost = requested.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
+        let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
+        let leading: Vec<Group> = requested.into_iter().filter(is_leader).collect();
         let sizes = if groups.is_some() { log_sizes(&leading).await } else { Vec::new() };
         let led = leading.iter().zip(sizes.into_iter().chain(repeat(0)));
         let groups = led.map(|(group, size)| self.group_status(group, size)).collect();
-        let (at_ms, descriptors) = (self.replicas.now_ms(), capacity::descriptors());
+        let (at_ms, descriptors) = (self.replicas.now_ms(), capacity::descriptor_limit());
         NodeStatus { groups, broken, lost, at_ms, descriptors }
     }
 
@@ -79,60 +79,63 @@ impl Cluster {
             log_start: watermark.log_start.get(),
             high_watermark: watermark.high_watermark.get(),
             in_sync,
-            copied_bytes: copied(group, &followers, size_bytes),
+            copied_bytes: copied_bytes(group, &followers, size_bytes),
             size_bytes,
             has_quorum,
         }
     }
 
     /// Queries the status of every broker.
-    pub(super) async fn gather(
+    pub(super) async fn gather_status(
         &self,
         image: &Image,
         groups: Option<Vec<GroupId>>,
     ) -> ClusterStatusReports {
-        let patience = if groups.is_some() { DESCRIBE_PATIENCE } else { HEALTH_PATIENCE };
-        let deadline = Instant::now() + patience;
-        let asked = image.brokers().map(|broker| broker.id).map(|broker| {
-            let question = GetStatus { groups: groups.clone() };
+        let timeout = if groups.is_some() { DESCRIBE_TIMEOUT } else { HEALTH_TIMEOUT };
+        let deadline = Instant::now() + timeout;
+        let queries = image.brokers().map(|broker| broker.id).map(|broker| {
+            let request = GetStatus { groups: groups.clone() };
             async move {
                 if broker == self.router.id() {
-                    return (broker, Some(self.status(question.groups.as_deref()).await));
+                    return (broker, Some(self.status(request.groups.as_deref()).await));
                 }
                 if self.router.node().is_silent(broker) && !self.is_alive(broker) {
                     return (broker, None);
                 }
-                let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
-                (broker, answer.ok().and_then(Result::ok))
+                let response =
+                    self.router.call_broker(broker, METADATA_GROUP, request, deadline).await;
+                (broker, response.ok().and_then(Result::ok))
             }
         });
-        let mut told = ClusterStatusReports {
+        let mut reports = ClusterStatusReports {
             leaders: BTreeMap::new(),
-            silent: Vec::new(),
+            unresponsive: Vec::new(),
             broken: Vec::new(),
             lost: Vec::new(),
         };
-        for (broker, status) in join_all(asked).await {
+        for (broker, status) in join_all(queries).await {
             match status {
-                Some(status) => told.note(broker, status),
-                None => told.silent.push(broker),
+                Some(status) => reports.add(broker, status),
+                None => reports.unresponsive.push(broker),
             }
         }
-        told
+        reports
     }
 
     /// Describes a topic with its partitions and settings. Queries the partition leaders.
     pub async fn describe(&self, name: &TopicName) -> Result<TopicView, Error> {
         let image = self.image();
         let topic = image.topic(name)?;
-        let groups = topic.partitions.iter().map(|placed| placed.group).collect();
-        let told = self.gather(&image, Some(groups)).await;
+        let groups = topic.partitions.iter().map(|placement| placement.group).collect();
+        let reports = self.gather_status(&image, Some(groups)).await;
         let numbered = (0..).zip(&topic.partitions);
         Ok(TopicView {
             name: name.to_string(),
             id: topic.id,
             replication_factor: topic.replication_factor(),
-            partitions: numbered.map(|(number, placed)| told.partition(number, placed)).collect(),
+            partitions: numbered
+                .map(|(number, placement)| reports.partition_view(number, placement))
+                .collect(),
             config: setting_views(&topic.settings),
         })
     }
@@ -140,55 +143,60 @@ impl Cluster {
     /// Returns the health of the cluster. Queries every broker.
     pub async fn health(&self) -> HealthView {
         let image = self.image();
-        let told = self.gather(&image, None).await;
-        let named = |rows: &[(NodeId, GroupId, String)]| -> Vec<String> {
-            let name = |(node, group, why): &(NodeId, GroupId, String)| {
-                format!("{} on node {node}: {why}", image.name_of(*group))
+        let report = self.gather_status(&image, None).await;
+        let format_rows = |rows: &[(NodeId, GroupId, String)]| -> Vec<String> {
+            let name = |(node, group, detail): &(NodeId, GroupId, String)| {
+                format!("{} on node {node}: {detail}", image.name_of(*group))
             };
             rows.iter().map(name).collect()
         };
-        let (broken, lost) = (named(&told.broken), named(&told.lost));
-        let UnhealthyGroups { leaderless, without_quorum, under_replicated } = told.amiss(&image);
-        let controller = told.controller();
+        let (broken, lost) = (format_rows(&report.broken), format_rows(&report.lost));
+        let UnhealthyGroups { leaderless, without_quorum, under_replicated } =
+            report.unhealthy_groups(&image);
+        let controller = report.controller();
         let mut reasons = Vec::new();
         if controller.is_none() {
-            reasons.push(self.metadata_lost(&image));
+            reasons.push(self.describe_quorum_loss(&image));
         }
-        let mut reason = |count: usize, one: &str, many: &str| {
+        let mut add_reason = |count: usize, singular: &str, plural: &str| {
             if count > 0 {
-                reasons.push(number(count, one, many));
+                reasons.push(pluralize(count, singular, plural));
             }
         };
-        reason(told.silent.len(), "node down", "nodes down");
-        reason(leaderless.len(), "partition without a leader", "partitions without a leader");
-        reason(without_quorum.len(), "partition without a quorum", "partitions without a quorum");
-        reason(
+        add_reason(report.unresponsive.len(), "node down", "nodes down");
+        add_reason(leaderless.len(), "partition without a leader", "partitions without a leader");
+        add_reason(
+            without_quorum.len(),
+            "partition without a quorum",
+            "partitions without a quorum",
+        );
+        add_reason(
             under_replicated.len(),
             "partition with replicas out of sync",
             "partitions with replicas out of sync",
         );
-        reason(broken.len(), "replica stopped or damaged", "replicas stopped or damaged");
-        reason(
+        add_reason(broken.len(), "replica stopped or damaged", "replicas stopped or damaged");
+        add_reason(
             lost.len(),
             "replica whose log lost committed entries",
             "replicas whose logs lost committed entries",
         );
-        reasons.extend(self.not_whole(&image));
+        reasons.extend(self.membership_problems(&image));
         let failure = self.replicas.store().failure();
-        reasons.extend(failure.map(|(_, why)| format!("the disk of this node: {why}")));
-        let mut warnings: Vec<String> = self.wrong_clocks().into_values().collect();
+        reasons.extend(failure.map(|(_, detail)| format!("the disk of this node: {detail}")));
+        let mut warnings: Vec<String> = self.skewed_clocks().into_values().collect();
         warnings.extend(redundancy::warnings(&image, self.metadata.members().0.len()));
         for broker in image.brokers() {
-            let Some(note) = self.replicas.disk_of(broker.id) else { continue };
-            let told = if note.state == DiskState::Full { &mut reasons } else { &mut warnings };
-            told.push(describe(broker.id, note));
+            let Some(disk) = self.replicas.low_disk_usage(broker.id) else { continue };
+            let report = if disk.state == DiskState::Full { &mut reasons } else { &mut warnings };
+            report.push(describe_disk(broker.id, disk));
         }
         HealthView {
             healthy: reasons.is_empty(),
             reasons,
             warnings,
             controller,
-            nodes_down: told.silent.iter().map(|node| node.0).collect(),
+            nodes_down: report.unresponsive.iter().map(|node| node.0).collect(),
             leaderless,
             without_quorum,
             under_replicated,
@@ -219,22 +227,31 @@ pub struct LedPartition {
 
 impl Cluster {
     /// Returns the partitions that this broker leads, without contacting other brokers.
-    pub async fn led_here(&self) -> Vec<LedPartition> {
+    pub async fn led_partitions(&self) -> Vec<LedPartition> {
         let (image, status) = (self.image(), self.status(None).await);
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let partition = |status: GroupStatus| {
-            let (topic, number, _, placed) = image.group(status.group)?;
+            let (topic, number, _, placement) = image.group(status.group)?;
             Some(LedPartition {
                 topic: topic.to_string(),
                 partition: number.0,
                 log_start: status.log_start,
                 high_watermark: status.high_watermark,
                 leader_epoch: status.term,
-                replicas: count(placed.replicas.len()),
-                in_sync: count(in_sync(placed, &status).len()),
+                replicas: count(placement.replicas.len()),
+                in_sync: count(in_sync(placement, &status).len()),
             })
         };
         status.groups.into_iter().filter_map(partition).collect()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Cluster {
+    #[deprecated(note = "renamed to `led_partitions`")]
+    pub async fn led_here(&self) -> Vec<LedPartition> {
+        self.led_partitions().await
     }
 }
 
@@ -251,24 +268,30 @@ impl Serve<GetStatus> for Cluster {
 
 impl Cluster {
     /// Describes what the cluster still lacks: nodes that have not registered, and metadata voters.
-    fn not_whole(&self, image: &Image) -> Vec<String> {
+    fn membership_problems(&self, image: &Image) -> Vec<String> {
         let (voters, _) = self.metadata.members();
-        let absent = self.absent(image);
-        let mut lacks: Vec<String> =
+        let absent = self.unregistered_nodes(image);
+        let mut problems: Vec<String> =
             absent.iter().map(|node| format!("node {node} has not registered yet")).collect();
-        let wanted = voters_wanted(image.brokers().count());
-        if voters.len() < wanted {
-            let have = voters.len();
-            lacks.push(format!("the metadata has {have} voters, but should have {wanted}"));
+        let desired = desired_voter_count(image.brokers().count());
+        if voters.len() < desired {
+            let actual = voters.len();
+            problems.push(format!("the metadata has {actual} voters, but should have {desired}"));
         }
-        lacks
+        problems
     }
 
     /// Returns the nodes that belong to the cluster but have not registered yet.
-    pub(super) fn absent(&self, image: &Image) -> Vec<NodeId> {
+    pub(super) fn unregistered_nodes(&self, image: &Image) -> Vec<NodeId> {
         let (voters, _) = self.metadata.members();
-        let expected: BTreeSet<NodeId> =
-            self.origin.founders.iter().chain(&voters).copied().chain([self.router.id()]).collect();
+        let expected: BTreeSet<NodeId> = self
+            .startup
+            .initial_members
+            .iter()
+            .chain(&voters)
+            .copied()
+            .chain([self.router.id()])
+            .collect();
         let removed: BTreeSet<NodeId> = image.removed().collect();
         let is_absent = |node: &NodeId| image.broker(*node).is_none() && !removed.contains(node);
         expected.into_iter().filter(is_absent).collect()
@@ -277,23 +300,23 @@ impl Cluster {
 
 impl ClusterStatusReports {
     /// Returns whether `broker` responded and its replica of `group` is neither stopped nor damaged.
-    pub(super) fn is_whole(&self, broker: NodeId, group: GroupId) -> bool {
-        !self.silent.contains(&broker)
+    pub(super) fn is_replica_healthy(&self, broker: NodeId, group: GroupId) -> bool {
+        !self.unresponsive.contains(&broker)
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
     }
 
-    fn note(&mut self, broker: NodeId, status: NodeStatus) {
+    fn add(&mut self, broker: NodeId, status: NodeStatus) {
         for group in status.groups {
             // Two brokers may both claim leadership. The one with the higher term is the leader.
-            let newer =
+            let is_newer =
                 self.leaders.get(&group.group).is_none_or(|(_, other)| other.term < group.term);
-            if newer {
+            if is_newer {
                 self.leaders.insert(group.group, (broker, group));
             }
         }
-        let of_broker = |(group, why)| (broker, group, why);
-        self.broken.extend(status.broken.into_iter().map(of_broker));
-        self.lost.extend(status.lost.into_iter().map(of_broker));
+        let with_broker = |(group, reason)| (broker, group, reason);
+        self.broken.extend(status.broken.into_iter().map(with_broker));
+        self.lost.extend(status.lost.into_iter().map(with_broker));
     }
 
     /// Returns the leader of a group and the status that it reported.
@@ -307,16 +330,16 @@ impl ClusterStatusReports {
         status.has_quorum.then_some(leader.0)
     }
 
-    fn partition(&self, partition: u32, placed: &Placement) -> PartitionView {
-        let replicas = placed.replicas.iter().map(|node| node.0).collect();
-        let leader = self.leaders.get(&placed.group);
+    fn partition_view(&self, partition: u32, placement: &Placement) -> PartitionView {
+        let replicas = placement.replicas.iter().map(|node| node.0).collect();
+        let leader = self.leaders.get(&placement.group);
         let status = leader.map(|(_, status)| status);
         PartitionView {
             partition,
             leader: leader.filter(|(_, status)| status.has_quorum).map(|(node, _)| node.0),
             leader_epoch: status.map(|status| status.term),
             replicas,
-            in_sync: status.map_or_else(Vec::new, |status| in_sync(placed, status)),
+            in_sync: status.map_or_else(Vec::new, |status| in_sync(placement, status)),
             log_start_offset: status.map(|status| status.log_start),
             high_watermark: status.map(|status| status.high_watermark),
             size_bytes: status.map(|status| status.size_bytes),
@@ -324,25 +347,25 @@ impl ClusterStatusReports {
     }
 
     /// Lists each unhealthy partition and coordinator under its most severe problem.
-    fn amiss(&self, image: &Image) -> UnhealthyGroups {
-        let mut amiss = UnhealthyGroups::default();
+    fn unhealthy_groups(&self, image: &Image) -> UnhealthyGroups {
+        let mut unhealthy = UnhealthyGroups::default();
         let partitions = image.topics().flat_map(|(name, topic)| {
             let numbered = (0..).map(PartitionId).zip(&topic.partitions);
-            numbered.map(move |(partition, placed)| (format!("{name}-{partition}"), placed))
+            numbered.map(move |(partition, placement)| (format!("{name}-{partition}"), placement))
         });
-        for (name, placed) in partitions.chain(image.coordinators()) {
-            match self.leaders.get(&placed.group) {
-                None => amiss.leaderless.push(name),
-                Some((_, status)) if !status.has_quorum => amiss.without_quorum.push(name),
+        for (name, placement) in partitions.chain(image.coordinators()) {
+            match self.leaders.get(&placement.group) {
+                None => unhealthy.leaderless.push(name),
+                Some((_, status)) if !status.has_quorum => unhealthy.without_quorum.push(name),
                 Some((_, status))
-                    if in_sync(placed, status).len() < placed.replication_factor() =>
+                    if in_sync(placement, status).len() < placement.replication_factor() =>
                 {
-                    amiss.under_replicated.push(name);
+                    unhealthy.under_replicated.push(name);
                 }
                 Some(_) => {}
             }
         }
-        amiss
+        unhealthy
     }
 }
 
@@ -355,22 +378,23 @@ async fn log_sizes(groups: &[Group]) -> Vec<u64> {
 }
 
 /// Estimates how many bytes of a log each follower has, assuming that all entries have the same size.
-fn copied(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<(NodeId, u64)> {
+fn copied_bytes(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<(NodeId, u64)> {
     let state = group.log().state();
     let first = state.purged.map_or(0, |marker| marker.position.index.get());
-    let all = state.last.map_or(0, |last| last.index.get()).saturating_sub(first).max(1);
+    let total = state.last.map_or(0, |last| last.index.get()).saturating_sub(first).max(1);
     let bytes = |follower: &ReplicaProgress| {
-        let has = follower.matching.map_or(0, raft::Index::get).saturating_sub(first).min(all);
-        let bytes = u128::from(size) * u128::from(has) / u128::from(all);
+        let matched =
+            follower.matching.map_or(0, raft::Index::get).saturating_sub(first).min(total);
+        let bytes = u128::from(size) * u128::from(matched) / u128::from(total);
         (follower.member.node, u64::try_from(bytes).unwrap_or(size))
     };
     followers.iter().map(bytes).collect()
 }
 
 /// Returns the in-sync replicas in placement order.
-fn in_sync(placed: &Placement, status: &GroupStatus) -> Vec<u64> {
-    let told: BTreeSet<NodeId> = status.in_sync.iter().copied().collect();
-    placed.replicas.iter().filter(|node| told.contains(node)).map(|node| node.0).collect()
+fn in_sync(placement: &Placement, status: &GroupStatus) -> Vec<u64> {
+    let reported: BTreeSet<NodeId> = status.in_sync.iter().copied().collect();
+    placement.replicas.iter().filter(|node| reported.contains(node)).map(|node| node.0).collect()
 }
 
 /// Returns every topic setting with its effective value.

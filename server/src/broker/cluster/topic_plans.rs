@@ -22,10 +22,10 @@ type Changes = BTreeMap<String, Option<String>>;
 
 /// Validates changes of the cluster's settings, and returns them as they are stored.
 pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Changes, Error> {
-    let refuse = |error: ConfigError| Error::new(ErrorKind::InvalidSettings, error.0);
+    let invalid = |error: ConfigError| Error::new(ErrorKind::InvalidSettings, error.0);
     let mut stored = changes.clone();
     for (name, value) in &mut stored {
-        let defaults = check_live(name, value.as_deref()).map_err(refuse)?.new_topic_settings;
+        let defaults = check_live(name, value.as_deref()).map_err(invalid)?.new_topic_settings;
         let canonical = topic_settings(image, &defaults.0)?;
         Settings::of(canonical.clone()).check_consistent()?;
         if canonical != defaults.0 {
@@ -71,7 +71,7 @@ pub(super) fn with_defaults(
 /// Plans a new topic. Without an assignment, the cluster places the replicas.
 pub(super) fn plan_create(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     defaults: &Config,
     new: &NewTopic,
     assignment: Option<&ReplicaAssignment>,
@@ -79,8 +79,8 @@ pub(super) fn plan_create(
     let requested = topic_settings(image, &new.config)?;
     if let Ok(topic) = image.topic(&new.name) {
         let summary = summary(&new.name, topic);
-        return if has_shape(topic, new) && topic.settings.agrees_with(&requested) {
-            let groups = topic.partitions.iter().map(|placed| placed.group).collect();
+        return if matches_layout(topic, new) && topic.settings.agrees_with(&requested) {
+            let groups = topic.partitions.iter().map(|placement| placement.group).collect();
             Ok(Plan::Done { created: Some(Created::Existed(summary)), groups })
         } else {
             let message = format!(
@@ -93,14 +93,14 @@ pub(super) fn plan_create(
     let settings = with_defaults(image, defaults, &requested)?;
     let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
     check_partitions(&new.name, partitions)?;
-    let factor = replication_factor(room.brokers(image), new)?;
-    let what = format!("topic {}", new.name);
+    let factor = replication_factor(capacity.broker_count(image), new)?;
+    let subject = format!("topic {}", new.name);
     let placement = match assignment {
         Some(assignment) => {
             assignment.check(image, 0..partitions, factor)?;
-            room.place_assigned(image, &what, assignment.replicas().to_vec())?
+            capacity.place_assigned(image, &subject, assignment.replicas().to_vec())?
         }
-        None => room.place(image, &what, None, count(partitions), count(factor))?,
+        None => capacity.place(image, &subject, None, count(partitions), count(factor))?,
     };
     let id = Uuid::new_v4();
     let created = Created::New(TopicSummary {
@@ -125,7 +125,7 @@ pub(super) fn plan_create(
 /// Plans a new topic that is a copy. It has its source's settings, so the defaults for new topics do not apply.
 pub(super) fn plan_copy(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     config: &Config,
     new: &NewTopic,
     origin: &Origin,
@@ -137,7 +137,7 @@ pub(super) fn plan_copy(
         return Err(Error::new(ErrorKind::TopicExists, format!("topic {} exists", new.name)));
     }
     let config = Config { new_topic_settings: TopicSettings::default(), ..config.clone() };
-    Ok(match plan_create(image, room, &config, new, None)? {
+    Ok(match plan_create(image, capacity, &config, new, None)? {
         Plan::Propose {
             command: Command::CreateTopic { name, id, placed_at, placement, settings },
             created,
@@ -150,30 +150,36 @@ pub(super) fn plan_copy(
     })
 }
 
-/// Plans the growth of a topic to `wanted` partitions. An assignment covers the new partitions only.
+/// Plans the growth of a topic to `requested` partitions. An assignment covers the new partitions only.
 pub(super) fn plan_growth(
     image: &Image,
-    room: &PlacementCapacity,
+    capacity: &PlacementCapacity,
     name: &TopicName,
-    wanted: u32,
+    requested: u32,
     assignment: Option<&ReplicaAssignment>,
 ) -> Result<Plan, Error> {
     let topic = image.topic(name)?;
-    check_partitions(name, wanted)?;
-    let have = topic.partition_count();
-    if wanted <= have {
+    check_partitions(name, requested)?;
+    let current = topic.partition_count();
+    if requested <= current {
         let message = format!(
-            "topic {name} has {have} partitions; the new count must be higher, but is {wanted}"
+            "topic {name} has {current} partitions; the new count must be higher, but is {requested}"
         );
         return Err(Error::new(ErrorKind::InvalidSettings, message));
     }
-    let (what, factor) = (format!("topic {name}"), topic.replication_factor());
+    let (subject, factor) = (format!("topic {name}"), topic.replication_factor());
     let placement = match assignment {
         Some(assignment) => {
-            assignment.check(image, have..wanted, factor)?;
-            room.place_assigned(image, &what, assignment.replicas().to_vec())?
+            assignment.check(image, current..requested, factor)?;
+            capacity.place_assigned(image, &subject, assignment.replicas().to_vec())?
         }
-        None => room.place(image, &what, Some(topic), count(wanted - have), count(factor))?,
+        None => capacity.place(
+            image,
+            &subject,
+            Some(topic),
+            count(requested - current),
+            count(factor),
+        )?,
     };
     let command =
         Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };
@@ -181,7 +187,7 @@ pub(super) fn plan_growth(
 }
 
 /// Returns whether a topic has the partition count and the replication factor that `new` specifies.
-fn has_shape(topic: &Topic, new: &NewTopic) -> bool {
+fn matches_layout(topic: &Topic, new: &NewTopic) -> bool {
     new.partitions.is_none_or(|partitions| partitions == topic.partition_count())
         && new.replication_factor.is_none_or(|factor| factor == topic.replication_factor())
 }
@@ -197,15 +203,15 @@ fn check_partitions(name: &TopicName, partitions: u32) -> Result<(), Error> {
 
 fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {
     let factor = new.replication_factor.unwrap_or_else(|| default_replication_factor(brokers));
-    let refuse = |why: String| {
-        let message = format!("topic {}: replication factor {factor}: {why}", new.name);
+    let invalid = |reason: String| {
+        let message = format!("topic {}: replication factor {factor}: {reason}", new.name);
         Err(Error::new(ErrorKind::InvalidReplicationFactor, message))
     };
     if !REPLICATION_FACTORS.contains(&factor) {
-        return refuse("1, 3 and 5 are allowed".into());
+        return invalid("1, 3 and 5 are allowed".into());
     }
     if count(factor) > brokers {
-        return refuse(format!("the cluster has {brokers} brokers"));
+        return invalid(format!("the cluster has {brokers} brokers"));
     }
     Ok(factor)
 }

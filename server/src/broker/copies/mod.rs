@@ -9,7 +9,7 @@ mod sessions;
 
 use super::routing::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
 use crate::error::{Error, ErrorKind};
-use crate::metadata::command::Answer;
+use crate::metadata::command::CommandResult;
 use crate::metadata::{Command, OriginChange, Refusal};
 use crate::stages;
 use parking_lot::{Mutex, MutexGuard};
@@ -31,8 +31,8 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_mins(1);
 /// The heartbeats that prove that a session is running. The first may have been sent just before the session was killed.
 const HEARTBEATS_AWAITED: u64 = 2;
 /// The interval at which a waiting request checks for heartbeats.
-const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// The writes of one node that may wait for the controller's decision. Further ones are told to retry.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The maximum number of writes per node that wait for the controller's decision. Further ones fail with a retriable error.
 const WAITING_WRITES_MAX: usize = 64;
 
 /// The sessions of mirrors and restores that write to this cluster.
@@ -60,7 +60,7 @@ pub(super) struct CheckClaim {
     topic: Uuid,
     /// Whether to admit other writers if it has not.
     admit_writers: bool,
-    /// The timeout of the session, which bounds the wait for the answer.
+    /// The timeout of the session, which bounds the wait for the response.
     timeout: Duration,
 }
 
@@ -70,8 +70,8 @@ impl Call for MirrorSessionHeartbeat {
     type Reply = ();
     const KIND: u8 = 64;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -79,8 +79,8 @@ impl Call for GetMirrors {
     type Reply = Vec<MirrorView>;
     const KIND: u8 = 65;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -88,8 +88,8 @@ impl Call for CheckClaim {
     type Reply = bool;
     const KIND: u8 = 66;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
     fn wait(&self) -> Duration {
@@ -122,8 +122,8 @@ impl Copies {
         self.router.route(self, &self.controller(), GetMirrors, deadline).await
     }
 
-    /// Returns the same if this node is the controller, and nothing otherwise.
-    pub fn mirrors_here(&self) -> Vec<MirrorView> {
+    /// Returns the status of all mirrored topics if this node is the controller, and an empty list otherwise.
+    pub fn local_mirrors(&self) -> Vec<MirrorView> {
         let status = |sessions: MutexGuard<'_, Sessions>| {
             sessions.mirrors(&self.router.image(), Instant::now())
         };
@@ -142,7 +142,7 @@ impl Copies {
             return Ok(());
         };
         let busy = |_full| Error::new(ErrorKind::Busy, format!("{name} is a copy; retry"));
-        let _place = self.waiting_writes.try_acquire().map_err(busy)?;
+        let _permit = self.waiting_writes.try_acquire().map_err(busy)?;
         // Boxed because every append carries this future, and almost none gets here.
         let is_claimed = Box::pin(self.check_claim(topic, true, deadline)).await?;
         if !is_claimed || planted!(ClaimIgnored) {
@@ -177,33 +177,37 @@ impl Copies {
     /// Returns the sessions of the current term, if this node is the controller.
     fn sessions(&self) -> Result<MutexGuard<'_, Sessions>, NotServed> {
         let Role::Leading { term } = self.metadata.role() else {
-            return Err(self.router.led_by(self.metadata.leader()));
+            return Err(self.router.not_leader(self.metadata.leader()));
         };
         let mut sessions = self.sessions.lock();
-        sessions.enter(term.get(), Instant::now());
+        sessions.enter_term(term.get(), Instant::now());
         Ok(sessions)
     }
 
     /// Confirms that no other node has become the controller, which would receive the heartbeats instead.
-    async fn confirm(&self, target: &Target, deadline: Instant) -> Result<(), NotServed> {
+    async fn confirm_leadership(
+        &self,
+        target: &Target,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
         drop(self.sessions()?);
         let renewed = self.metadata.renew_lease(deadline).await;
-        renewed.map_err(|why| self.router.not_confirmed(target, why))
+        renewed.map_err(|error| self.router.confirmation_error(target, error))
     }
 
     async fn propose(&self, change: OriginChange, deadline: Instant) -> Result<(), NotServed> {
         let proposal = Proposal::command(storage::codec::encode(&Command::ChangeOrigin(change)));
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
         // The caller's write has not been appended, whatever the outcome of this proposal.
-        let retry = |why: &str| Error::new(ErrorKind::NotReady, why);
-        let appended = match self.router.appended(&self.controller(), outcome) {
-            Err(NotServed::Failed(error)) => return Err(retry(&error.message).into()),
+        let retriable = |reason: &str| Error::new(ErrorKind::NotReady, reason);
+        let appended = match self.router.check_appended(&self.controller(), outcome) {
+            Err(NotServed::Failed(error)) => return Err(retriable(&error.message).into()),
             appended => appended?,
         };
-        match storage::codec::decode::<Answer>(&appended.answer) {
+        match storage::codec::decode::<CommandResult>(&appended.answer) {
             Ok(Ok(_revision)) => Ok(()),
             Ok(Err(Refusal::Rejected(error))) => Err(error.into()),
-            Ok(Err(Refusal::Stale)) | Err(_) => Err(retry("the metadata has changed").into()),
+            Ok(Err(Refusal::Stale)) | Err(_) => Err(retriable("the metadata has changed").into()),
         }
     }
 }
@@ -211,12 +215,12 @@ impl Copies {
 impl Serve<MirrorSessionHeartbeat> for Copies {
     async fn serve(
         &self,
-        to: &Target,
+        target: &Target,
         call: MirrorSessionHeartbeat,
         deadline: Instant,
     ) -> Result<(), NotServed> {
-        self.confirm(to, deadline).await?;
-        Ok(self.sessions()?.hear(
+        self.confirm_leadership(target, deadline).await?;
+        Ok(self.sessions()?.record_heartbeat(
             &self.router.image(),
             call.session,
             call.report,
@@ -232,7 +236,7 @@ impl Serve<GetMirrors> for Copies {
         _: GetMirrors,
         deadline: Instant,
     ) -> Result<Vec<MirrorView>, NotServed> {
-        self.confirm(target, deadline).await?;
+        self.confirm_leadership(target, deadline).await?;
         Ok(self.sessions()?.mirrors(&self.router.image(), Instant::now()))
     }
 }
@@ -246,13 +250,13 @@ impl Serve<CheckClaim> for Copies {
     ) -> Result<bool, NotServed> {
         let mut first_seen = None;
         loop {
-            self.confirm(target, deadline).await?;
+            self.confirm_leadership(target, deadline).await?;
             let (image, now) = (self.router.image(), Instant::now());
             let Some(origin) = image.origins().get(call.topic).filter(|it| it.is_guarded()) else {
                 return Ok(false);
             };
-            let (heartbeats, expires) = self.sessions()?.lease(origin, now);
-            if origin.state == CopyState::Released || now >= expires {
+            let (heartbeats, expires_at) = self.sessions()?.lease(origin, now);
+            if origin.state == CopyState::Released || now >= expires_at {
                 if call.admit_writers {
                     let (topic, session) = (call.topic, origin.session);
                     self.propose(OriginChange::AdmitWriters { topic, session }, deadline).await?;
@@ -262,11 +266,11 @@ impl Serve<CheckClaim> for Copies {
             if heartbeats >= *first_seen.get_or_insert(heartbeats) + HEARTBEATS_AWAITED {
                 return Ok(true);
             }
-            if now + 2 * CHECK_EVERY >= deadline {
+            if now + 2 * CHECK_INTERVAL >= deadline {
                 let message = "the topic is a copy whose mirror or restore may still be running";
                 return Err(Error::new(ErrorKind::NotReady, message).into());
             }
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }

@@ -11,50 +11,53 @@ use uuid::Uuid;
 /// The number of sessions whose heartbeats are tracked.
 const SESSIONS_MAX: usize = 256;
 /// How long a session's errors about topics that it has not claimed are shown after its last heartbeat.
-const UNCLAIMED_SHOWN: Duration = Duration::from_secs(10);
+const UNCLAIMED_ERROR_TTL: Duration = Duration::from_secs(10);
 
-/// The sessions that the controller has heard of in one term.
+/// The sessions from which the controller has received heartbeats in one term.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     term: u64,
-    /// When this controller first used the table. A session that it has not heard from expires relative to this.
+    /// When this controller first used the table. A session without heartbeats expires relative to this time.
     since: Option<Instant>,
-    known: BTreeMap<Uuid, Session>,
+    by_id: BTreeMap<Uuid, Session>,
 }
 
 #[derive(Debug)]
 struct Session {
     heartbeats: u64,
-    heard: Instant,
+    last_heartbeat: Instant,
     /// The last report, with the time of its arrival.
     report: Option<(Instant, MirrorReport)>,
 }
 
 impl Sessions {
     /// Forgets the heartbeats of an earlier term: another controller may have received later ones.
-    pub(super) fn enter(&mut self, term: u64, now: Instant) {
+    pub(super) fn enter_term(&mut self, term: u64, now: Instant) {
         if self.term != term || self.since.is_none() {
-            *self = Self { term, since: Some(now), known: BTreeMap::new() };
+            *self = Self { term, since: Some(now), by_id: BTreeMap::new() };
         }
     }
 
     /// Records a heartbeat.
-    pub(super) fn hear(
+    pub(super) fn record_heartbeat(
         &mut self,
         image: &Image,
         session: Uuid,
         report: Option<MirrorReport>,
         now: Instant,
     ) -> Result<(), Error> {
-        if self.known.len() >= SESSIONS_MAX && !self.known.contains_key(&session) {
+        if self.by_id.len() >= SESSIONS_MAX && !self.by_id.contains_key(&session) {
             let guarded = image.origins().iter().filter(|(_, origin)| origin.is_guarded());
             let in_use: BTreeSet<Uuid> = guarded.map(|(_, origin)| origin.session).collect();
             // Sessions without topics go first, then the one that has been silent for longest.
-            let spare = self.known.iter().min_by_key(|(id, it)| (in_use.contains(id), it.heard));
-            match spare {
-                Some((id, it)) if !in_use.contains(id) || now - it.heard > super::TIMEOUT_MAX => {
+            let evictable =
+                self.by_id.iter().min_by_key(|(id, it)| (in_use.contains(id), it.last_heartbeat));
+            match evictable {
+                Some((id, it))
+                    if !in_use.contains(id) || now - it.last_heartbeat > super::TIMEOUT_MAX =>
+                {
                     let id = *id;
-                    self.known.remove(&id);
+                    self.by_id.remove(&id);
                 }
                 Some(_) | None => {
                     let message = format!("{SESSIONS_MAX} mirrors and restores are running");
@@ -62,11 +65,11 @@ impl Sessions {
                 }
             }
         }
-        let new = Session { heartbeats: 0, heard: now, report: None };
-        let known = self.known.entry(session).or_insert(new);
-        (known.heartbeats, known.heard) = (known.heartbeats + 1, now);
+        let new = Session { heartbeats: 0, last_heartbeat: now, report: None };
+        let entry = self.by_id.entry(session).or_insert(new);
+        (entry.heartbeats, entry.last_heartbeat) = (entry.heartbeats + 1, now);
         if let Some(report) = report {
-            known.report = Some((now, report));
+            entry.report = Some((now, report));
         }
         Ok(())
     }
@@ -74,8 +77,8 @@ impl Sessions {
     /// Returns how many heartbeats a session has sent, and when it expires without another.
     pub(super) fn lease(&self, origin: &Origin, now: Instant) -> (u64, Instant) {
         let timeout = Duration::from_millis(origin.session_timeout_ms.into());
-        match self.known.get(&origin.session) {
-            Some(session) => (session.heartbeats, session.heard + timeout),
+        match self.by_id.get(&origin.session) {
+            Some(session) => (session.heartbeats, session.last_heartbeat + timeout),
             None => (0, self.since.unwrap_or(now) + timeout),
         }
     }
@@ -83,7 +86,7 @@ impl Sessions {
     /// Returns the status of every mirrored topic, and of the topics that a running mirror refuses.
     pub(super) fn mirrors(&self, image: &Image, now: Instant) -> Vec<MirrorView> {
         let mut reported: BTreeMap<(Uuid, &str), &TopicReport> = BTreeMap::new();
-        for (id, session) in &self.known {
+        for (id, session) in &self.by_id {
             let topics = session.report.iter().flat_map(|(_, report)| &report.topics);
             reported.extend(topics.map(|topic| ((*id, topic.topic.as_str()), topic)));
         }
@@ -95,11 +98,14 @@ impl Sessions {
             }
         }
         for ((session, name), topic) in reported {
-            let heard = self.known.get(&session).map(|session| session.heard);
-            if topic.error.is_none() || heard.is_none_or(|heard| now - heard > UNCLAIMED_SHOWN) {
+            let last_heartbeat = self.by_id.get(&session).map(|session| session.last_heartbeat);
+            if topic.error.is_none()
+                || last_heartbeat
+                    .is_none_or(|last_heartbeat| now - last_heartbeat > UNCLAIMED_ERROR_TTL)
+            {
                 continue;
             }
-            let view = views.entry(name).or_insert_with(|| without_report(name, "stopped"));
+            let view = views.entry(name).or_insert_with(|| empty_view(name, "stopped"));
             if matches!(view.state.as_str(), "stopped" | "written") {
                 "failing".clone_into(&mut view.state);
                 view.error.clone_from(&topic.error);
@@ -115,7 +121,7 @@ impl Sessions {
         topic: Option<&TopicReport>,
         now: Instant,
     ) -> MirrorView {
-        let session = self.known.get(&origin.session).filter(|_| origin.is_guarded());
+        let session = self.by_id.get(&origin.session).filter(|_| origin.is_guarded());
         let report = session.and_then(|it| it.report.as_ref()).map(|(at, it)| (now - *at, it));
         let error = report.and_then(|(_, report)| {
             topic.and_then(|topic| topic.error.clone()).or_else(|| report.error.clone())
@@ -128,7 +134,7 @@ impl Sessions {
             CopyState::Written => "written",
             CopyState::Promoted => "promoted",
         };
-        let mut view = without_report(name, state);
+        let mut view = empty_view(name, state);
         view.source_cluster_id = Some(origin.source_cluster);
         if let Some((age, report)) = report {
             let seconds = |ms| (Duration::from_millis(ms) + age).as_secs_f64();
@@ -142,7 +148,7 @@ impl Sessions {
     }
 }
 
-fn without_report(topic: &str, state: &str) -> MirrorView {
+fn empty_view(topic: &str, state: &str) -> MirrorView {
     MirrorView {
         topic: topic.to_owned(),
         state: state.to_owned(),
@@ -190,9 +196,9 @@ mod tests {
     #[test]
     fn the_lag_grows_while_a_mirror_is_silent() {
         let (image, start, mut sessions) = (image(), Instant::now(), Sessions::default());
-        sessions.enter(1, start);
+        sessions.enter_term(1, start);
         let report = MirrorReport { lag_ms: 500, ..MirrorReport::default() };
-        sessions.hear(&image, SESSION, Some(report), start).unwrap();
+        sessions.record_heartbeat(&image, SESSION, Some(report), start).unwrap();
         let status = |sessions: &Sessions, seconds| {
             let view = sessions.mirrors(&image, start + Duration::from_secs(seconds)).remove(0);
             (view.state, view.lag_seconds)
@@ -201,7 +207,7 @@ mod tests {
         assert_eq!(status(&sessions, 60), ("stopped".to_owned(), Some(60.5)));
 
         // A new controller grants a whole timeout, and does not know the lag.
-        sessions.enter(2, start + Duration::from_mins(1));
+        sessions.enter_term(2, start + Duration::from_mins(1));
         assert_eq!(status(&sessions, 64), ("mirroring".to_owned(), None));
         assert_eq!(status(&sessions, 65), ("stopped".to_owned(), None));
     }
@@ -209,13 +215,13 @@ mod tests {
     #[test]
     fn sessions_without_topics_do_not_displace_a_mirror() {
         let (image, now, mut sessions) = (image(), Instant::now(), Sessions::default());
-        sessions.enter(1, now);
-        sessions.hear(&image, SESSION, None, now).unwrap();
+        sessions.enter_term(1, now);
+        sessions.record_heartbeat(&image, SESSION, None, now).unwrap();
         for id in 2..1000 {
             let later = now + Duration::from_secs(1);
-            sessions.hear(&image, Uuid::from_u128(id), None, later).unwrap();
+            sessions.record_heartbeat(&image, Uuid::from_u128(id), None, later).unwrap();
         }
-        assert_eq!(sessions.known.len(), SESSIONS_MAX);
-        assert!(sessions.known.contains_key(&SESSION));
+        assert_eq!(sessions.by_id.len(), SESSIONS_MAX);
+        assert!(sessions.by_id.contains_key(&SESSION));
     }
 }

@@ -3,8 +3,8 @@
 use super::ConsumerGroups;
 use super::calls::Commit;
 use super::coordinator::CoordinatorContext;
-use super::describe::is_of;
-use crate::broker::replicas::READ_DEADLINE;
+use super::describe::is_current_offset;
+use crate::broker::replicas::READ_TIMEOUT;
 use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::coordinator::{Committer, GroupName, OffsetCommit, offsets};
 use crate::error::{Error, ErrorKind};
@@ -14,7 +14,7 @@ use raft::Offset;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Asks for all offsets of a coordinator. Needs feature level 2.
+/// Requests all offsets of a coordinator. Needs feature level 2.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct ExportOffsets;
 
@@ -36,8 +36,8 @@ impl Call for ExportOffsets {
     type Reply = ExportedOffsets;
     const KIND: u8 = 67;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -45,8 +45,8 @@ impl Call for CommitForward {
     type Reply = ();
     const KIND: u8 = 68;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::DoesOnce
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
     }
 }
 
@@ -59,8 +59,9 @@ impl ConsumerGroups {
         let pages = u32::try_from(image.coordinators().count()).unwrap_or(u32::MAX);
         let mut exported = OffsetsPage { pages, ..OffsetsPage::default() };
         let coordinator = image.coordinators().nth(usize::try_from(page).unwrap_or(usize::MAX));
-        let Some((name, placed)) = coordinator else { return Ok(exported) };
-        let (target, deadline) = (Target::placed(name, placed), Instant::now() + READ_DEADLINE);
+        let Some((name, placement)) = coordinator else { return Ok(exported) };
+        let (target, deadline) =
+            (Target::from_placement(name, placement), Instant::now() + READ_TIMEOUT);
         for (group, rows) in self.router.route(self, &target, ExportOffsets, deadline).await?.0 {
             exported.offsets.extend(rows.into_iter().map(|row| GroupOffset {
                 group: group.to_string(),
@@ -100,12 +101,16 @@ impl ConsumerGroups {
             ImportMode::Validate => Ok(()),
             ImportMode::Forward => {
                 let commit = CommitForward { group, offsets: rows, metadata_revision };
-                self.ask(&name, commit, deadline).await
+                self.call_coordinator(&name, commit, deadline).await
             }
             ImportMode::Replace => {
-                let by = Committer::Nobody;
-                self.ask(&name, Commit { group, by, offsets: rows, metadata_revision }, deadline)
-                    .await
+                let committer = Committer::Nobody;
+                self.call_coordinator(
+                    &name,
+                    Commit { group, by: committer, offsets: rows, metadata_revision },
+                    deadline,
+                )
+                .await
             }
         }
     }
@@ -120,14 +125,15 @@ impl Serve<ExportOffsets> for ConsumerGroups {
     ) -> Result<ExportedOffsets, NotServed> {
         let coordinator = self.coordinator(target.group)?;
         CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline }
-            .confirm()
+            .confirm_leadership()
             .await?;
         let image = self.router.image();
-        Ok(ExportedOffsets(coordinator.groups.look(|groups| {
-            let of_groups = groups.iter().map(|(name, _, offsets)| {
-                let current = offsets.iter().filter(|(at, stored)| is_of(&image, at, stored));
-                let rows = current.map(|(at, stored)| OffsetCommit {
-                    partition: at.clone(),
+        Ok(ExportedOffsets(coordinator.groups.with_groups(|groups| {
+            let exported = groups.iter().map(|(name, _, offsets)| {
+                let current =
+                    offsets.iter().filter(|(tp, stored)| is_current_offset(&image, tp, stored));
+                let rows = current.map(|(tp, stored)| OffsetCommit {
+                    partition: tp.clone(),
                     topic_id: stored.topic_id,
                     offset: stored.offset,
                     leader_epoch: None,
@@ -135,7 +141,7 @@ impl Serve<ExportOffsets> for ConsumerGroups {
                 });
                 (name.clone(), rows.collect())
             });
-            of_groups.collect()
+            exported.collect()
         })))
     }
 }

@@ -20,16 +20,16 @@ use std::time::Duration;
 /// Defines calls by kind, request type, reply type, retry safety, and optionally the error that shows that an earlier
 /// attempt succeeded.
 macro_rules! calls {
-    ($($kind:literal $call:ty => $reply:ty, $repeat:ident $(, $gone:ident => $done:expr)?;)*) => { $(
+    ($($kind:literal $call:ty => $reply:ty, $retry_safety:ident $(, $gone:ident => $done:expr)?;)*) => { $(
         impl Call for $call {
             type Reply = $reply;
             const KIND: u8 = $kind;
 
-            fn repeat(&self) -> RetrySafety {
-                RetrySafety::$repeat
+            fn retry_safety(&self) -> RetrySafety {
+                RetrySafety::$retry_safety
             }
 
-            $(fn done_before(&self, error: &Error) -> Option<Self::Reply> {
+            $(fn already_applied(&self, error: &Error) -> Option<Self::Reply> {
                 (error.kind == ErrorKind::$gone).then_some($done)
             })?
         }
@@ -38,24 +38,24 @@ macro_rules! calls {
     )* };
 }
 
-// A `ChangesNothing` call may have side effects, but only ones that a later call of the same kind also has.
+// A `Safe` call may have side effects, but only ones that a later call of the same kind also has.
 calls! {
-    32 Join => MemberAssignment, DoesOnce;
-    34 Subscribe => (), DoesOnce;
-    35 Leave => Result<(), Unsettled>, DoesOnce, UnknownMember => Ok(());
-    36 Commit => (), DoesOnce;
-    37 CommitReceived => Result<(), Unsettled>, DoesOnce;
-    38 DeleteOffsets => (), DoesOnce;
-    39 DeleteGroup => (), DoesOnce, UnknownGroup => ();
-    42 GetCommitted => Vec<(TopicPartition, Option<Committed>)>, ChangesNothing;
-    43 BeginPoll => Result<BeginPollReply, Unsettled>, ChangesNothing;
-    44 EndPoll => Result<u64, Denied>, ChangesNothing;
-    45 Seek => (), ChangesNothing;
-    46 GetPositions => Vec<(TopicPartition, Option<u64>)>, ChangesNothing;
-    47 CheckPollDelivery => bool, ChangesNothing;
+    32 Join => MemberAssignment, Idempotent;
+    34 Subscribe => (), Idempotent;
+    35 Leave => Result<(), Unsettled>, Idempotent, UnknownMember => Ok(());
+    36 Commit => (), Idempotent;
+    37 CommitReceived => Result<(), Unsettled>, Idempotent;
+    38 DeleteOffsets => (), Idempotent;
+    39 DeleteGroup => (), Idempotent, UnknownGroup => ();
+    42 GetCommitted => Vec<(TopicPartition, Option<Committed>)>, Safe;
+    43 BeginPoll => Result<BeginPollReply, Unsettled>, Safe;
+    44 EndPoll => Result<u64, Denied>, Safe;
+    45 Seek => (), Safe;
+    46 GetPositions => Vec<(TopicPartition, Option<u64>)>, Safe;
+    47 CheckPollDelivery => bool, Safe;
     // Kinds 40 and 41 are retired: they were these two calls without support for classic groups.
-    48 ListGroups => GroupList, ChangesNothing;
-    49 DescribeGroup => DescribeGroupReply, ChangesNothing;
+    48 ListGroups => GroupList, Safe;
+    49 DescribeGroup => DescribeGroupReply, Safe;
 }
 
 plain_messages!(
@@ -91,8 +91,8 @@ impl Call for MemberHeartbeat {
     type Reply = MemberAssignment;
     const KIND: u8 = 33;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
     fn wait(&self) -> Duration {

@@ -2,12 +2,13 @@
 //! are never forwarded: any other broker responds that it is not the coordinator.
 
 use super::ConsumerGroups;
-use super::classic::GroupNow;
+use super::classic::CurrentGroup;
 use super::coordinator::{Coordinator, CoordinatorContext};
 use crate::broker::NewOffset;
-use crate::broker::routing::{NotServed, Target, WantedLeader};
+use crate::broker::routing::{LeaderRequirement, NotServed, Target};
 use crate::coordinator::classic::{
-    JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest, Syncing,
+    ClassicRejection, JoinOutcome, JoinRequest, LeaveRequest, SyncOutcome, SyncRequest,
+    SyncResponse,
 };
 use crate::coordinator::{Committer, GroupName, MemberId, Rebalancer, Subscription};
 use crate::error::{Error, ErrorKind};
@@ -23,11 +24,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// nothing to assign and is still in generation 0.
 pub(crate) const FIRST_EPOCH: u32 = 1;
 /// The timeout for replicating a change of a group.
-const STORE_PATIENCE: Duration = Duration::from_secs(5);
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a coordinator to confirm its leadership.
-const LEASE_PATIENCE: Duration = Duration::from_secs(2);
+const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
-const LEASE_AGAIN: Duration = Duration::from_millis(10);
+const LEASE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The reason why a request from a classic member failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub enum ClassicError {
     /// Another broker coordinates the group, or none does.
     NotCoordinator,
     /// The group's state does not allow the request.
-    Refused(Refused),
+    Refused(ClassicRejection),
     /// The member is in a native group and used an outdated member epoch (KIP-848).
     StaleEpoch,
     /// The request failed with this error.
@@ -53,15 +54,15 @@ pub struct ClassicSession<'a> {
     pub generation: i32,
 }
 
-impl From<Refused> for ClassicError {
-    fn from(refused: Refused) -> Self {
+impl From<ClassicRejection> for ClassicError {
+    fn from(refused: ClassicRejection) -> Self {
         Self::Refused(refused)
     }
 }
 
 impl From<NotServed> for ClassicError {
-    fn from(why: NotServed) -> Self {
-        match why {
+    fn from(error: NotServed) -> Self {
+        match error {
             NotServed::NotLeader { .. } => Self::NotCoordinator,
             NotServed::Failed(error) | NotServed::Removed(error) => Self::Failed(error),
         }
@@ -79,29 +80,29 @@ struct ClassicRequestContext<'a> {
 
 impl ConsumerGroups {
     /// Returns the group's coordinator after confirming that this node leads it.
-    async fn led_here<'a>(
+    async fn classic_context<'a>(
         &'a self,
         name: &'a GroupName,
     ) -> Result<ClassicRequestContext<'a>, ClassicError> {
-        let deadline = Instant::now() + STORE_PATIENCE;
+        let deadline = Instant::now() + STORE_TIMEOUT;
         let target = self.coordinator_of(name, deadline).await.map_err(ClassicError::Failed)?;
         let coordinator = self.coordinator(target.group)?;
-        let session = CoordinatorContext {
+        let context = CoordinatorContext {
             groups: self,
             coordinator: &coordinator,
             target: &target,
             deadline,
         };
-        let confirmed_by = Instant::now() + LEASE_PATIENCE;
-        let mut term = session.leads()?;
+        let lease_deadline = Instant::now() + LEASE_TIMEOUT;
+        let mut term = context.leader_term()?;
         // Retry on a busy machine: a redirected client would only be sent back to this node.
         while coordinator.group.renew_lease(deadline).await.is_err() {
-            if Instant::now() >= confirmed_by {
+            if Instant::now() >= lease_deadline {
                 let message = format!("the coordinator of group {name} cannot reach a quorum");
                 return Err(ClassicError::Failed(Error::new(ErrorKind::NotReady, message)));
             }
-            term = session.leads()?;
-            sleep(LEASE_AGAIN).await;
+            term = context.leader_term()?;
+            sleep(LEASE_BACKOFF).await;
         }
         coordinator.confirm_clocks(term);
         Ok(ClassicRequestContext { groups: self, coordinator, target, name, term })
@@ -109,11 +110,11 @@ impl ConsumerGroups {
 
     /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if there are none, and
     /// waits briefly for an election in progress.
-    pub async fn coordinator_now(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
-        let target = self.coordinator_of(name, Instant::now() + STORE_PATIENCE).await?;
-        let placed = Placement::new(target.group, target.candidates);
-        let leaders = self.router.leaders(&[&placed], WantedLeader::Any).await;
-        Ok(leaders.get(&placed.group).map(|(leader, _)| *leader))
+    pub async fn find_coordinator(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
+        let target = self.coordinator_of(name, Instant::now() + STORE_TIMEOUT).await?;
+        let placement = Placement::new(target.group, target.candidates);
+        let leaders = self.router.leaders(&[&placement], LeaderRequirement::Any).await;
+        Ok(leaders.get(&placement.group).map(|(leader, _)| *leader))
     }
 
     /// Joins a classic group, and waits until all members have joined.
@@ -121,26 +122,26 @@ impl ConsumerGroups {
         &self,
         name: &GroupName,
         join: JoinRequest,
-    ) -> Result<Joining, ClassicError> {
-        let here = self.led_here(name).await?;
-        if here.coordinator.members(name).is_ok_and(|group| group.members().len() > 0) {
-            return Err(Refused::Protocol.into());
+    ) -> Result<JoinOutcome, ClassicError> {
+        let context = self.classic_context(name).await?;
+        if context.coordinator.members(name).is_ok_and(|group| group.members().len() > 0) {
+            return Err(ClassicRejection::Protocol.into());
         }
         let instance = join.member.instance.clone();
-        match here.with(|group, now| group.join(join, now))? {
-            Joining::Waits(id) => {
-                let joined = here.until(|group, now| {
+        match context.with_group(|group, now| group.join(join, now))? {
+            JoinOutcome::Waits(id) => {
+                let joined = context.wait_until(|group, now| {
                     group.check_instance(&id, instance.as_deref())?;
                     group.join_result(&id, now)
                 });
-                joined.await.map(Joining::Answer)
+                joined.await.map(JoinOutcome::Answer)
             }
-            answer @ Joining::Answer(_) => {
+            response @ JoinOutcome::Answer(_) => {
                 // The next coordinator must know the new id of a static member that was restarted.
-                here.store().await?;
-                Ok(answer)
+                context.store().await?;
+                Ok(response)
             }
-            id @ Joining::IdRequired(_) => Ok(id),
+            id @ JoinOutcome::IdRequired(_) => Ok(id),
         }
     }
 
@@ -149,19 +150,19 @@ impl ConsumerGroups {
         &self,
         name: &GroupName,
         sync: SyncRequest,
-    ) -> Result<SyncAnswer, ClassicError> {
-        let here = self.led_here(name).await?;
+    ) -> Result<SyncResponse, ClassicError> {
+        let context = self.classic_context(name).await?;
         let (id, instance) = (sync.member_id.clone(), sync.instance.clone());
         let generation = sync.generation;
-        let (syncing, leads) =
-            here.with(|group, now| (group.sync(sync, now), group.group().leader == id));
-        if let Syncing::Answer(answer) = syncing? {
-            return Ok(answer);
+        let (syncing, is_leader) =
+            context.with_group(|group, now| (group.sync(sync, now), group.group().leader == id));
+        if let SyncOutcome::Answer(response) = syncing? {
+            return Ok(response);
         }
-        if leads {
-            here.store().await?;
+        if is_leader {
+            context.store().await?;
         }
-        let synced = here.until(|group, now| {
+        let synced = context.wait_until(|group, now| {
             group.check_instance(&id, instance.as_deref())?;
             group.sync_result(&id, generation, now)
         });
@@ -174,8 +175,8 @@ impl ConsumerGroups {
         name: &GroupName,
         ClassicSession { id, instance, generation }: ClassicSession<'_>,
     ) -> Result<(), ClassicError> {
-        let here = self.led_here(name).await?;
-        Ok(here.with(|group, now| group.heartbeat(id, instance, generation, now))?)
+        let context = self.classic_context(name).await?;
+        Ok(context.with_group(|group, now| group.heartbeat(id, instance, generation, now))?)
     }
 
     /// Removes members from a classic group, and returns the result for each.
@@ -183,12 +184,12 @@ impl ConsumerGroups {
         &self,
         name: &GroupName,
         leaving: &[LeaveRequest],
-    ) -> Result<Vec<Result<String, Refused>>, ClassicError> {
-        let here = self.led_here(name).await?;
-        let left =
-            here.with(|group, now| leaving.iter().map(|leave| group.leave(leave, now)).collect());
-        here.store().await?;
-        Ok(left)
+    ) -> Result<Vec<Result<String, ClassicRejection>>, ClassicError> {
+        let context = self.classic_context(name).await?;
+        let results = context
+            .with_group(|group, now| leaving.iter().map(|leave| group.leave(leave, now)).collect());
+        context.store().await?;
+        Ok(results)
     }
 
     /// Commits offsets for a member, or without a member if the group is empty. Returns the partitions that were
@@ -200,22 +201,24 @@ impl ConsumerGroups {
         mut offsets: Vec<NewOffset>,
         deadline: Instant,
     ) -> Result<Vec<TopicPartition>, ClassicError> {
-        let here = self.led_here(name).await?;
-        let native = here.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
-        let mut refused = Vec::new();
-        let by = if let Some(group) = native {
+        let context = self.classic_context(name).await?;
+        let native =
+            context.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
+        let mut skipped = Vec::new();
+        let committer = if let Some(group) = native {
             let member = group.members().find(|(member, _)| member.as_str() == id);
-            let (id, member) = member.ok_or(Refused::UnknownMember)?;
+            let (id, member) = member.ok_or(ClassicRejection::UnknownMember)?;
             let generation = u32::try_from(generation).ok();
             let epochs = member.epoch()..=group.generation().max(FIRST_EPOCH);
-            if generation.is_some_and(|said| !epochs.contains(&said)) {
+            if generation.is_some_and(|epoch| !epochs.contains(&epoch)) {
                 return Err(ClassicError::StaleEpoch);
             }
-            let lost = offsets.extract_if(.., |offset| !member.owned().contains(&offset.at));
-            refused.extend(lost.map(|offset| offset.at));
+            let unowned = offsets.extract_if(.., |offset| !member.owned().contains(&offset.at));
+            skipped.extend(unowned.map(|offset| offset.at));
             Committer::Member { id: id.clone(), generation }
         } else {
-            let allowed = here.with(|group, now| group.check_commit(id, instance, generation, now));
+            let allowed =
+                context.with_group(|group, now| group.check_commit(id, instance, generation, now));
             if !planted!(NoGenerationCheck) {
                 allowed?;
             }
@@ -225,11 +228,11 @@ impl ConsumerGroups {
             }
         };
         if offsets.is_empty() {
-            return Ok(refused);
+            return Ok(skipped);
         }
-        let is_assigned = matches!(by, Committer::Member { .. });
-        let stored = self.store_offsets(name, by, offsets, deadline).await;
-        stored.map(|()| refused).map_err(|error| {
+        let is_assigned = matches!(committer, Committer::Member { .. });
+        let stored = self.store_offsets(name, committer, offsets, deadline).await;
+        stored.map(|()| skipped).map_err(|error| {
             if is_assigned && error.kind == ErrorKind::StaleGeneration {
                 ClassicError::StaleEpoch
             } else {
@@ -239,65 +242,85 @@ impl ConsumerGroups {
     }
 
     /// Returns the subscription of a member of a native group, according to the local replica.
-    pub(crate) fn subscription_here(&self, name: &GroupName, id: &str) -> Option<Subscription> {
-        let placed = self.router.image().coordinator_of(name.as_str())?.1.group;
-        let group = self.coordinator(placed).ok()?.members(name).ok()?;
+    pub(crate) fn local_subscription(&self, name: &GroupName, id: &str) -> Option<Subscription> {
+        let group_id = self.router.image().coordinator_of(name.as_str())?.1.group;
+        let group = self.coordinator(group_id).ok()?.members(name).ok()?;
         let member = group.member(&MemberId::new(id).ok()?).ok()?;
         Some(member.spec().subscription.clone())
     }
 
     /// Returns the groups that this node coordinates.
-    pub fn coordinated_here(&self) -> Vec<GroupName> {
+    pub fn coordinated_groups(&self) -> Vec<GroupName> {
         let coordinators = self.coordinators.lock();
         let led = coordinators.values().filter(|coordinator| coordinator.term().is_some());
         led.flat_map(|coordinator| coordinator.classics.all_names()).collect()
     }
 
     /// Returns the current state of a group. This node must be its coordinator.
-    pub async fn group_now(&self, name: &GroupName) -> Result<GroupNow, ClassicError> {
-        let here = self.led_here(name).await?;
-        let now = here.coordinator.classics.group_now(here.term, name);
-        now.map_err(ClassicError::Failed)
+    pub async fn current_group(&self, name: &GroupName) -> Result<CurrentGroup, ClassicError> {
+        let context = self.classic_context(name).await?;
+        let current = context.coordinator.classics.current_group(context.term, name);
+        current.map_err(ClassicError::Failed)
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ConsumerGroups {
+    #[deprecated(note = "renamed to `find_coordinator`")]
+    pub async fn coordinator_now(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
+        self.find_coordinator(name).await
+    }
+
+    #[deprecated(note = "renamed to `coordinated_groups`")]
+    pub fn coordinated_here(&self) -> Vec<GroupName> {
+        self.coordinated_groups()
+    }
+
+    #[deprecated(note = "renamed to `current_group`")]
+    pub async fn group_now(&self, name: &GroupName) -> Result<CurrentGroup, ClassicError> {
+        self.current_group(name).await
     }
 }
 
 impl ClassicRequestContext<'_> {
-    fn with<T>(&self, work: impl FnOnce(&mut Rebalancer, std::time::Instant) -> T) -> T {
-        self.coordinator.classics.with(self.term, self.name, work)
+    fn with_group<T>(&self, work: impl FnOnce(&mut Rebalancer, std::time::Instant) -> T) -> T {
+        self.coordinator.classics.with_group(self.term, self.name, work)
     }
 
     async fn store(&self) -> Result<(), NotServed> {
-        let deadline = Instant::now() + STORE_PATIENCE;
+        let deadline = Instant::now() + STORE_TIMEOUT;
         let (groups, coordinator, target) = (self.groups, &*self.coordinator, &self.target);
-        let session = CoordinatorContext { groups, coordinator, target, deadline };
-        session.store_classic(self.term, self.name).await
+        let context = CoordinatorContext { groups, coordinator, target, deadline };
+        context.store_classic(self.term, self.name).await
     }
 
-    /// Waits until `look` yields a result. Fails if this node stops leading the coordinator.
-    async fn until<T>(
+    /// Waits until `check` yields a result. Fails if this node stops leading the coordinator.
+    async fn wait_until<T>(
         &self,
-        look: impl Fn(&mut Rebalancer, std::time::Instant) -> Result<Option<T>, Refused>,
+        check: impl Fn(&mut Rebalancer, std::time::Instant) -> Result<Option<T>, ClassicRejection>,
     ) -> Result<T, ClassicError> {
-        let mut changes = self.coordinator.classics.changes();
+        let mut updates = self.coordinator.classics.changes();
         let mut roles = self.coordinator.group.watch_role();
         loop {
-            changes.borrow_and_update();
+            updates.borrow_and_update();
             roles.borrow_and_update();
-            let (found, due) = self.with(|group, now| (look(group, now), group.next()));
-            if let Some(found) = found? {
-                return Ok(found);
+            let (outcome, due) =
+                self.with_group(|group, now| (check(group, now), group.next_deadline()));
+            if let Some(outcome) = outcome? {
+                return Ok(outcome);
             }
             if self.coordinator.term() != Some(self.term) {
                 return Err(ClassicError::NotCoordinator);
             }
             let due = due.map(|due| self.coordinator.classics.wake_at(self.term, due));
-            let due = due.unwrap_or_else(|| Instant::now() + STORE_PATIENCE);
-            let _waits = stages::begin(Stage::Wait, None);
+            let due = due.unwrap_or_else(|| Instant::now() + STORE_TIMEOUT);
+            let _stage = stages::begin(Stage::Wait, None);
             tokio::select! {
-                told = changes.changed() => if told.is_err() {
+                changed = updates.changed() => if changed.is_err() {
                     return Err(ClassicError::NotCoordinator);
                 },
-                told = roles.changed() => if told.is_err() {
+                changed = roles.changed() => if changed.is_err() {
                     return Err(ClassicError::NotCoordinator);
                 },
                 () = sleep_until(due) => {}

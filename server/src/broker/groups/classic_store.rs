@@ -1,8 +1,8 @@
 //! Replication of classic groups. One task at a time proposes a group's state, and all other requests wait for it.
 
-use super::coordinator::{CoordinatorContext, RETRY_AFTER, now_ms};
+use super::coordinator::{CoordinatorContext, RETRY_BACKOFF, now_ms};
 use crate::broker::routing::NotServed;
-use crate::coordinator::classic::Refused;
+use crate::coordinator::classic::ClassicRejection;
 use crate::coordinator::{Command, GroupName};
 use crate::error::{Error, ErrorKind};
 use tokio::time::{Instant, timeout_at};
@@ -14,32 +14,35 @@ impl CoordinatorContext<'_> {
     /// it.
     pub(super) async fn store_classic(&self, term: u64, name: &GroupName) -> Result<(), NotServed> {
         let classics = &self.coordinator.classics;
-        let Some(storing) = classics.pending_store(term, name) else { return Ok(()) };
-        let Ok(_permit) = timeout_at(self.deadline, storing.acquire()).await else {
+        let Some(store_lock) = classics.pending_store(term, name) else { return Ok(()) };
+        let Ok(_permit) = timeout_at(self.deadline, store_lock.acquire()).await else {
             let message = format!("group {name} is still being replicated; retry");
             return Err(Error::new(ErrorKind::NotReady, message).into());
         };
-        while let Some(classic) = classics.with(term, name, |group, _| group.to_store(now_ms())) {
+        while let Some(classic) =
+            classics.with_group(term, name, |group, _| group.to_store(now_ms()))
+        {
             let group = name.clone();
             let command = if self.groups.router.image().has_level(2) {
                 Command::ReplaceClassic { group, classic }
             } else {
                 Command::StoreClassic { group, classic }
             };
-            let decided = self.decide(&command).await;
+            let result = self.execute(&command).await;
             let (Command::ReplaceClassic { classic, .. } | Command::StoreClassic { classic, .. }) =
                 command
             else {
                 break;
             };
-            match decided {
-                Ok(_) => classics.with(term, name, |group, _| group.stored(&classic)),
+            match result {
+                Ok(_) => classics.with_group(term, name, |group, _| group.stored(&classic)),
                 Err(NotServed::Failed(error)) => {
                     let Some(reason) = permanent_refusal(&error) else { return Err(error.into()) };
                     tracing::warn!(group = %name, %error, "the consumer group cannot be stored");
-                    classics.with(term, name, |group, now| group.reject(&classic, reason, now));
+                    classics
+                        .with_group(term, name, |group, now| group.reject(&classic, reason, now));
                 }
-                Err(why) => return Err(why),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -50,19 +53,19 @@ impl CoordinatorContext<'_> {
         let classics = &self.coordinator.classics;
         let mut next = None;
         for name in classics.names() {
-            let due = classics.with(term, &name, |group, now| {
+            let due = classics.with_group(term, &name, |group, now| {
                 group.tick(now);
-                group.next()
+                group.next_deadline()
             });
             let due = due.map(|due| classics.wake_at(term, due));
             let is_unattended = classics
                 .pending_store(term, &name)
-                .is_some_and(|storing| storing.available_permits() > 0);
-            if is_unattended && let Err(why) = self.store_classic(term, &name).await {
-                tracing::debug!(group = %name, ?why, "the consumer group is not replicated yet");
+                .is_some_and(|store_lock| store_lock.available_permits() > 0);
+            if is_unattended && let Err(error) = self.store_classic(term, &name).await {
+                tracing::debug!(group = %name, why = ?error, "the consumer group is not replicated yet");
             }
             // The request that is replicating the group may fail or be cancelled.
-            let retry = classics.pending_store(term, &name).map(|_| Instant::now() + RETRY_AFTER);
+            let retry = classics.pending_store(term, &name).map(|_| Instant::now() + RETRY_BACKOFF);
             next = [next, due, retry].into_iter().flatten().min();
         }
         next
@@ -70,10 +73,10 @@ impl CoordinatorContext<'_> {
 }
 
 /// Returns the members' error if proposing the same state again would fail in the same way.
-fn permanent_refusal(error: &Error) -> Option<Refused> {
+fn permanent_refusal(error: &Error) -> Option<ClassicRejection> {
     if error.kind == ErrorKind::GroupFull {
-        return Some(Refused::Full);
+        return Some(ClassicRejection::Full);
     }
     // Native members have joined the group in the meantime.
-    (error.kind == ErrorKind::GroupNotEmpty).then_some(Refused::Protocol)
+    (error.kind == ErrorKind::GroupNotEmpty).then_some(ClassicRejection::Protocol)
 }

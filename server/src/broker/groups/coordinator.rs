@@ -5,13 +5,13 @@
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
-use super::describe::read_by;
+use super::describe::classic_assignments;
 use crate::broker::routing::{NotServed, Target};
-use crate::coordinator::clock::CONFIRM_EVERY;
+use crate::coordinator::clock::CONFIRM_INTERVAL;
 use crate::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use crate::coordinator::{
-    Answer, Applied, Catalog, Command, CoordinatorMachine, Group as Members, GroupName, Groups,
-    GroupsReader, Leadership, Moment, RetentionPolicy, Topics,
+    Applied, ApplyResult, Catalog, Command, CoordinatorMachine, Group as Members, GroupName,
+    Groups, GroupsReader, Leadership, Moment, RetentionPolicy, Topics,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage, propose};
@@ -32,13 +32,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Changes within this interval are processed together, which bounds the cost of many small commits.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
+pub(super) const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout of a timer-driven command.
-const CLOCK_PATIENCE: Duration = Duration::from_secs(5);
+const TIMER_COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of timer-driven commands that are proposed concurrently.
-const COMMANDS_AT_ONCE: usize = 16;
+const COMMANDS_IN_FLIGHT_MAX: usize = 16;
 /// The delay before a failed command is retried.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The replica of one coordinator.
 pub(super) struct Coordinator {
@@ -49,7 +49,7 @@ pub(super) struct Coordinator {
     /// The in-memory state of the classic groups, used while this node is the leader.
     pub(super) classics: ClassicGroups,
     /// Has one permit, held by the request that evicts empty groups.
-    evicting: Semaphore,
+    eviction_lock: Semaphore,
     /// Counts the rounds of evictions.
     evictions: AtomicU64,
 }
@@ -57,8 +57,8 @@ pub(super) struct Coordinator {
 impl Coordinator {
     fn new(group: Group, groups: GroupsReader, first_delay: Duration) -> Self {
         let classics = ClassicGroups::new(groups.clone(), first_delay);
-        let (evicting, evictions) = (Semaphore::new(1), AtomicU64::new(0));
-        Self { group, groups, leadership: Mutex::default(), classics, evicting, evictions }
+        let (eviction_lock, evictions) = (Semaphore::new(1), AtomicU64::new(0));
+        Self { group, groups, leadership: Mutex::default(), classics, eviction_lock, evictions }
     }
 
     /// Returns a group with its current members, or an error if the group is unknown.
@@ -77,7 +77,7 @@ impl Coordinator {
     /// Returns the unreplicated state that the leader keeps for `term`.
     pub(super) fn leadership(&self, term: u64) -> MutexGuard<'_, Leadership> {
         let mut leadership = self.leadership.lock();
-        leadership.enter(term);
+        leadership.enter_term(term);
         leadership
     }
 
@@ -89,12 +89,13 @@ impl Coordinator {
     }
 
     fn has_members(&self) -> bool {
-        self.groups.look(|groups| groups.iter().any(|(_, group, _)| group.members().len() > 0))
+        self.groups
+            .with_groups(|groups| groups.iter().any(|(_, group, _)| group.members().len() > 0))
             || !self.classics.names().is_empty()
     }
 
     /// Confirms the quorum regularly while this node leads groups with members. Runs as long as the replica.
-    async fn keep_sessions_running(self: Arc<Self>) {
+    async fn run_session_clock(self: Arc<Self>) {
         let mut roles = self.group.watch_role();
         let mut memberships = self.groups.changes();
         let mut classics = self.classics.changes();
@@ -114,20 +115,20 @@ impl Coordinator {
                 }
                 continue;
             };
-            let began = Instant::now();
+            let started_at = Instant::now();
             let confirmed = self.leadership(term).clock().confirmed_at().map(Instant::from_std);
-            let next = match confirmed.map(|confirmed| confirmed + CONFIRM_EVERY) {
-                Some(next) if began < next => next,
+            let next = match confirmed.map(|confirmed| confirmed + CONFIRM_INTERVAL) {
+                Some(next) if started_at < next => next,
                 // The first confirmation only starts the clocks, and the election has just shown a quorum.
                 None => {
                     self.confirm_clocks(term);
                     continue;
                 }
                 Some(_) => {
-                    if self.group.linearize(began + CLOCK_PATIENCE).await.is_ok() {
+                    if self.group.linearize(started_at + TIMER_COMMAND_TIMEOUT).await.is_ok() {
                         self.confirm_clocks(term);
                     }
-                    began + CONFIRM_EVERY
+                    started_at + CONFIRM_INTERVAL
                 }
             };
             tokio::select! {
@@ -145,7 +146,7 @@ pub(in crate::broker) struct GroupProgress {
     /// The number of members.
     pub(in crate::broker) members: usize,
     /// The next offset to consume in each partition that has a committed offset or is assigned to a member.
-    pub(in crate::broker) wants: Vec<(TopicPartition, u64)>,
+    pub(in crate::broker) next_offsets: Vec<(TopicPartition, u64)>,
 }
 
 /// Returns the current time in milliseconds since the Unix epoch.
@@ -164,55 +165,55 @@ pub(super) struct CoordinatorContext<'a> {
 
 impl CoordinatorContext<'_> {
     /// Returns the term in which this node leads the coordinator, or an error that names the leader.
-    pub(super) fn leads(&self) -> Result<u64, NotServed> {
+    pub(super) fn leader_term(&self) -> Result<u64, NotServed> {
         let term = self.coordinator.term();
-        term.ok_or_else(|| self.groups.router.led_by(self.coordinator.group.leader()))
+        term.ok_or_else(|| self.groups.router.not_leader(self.coordinator.group.leader()))
     }
 
     /// Confirms that this node still leads the coordinator and has applied everything that was committed before the
     /// call.
-    pub(super) async fn confirm(&self) -> Result<u64, NotServed> {
-        let term = self.leads()?;
-        let _confirms = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
+    pub(super) async fn confirm_leadership(&self) -> Result<u64, NotServed> {
+        let term = self.leader_term()?;
+        let _stage = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
         match self.coordinator.group.linearize(self.deadline).await {
             Ok(_) if self.coordinator.term() == Some(term) => {
                 self.coordinator.confirm_clocks(term);
                 Ok(term)
             }
-            Ok(_) => Err(self.groups.router.led_by(self.coordinator.group.leader())),
-            Err(why) => Err(self.groups.router.not_confirmed(self.target, why)),
+            Ok(_) => Err(self.groups.router.not_leader(self.coordinator.group.leader())),
+            Err(error) => Err(self.groups.router.confirmation_error(self.target, error)),
         }
     }
 
     /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups without offsets and
     /// retries.
-    pub(super) async fn decide(&self, command: &Command) -> Result<Applied, NotServed> {
+    pub(super) async fn execute(&self, command: &Command) -> Result<Applied, NotServed> {
         loop {
             let evictions = self.coordinator.evictions.load(Ordering::Relaxed);
-            let decided = self.propose(command).await;
-            let is_full = matches!(&decided, Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull);
+            let result = self.propose(command).await;
+            let is_full = matches!(&result, Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull);
             if !is_full || !Box::pin(self.evict_vacant(evictions)).await? {
-                return decided;
+                return result;
             }
         }
     }
 
     async fn propose(&self, command: &Command) -> Result<Applied, NotServed> {
-        self.coordinator.groups.look(|groups| groups.check_proposal(command))?;
+        self.coordinator.groups.with_groups(|groups| groups.check_proposal(command))?;
         let proposal = Proposal::command(storage::codec::encode(command));
         let outcome = propose(&self.coordinator.group, proposal, None, self.deadline).await;
-        let appended = self.groups.router.appended(self.target, outcome)?;
-        let answer: Answer = storage::codec::decode(&appended.answer).map_err(|error| {
+        let appended = self.groups.router.check_appended(self.target, outcome)?;
+        let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {
             let message = format!("{}: cannot decode its response: {error}", self.target.name);
             Error::new(ErrorKind::Internal, message)
         })?;
-        answer.map_err(NotServed::Failed)
+        response.map_err(NotServed::Failed)
     }
 
     /// Removes the oldest groups that have neither members nor offsets, unless another request has done so since the
     /// count of evictions was `evictions`. Returns whether capacity may have been freed.
     async fn evict_vacant(&self, evictions: u64) -> Result<bool, NotServed> {
-        let Ok(_permit) = timeout_at(self.deadline, self.coordinator.evicting.acquire()).await
+        let Ok(_permit) = timeout_at(self.deadline, self.coordinator.eviction_lock.acquire()).await
         else {
             let message = format!("{} is removing empty groups; retry", self.target.name);
             return Err(Error::new(ErrorKind::NotReady, message).into());
@@ -220,12 +221,12 @@ impl CoordinatorContext<'_> {
         if self.coordinator.evictions.load(Ordering::Relaxed) != evictions {
             return Ok(true);
         }
-        let commands: Vec<Command> = self.coordinator.groups.look(|groups| {
+        let commands: Vec<Command> = self.coordinator.groups.with_groups(|groups| {
             let abandon = |(idle_since_ms, group): (i64, &GroupName)| Command::Abandon {
                 group: group.clone(),
                 idle_since_ms,
             };
-            groups.vacant().into_iter().take(COMMANDS_AT_ONCE).map(abandon).collect()
+            groups.vacant().into_iter().take(COMMANDS_IN_FLIGHT_MAX).map(abandon).collect()
         });
         let proposals: Vec<_> = commands.iter().map(|command| self.propose(command)).collect();
         if try_join_all(proposals).await?.is_empty() {
@@ -243,16 +244,16 @@ impl ConsumerGroups {
         let (machine, groups) = CoordinatorMachine::new();
         let group = self.router.node().open(spec, Box::new(machine)).await?;
         let coordinator = Arc::new(Coordinator::new(group, groups, self.rebalance_delay));
-        let mut open = self.coordinators.lock();
-        open.insert(id, Arc::clone(&coordinator));
-        drop(open);
-        self.tasks.spawn("coordinator sessions", Arc::clone(&coordinator).keep_sessions_running());
-        self.tasks.spawn("coordinator", Arc::clone(self).keep_time(coordinator));
+        let mut coordinators = self.coordinators.lock();
+        coordinators.insert(id, Arc::clone(&coordinator));
+        drop(coordinators);
+        self.tasks.spawn("coordinator sessions", Arc::clone(&coordinator).run_session_clock());
+        self.tasks.spawn("coordinator", Arc::clone(self).run_timers(coordinator));
         Ok(())
     }
 
     /// Drops a coordinator whose replica was removed from this node.
-    pub(in crate::broker) fn forget(&self, group: GroupId) {
+    pub(in crate::broker) fn remove_coordinator(&self, group: GroupId) {
         self.coordinators.lock().remove(&group);
     }
 
@@ -265,37 +266,41 @@ impl ConsumerGroups {
     /// Returns the memory used by the groups of the local coordinators and by the poll receipts.
     pub(in crate::broker) fn memory(&self) -> [MemoryPart; 2] {
         let coordinators = self.coordinators.lock();
-        let bytes = coordinators.values().map(|open| open.groups.look(Groups::memory_bytes)).sum();
+        let bytes =
+            coordinators.values().map(|open| open.groups.with_groups(Groups::memory_bytes)).sum();
         let limit = coordinators.len() * GROUPS_BYTES_MAX;
         [MemoryPart::new("consumer_groups", bytes, limit), self.receipts.memory()]
     }
 
     /// Returns the member count and the committed offsets of each group that this node coordinates.
-    pub(in crate::broker) fn progress_here(&self) -> Vec<GroupProgress> {
+    pub(in crate::broker) fn local_progress(&self) -> Vec<GroupProgress> {
         let coordinators: Vec<Arc<Coordinator>> =
             self.coordinators.lock().values().cloned().collect();
         let led = coordinators.iter().filter(|open| open.term().is_some());
         let progress = |groups: &Groups| {
-            let each = groups.iter().map(|(name, group, offsets)| {
+            let rows = groups.iter().map(|(name, group, offsets)| {
                 let classic = groups.classic(name).ok();
                 // An assigned partition without a committed offset counts as entirely unread.
-                let read = group.members().flat_map(|(_, member)| member.target().iter().cloned());
-                let read = read.chain(classic.into_iter().flat_map(|group| read_by(group)));
-                let mut wants: BTreeMap<TopicPartition, u64> = read.map(|at| (at, 0)).collect();
-                wants.extend(offsets.iter().map(|(at, it)| (at.clone(), it.offset.get())));
+                let assigned =
+                    group.members().flat_map(|(_, member)| member.target().iter().cloned());
+                let assigned = assigned
+                    .chain(classic.into_iter().flat_map(|group| classic_assignments(group)));
+                let mut next_offsets: BTreeMap<TopicPartition, u64> =
+                    assigned.map(|tp| (tp, 0)).collect();
+                next_offsets.extend(offsets.iter().map(|(tp, it)| (tp.clone(), it.offset.get())));
                 GroupProgress {
                     name: name.clone(),
                     members: group.members().len() + classic.map_or(0, |it| it.members.len()),
-                    wants: wants.into_iter().collect(),
+                    next_offsets: next_offsets.into_iter().collect(),
                 }
             });
-            each.collect::<Vec<_>>()
+            rows.collect::<Vec<_>>()
         };
-        led.flat_map(|open| open.groups.look(progress)).collect()
+        led.flat_map(|open| open.groups.with_groups(progress)).collect()
     }
 
     /// Runs a coordinator's timers while this node leads it. Runs for the lifetime of the replica.
-    async fn keep_time(self: Arc<Self>, coordinator: Arc<Coordinator>) {
+    async fn run_timers(self: Arc<Self>, coordinator: Arc<Coordinator>) {
         let mut roles = coordinator.group.watch_role();
         let mut memberships = coordinator.groups.changes();
         let mut classics = coordinator.classics.changes();
@@ -308,39 +313,39 @@ impl ConsumerGroups {
             classics.borrow_and_update();
             settings.borrow_and_update();
             let image = Arc::clone(&images.borrow_and_update());
-            let mut wake = None;
+            let mut wake_at = None;
             if let Some(term) = coordinator.term() {
                 if topics.revision != image.revision() {
                     topics = Topics::of(&image);
                 }
-                wake = self.tick(&coordinator, term, &topics).await;
+                wake_at = self.tick(&coordinator, term, &topics).await;
             }
-            let looked = Instant::now();
+            let checked_at = Instant::now();
             tokio::select! {
                 changed = roles.changed() => if changed.is_err() { return },
                 changed = memberships.changed() => if changed.is_err() { return },
                 changed = classics.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
                 changed = settings.changed() => if changed.is_err() { return },
-                () = sleep_until(wake.unwrap_or(looked)), if wake.is_some() => {}
+                () = sleep_until(wake_at.unwrap_or(checked_at)), if wake_at.is_some() => {}
             }
-            sleep_until(looked + LOOK_AGAIN).await;
+            sleep_until(checked_at + COALESCE_INTERVAL).await;
         }
     }
 
     /// Proposes the commands that are due, and returns when to check again.
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
-        let at = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
+        let moment = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
         let retention = RetentionPolicy {
             offsets: self.live.now().offset_retention,
             expires_unsubscribed: self.router.image().has_level(2),
         };
         let catalog = Catalog { topics, visibility: &self.acls };
-        let mut due = coordinator.groups.look(|groups| {
+        let mut due = coordinator.groups.with_groups(|groups| {
             let mut leadership = coordinator.leadership(term);
             leadership.set_retention(retention);
-            leadership.due_within(groups, catalog, at, self.rebalance_delay)
+            leadership.due_within(groups, catalog, moment, self.rebalance_delay)
         });
         due.commands.retain(|command| {
             // Classic members that are still joining would lose the offsets that they are about to fetch.
@@ -349,32 +354,32 @@ impl ConsumerGroups {
         });
         let group = coordinator.group.id();
         let target = Target { group, name: self.router.name_of(group), candidates: Vec::new() };
-        let deadline = now + CLOCK_PATIENCE;
-        let session = CoordinatorContext { groups: self, coordinator, target: &target, deadline };
-        let mut done = stream::iter(due.commands)
+        let deadline = now + TIMER_COMMAND_TIMEOUT;
+        let context = CoordinatorContext { groups: self, coordinator, target: &target, deadline };
+        let mut outcome = stream::iter(due.commands)
             .map(|command| async move {
                 if let Command::Assign { group, .. } = &command {
                     // Store the start offsets first, because an assigned partition no longer counts as new.
-                    match session.store_starts(group, None, topics).await {
+                    match context.store_starts(group, None, topics).await {
                         Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull => {
                             // The member then starts at the end that the log has when it first reads.
                             tracing::warn!(%group, %error, "cannot store the group's start offsets");
                         }
-                        done => done?,
+                        outcome => outcome?,
                     }
                 }
-                session.decide(&command).await
+                context.execute(&command).await
             })
-            .buffer_unordered(COMMANDS_AT_ONCE);
-        let mut all_done = true;
-        while let Some(done) = done.next().await {
-            if let Err(why) = done {
-                tracing::debug!(%group, ?why, "a timer-driven command failed");
-                all_done = false;
+            .buffer_unordered(COMMANDS_IN_FLIGHT_MAX);
+        let mut all_succeeded = true;
+        while let Some(outcome) = outcome.next().await {
+            if let Err(error) = outcome {
+                tracing::debug!(%group, why = ?error, "a timer-driven command failed");
+                all_succeeded = false;
             }
         }
-        let retry = (!all_done).then(|| Instant::now() + RETRY_AFTER);
-        let classics = session.tick_classics(term).await;
+        let retry = (!all_succeeded).then(|| Instant::now() + RETRY_BACKOFF);
+        let classics = context.tick_classics(term).await;
         due.next.map(Instant::from_std).into_iter().chain(retry).chain(classics).min()
     }
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout for another node to report whether its response arrived.
-const ASK_PATIENCE: Duration = Duration::from_secs(2);
+const DELIVERY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ConsumerGroups {
     /// Makes a call that depends on whether a member's last delivery arrived. The call carries this node's receipt. If
     /// another node served the last poll, that node is queried and the call is repeated.
-    pub(super) async fn ask_settled<C, T>(
+    pub(super) async fn call_with_receipt<C, T>(
         &self,
         group: &GroupName,
         member: &MemberId,
@@ -29,7 +29,7 @@ impl ConsumerGroups {
     {
         let mut received = self.receipts.received(group, member).await;
         loop {
-            match self.ask(group, call(received), deadline).await? {
+            match self.call_coordinator(group, call(received), deadline).await? {
                 Ok(reply) => return Ok(reply),
                 Err(Unsettled { number, by }) => {
                     let arrived = self.has_arrived(group, member, number, by).await;
@@ -39,21 +39,21 @@ impl ConsumerGroups {
         }
     }
 
-    /// Returns whether delivery `number` arrived, according to node `by`, which sent it. If that node is unreachable,
+    /// Returns whether delivery `number` arrived, according to the node that sent it. If that node is unreachable,
     /// the delivery counts as lost.
     async fn has_arrived(
         &self,
         group: &GroupName,
         member: &MemberId,
         number: u64,
-        by: NodeId,
+        sender: NodeId,
     ) -> bool {
-        if by == self.router.id() {
+        if sender == self.router.id() {
             return self.receipts.arrived(group, member, number).await;
         }
-        let question = CheckPollDelivery { group: group.clone(), member: member.clone(), number };
-        let deadline = Instant::now() + ASK_PATIENCE;
-        let answer = self.router.ask(by, METADATA_GROUP, question, deadline).await;
-        matches!(answer, Ok(Ok(true)))
+        let request = CheckPollDelivery { group: group.clone(), member: member.clone(), number };
+        let deadline = Instant::now() + DELIVERY_CHECK_TIMEOUT;
+        let response = self.router.call_broker(sender, METADATA_GROUP, request, deadline).await;
+        matches!(response, Ok(Ok(true)))
     }
 }

@@ -1,7 +1,7 @@
 //! Descriptions of consumer groups, which combine the coordinator's state with log offsets from the partition leaders.
 
 use super::ConsumerGroups;
-use super::classic::{GroupNow, topics_of};
+use super::classic::{CurrentGroup, member_topics};
 use super::origin::is_origin;
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of partitions whose log offsets are queried concurrently.
-const TAILS_AT_ONCE: usize = 16;
+const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 
 /// The summary of a group that its coordinator reports for listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,18 +37,18 @@ pub(in crate::broker) struct GroupListingRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct GroupSnapshot {
     row: GroupListingRow,
-    now: GroupNow,
+    now: CurrentGroup,
     pub(super) offsets: Vec<(TopicPartition, Committed)>,
 }
 
 impl GroupListingRow {
-    pub(super) fn of(name: &GroupName, now: &GroupNow) -> Self {
-        let (state, members, generation, assignor) = match now {
-            GroupNow::Native(group) => {
+    pub(super) fn new(name: &GroupName, current: &CurrentGroup) -> Self {
+        let (state, members, generation, assignor) = match current {
+            CurrentGroup::Native(group) => {
                 let assignor = group.basis().map(|basis| basis.assignor).unwrap_or_default();
                 (group.state(), group.members().len(), group.generation(), assignor.name())
             }
-            GroupNow::Classic { state, group } => {
+            CurrentGroup::Classic { state, group } => {
                 let state = match state {
                     ClassicState::Empty => GroupState::Empty,
                     ClassicState::PreparingRebalance | ClassicState::CompletingRebalance => {
@@ -81,17 +81,17 @@ impl GroupListingRow {
 }
 
 impl GroupSnapshot {
-    pub(super) fn of(groups: &Groups, name: &GroupName, now: GroupNow) -> Self {
+    pub(super) fn new(groups: &Groups, name: &GroupName, current: CurrentGroup) -> Self {
         let offsets = groups.offsets(name).into_iter().flat_map(Offsets::iter);
-        let offsets = offsets.map(|(at, stored)| (at.clone(), stored.clone())).collect();
-        Self { row: GroupListingRow::of(name, &now), now, offsets }
+        let offsets = offsets.map(|(tp, stored)| (tp.clone(), stored.clone())).collect();
+        Self { row: GroupListingRow::new(name, &current), now: current, offsets }
     }
 
     /// Returns the description of a member, or an error if it is not in the group.
     pub(super) fn member(&self, id: &MemberId) -> Result<MemberView, Error> {
         match &self.now {
-            GroupNow::Native(group) => Ok(member_view(group.member(id)?)),
-            GroupNow::Classic { group, .. } => {
+            CurrentGroup::Native(group) => Ok(member_view(group.member(id)?)),
+            CurrentGroup::Classic { group, .. } => {
                 let member = group.members.get(&id.to_string());
                 let member = member.map(|member| classic_view(&id.to_string(), member, group));
                 member.ok_or_else(|| {
@@ -104,10 +104,10 @@ impl GroupSnapshot {
 
     fn members(&self) -> Vec<MemberView> {
         match &self.now {
-            GroupNow::Native(group) => {
+            CurrentGroup::Native(group) => {
                 group.members().map(|(_, member)| member_view(member)).collect()
             }
-            GroupNow::Classic { group, .. } => {
+            CurrentGroup::Classic { group, .. } => {
                 let view =
                     |(id, member): (&String, &ClassicMember)| classic_view(id, member, group);
                 group.members.iter().map(view).collect()
@@ -117,20 +117,20 @@ impl GroupSnapshot {
 }
 
 /// Maps each partition to its owner, or to the member that it is being assigned to if it has no owner.
-fn readers(members: &[MemberView]) -> BTreeMap<TopicPartition, &str> {
-    let mut readers = BTreeMap::new();
-    let meant = members.iter().map(|member| (member, &member.target));
+fn partition_owners(members: &[MemberView]) -> BTreeMap<TopicPartition, &str> {
+    let mut owners = BTreeMap::new();
+    let targets = members.iter().map(|member| (member, &member.target));
     let owned = members.iter().map(|member| (member, &member.assigned));
-    for (member, places) in meant.chain(owned) {
+    for (member, partitions) in targets.chain(owned) {
         let id = member.member_id.as_str();
-        readers.extend(places.iter().filter_map(|at| Some((place(at)?, id))));
+        owners.extend(partitions.iter().filter_map(|view| Some((to_topic_partition(view)?, id))));
     }
-    readers
+    owners
 }
 
-fn place(at: &PlaceView) -> Option<TopicPartition> {
-    let topic = TopicName::new(&at.topic).ok()?;
-    Some(TopicPartition { topic, partition: PartitionId(at.partition) })
+fn to_topic_partition(view: &PlaceView) -> Option<TopicPartition> {
+    let topic = TopicName::new(&view.topic).ok()?;
+    Some(TopicPartition { topic, partition: PartitionId(view.partition) })
 }
 
 fn classic_generation(group: &ClassicGroup) -> u32 {
@@ -139,18 +139,18 @@ fn classic_generation(group: &ClassicGroup) -> u32 {
 
 /// Describes a member of a classic group. Its topics and partitions are known only if the protocol type is `consumer`.
 fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> MemberView {
-    let topics = topics_of(member, group);
+    let topics = member_topics(member, group);
     let assignment = Bytes::copy_from_slice(&member.assignment);
     let assigned = if group.protocol_type == CONSUMER {
         assigned_partitions(assignment).unwrap_or_default()
     } else {
         Vec::new()
     };
-    let places = assigned.into_iter().flat_map(|(topic, partitions)| {
+    let views = assigned.into_iter().flat_map(|(topic, partitions)| {
         let numbers = partitions.into_iter().filter_map(|partition| u32::try_from(partition).ok());
         numbers.map(move |partition| PlaceView { topic: topic.clone(), partition })
     });
-    let assigned: Vec<PlaceView> = places.collect();
+    let assigned: Vec<PlaceView> = views.collect();
     MemberView {
         member_id: id.to_owned(),
         instance_id: member.instance.clone(),
@@ -170,14 +170,17 @@ fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> Membe
 }
 
 /// Returns the partitions that are assigned to the members of a classic group.
-pub(super) fn read_by(group: &ClassicGroup) -> Vec<TopicPartition> {
+pub(super) fn classic_assignments(group: &ClassicGroup) -> Vec<TopicPartition> {
     let views = group.members.iter().map(|(id, member)| classic_view(id, member, group));
-    views.flat_map(|view| view.assigned).filter_map(|at| place(&at)).collect()
+    views
+        .flat_map(|view| view.assigned)
+        .filter_map(|partition| to_topic_partition(&partition))
+        .collect()
 }
 
 fn member_view(member: &Member) -> MemberView {
     let spec = member.spec();
-    let places = |partitions: &Partitions| partitions.iter().map(PlaceView::from).collect();
+    let to_views = |partitions: &Partitions| partitions.iter().map(PlaceView::from).collect();
     let (mut topics, mut manual) = (Vec::new(), Vec::new());
     let (mut topic_pattern, mut exclude_pattern) = (None, None);
     match &spec.subscription {
@@ -187,7 +190,7 @@ fn member_view(member: &Member) -> MemberView {
             topics = names.iter().map(ToString::to_string).collect();
             topic_pattern = Some(pattern.as_str().to_owned());
         }
-        Subscription::Manual(partitions) => manual = places(partitions),
+        Subscription::Manual(partitions) => manual = to_views(partitions),
         Subscription::PatternExcept(pattern, except) => {
             topic_pattern = Some(pattern.as_str().to_owned());
             exclude_pattern = Some(except.as_str().to_owned());
@@ -204,8 +207,8 @@ fn member_view(member: &Member) -> MemberView {
         topic_pattern,
         exclude_pattern,
         manual,
-        assigned: places(member.owned()),
-        target: places(member.target()),
+        assigned: to_views(member.owned()),
+        target: to_views(member.target()),
         delivery: match spec.delivery {
             Delivery::Client => "client".to_owned(),
             Delivery::Server => "server".to_owned(),
@@ -217,51 +220,51 @@ fn member_view(member: &Member) -> MemberView {
 }
 
 fn lag_view(
-    at: &TopicPartition,
+    tp: &TopicPartition,
     stored: Option<&Committed>,
-    tail: Option<LogEnds>,
-    reader: Option<&str>,
+    ends: Option<LogEnds>,
+    owner: Option<&str>,
 ) -> LagView {
     let committed = stored.map(|stored| stored.offset.get());
     // Records that were deleted before they were read do not count as lag.
-    let next = |tail: LogEnds| committed.map_or(tail.log_start, |next| next.max(tail.log_start));
+    let next = |ends: LogEnds| committed.map_or(ends.log_start, |next| next.max(ends.log_start));
     LagView {
-        topic: at.topic.to_string(),
-        partition: at.partition.0,
+        topic: tp.topic.to_string(),
+        partition: tp.partition.0,
         committed,
         metadata: stored.map_or_else(String::new, |stored| stored.metadata.clone()),
         committed_at_ms: stored.map(|stored| stored.committed_at_ms),
-        log_start: tail.map(|tail| tail.log_start),
-        log_end: tail.map(|tail| tail.high_watermark),
-        lag: tail.map(|tail| tail.high_watermark.saturating_sub(next(tail))),
-        member_id: reader.map(str::to_owned),
+        log_start: ends.map(|ends| ends.log_start),
+        log_end: ends.map(|ends| ends.high_watermark),
+        lag: ends.map(|ends| ends.high_watermark.saturating_sub(next(ends))),
+        member_id: owner.map(str::to_owned),
     }
 }
 
 impl ConsumerGroups {
     /// Describes a group, with the log offsets and the lag of every partition that is assigned or has a committed
     /// offset.
-    pub(super) async fn view(&self, described: &GroupSnapshot, coordinator: u64) -> GroupView {
+    pub(super) async fn view(&self, snapshot: &GroupSnapshot, coordinator: u64) -> GroupView {
         let image = self.router.image();
         // Ignore offsets from an earlier topic of the same name.
-        let stored: BTreeMap<&TopicPartition, &Committed> = described
+        let stored: BTreeMap<&TopicPartition, &Committed> = snapshot
             .offsets
             .iter()
-            .filter(|(at, stored)| is_of(&image, at, stored))
-            .map(|(at, stored)| (at, stored))
+            .filter(|(tp, stored)| is_current_offset(&image, tp, stored))
+            .map(|(tp, stored)| (tp, stored))
             .collect();
-        let members = described.members();
-        let readers = readers(&members);
-        let places: BTreeSet<&TopicPartition> =
-            stored.keys().copied().chain(readers.keys()).collect();
-        let tails = self.tails(places.iter().copied()).await;
-        let row = |at: &TopicPartition| {
-            let tail = tails.get(at).copied();
-            lag_view(at, stored.get(at).copied(), tail, readers.get(at).copied())
+        let members = snapshot.members();
+        let owners = partition_owners(&members);
+        let partitions: BTreeSet<&TopicPartition> =
+            stored.keys().copied().chain(owners.keys()).collect();
+        let log_ends = self.log_ends(partitions.iter().copied()).await;
+        let row = |tp: &TopicPartition| {
+            let ends = log_ends.get(tp).copied();
+            lag_view(tp, stored.get(tp).copied(), ends, owners.get(tp).copied())
         };
-        let offsets: Vec<LagView> = places.into_iter().map(row).collect();
+        let offsets: Vec<LagView> = partitions.into_iter().map(row).collect();
         let GroupSummary { group, state, generation, assignor, coordinator, .. } =
-            described.row.clone().summary(coordinator);
+            snapshot.row.clone().summary(coordinator);
         GroupView {
             group,
             state,
@@ -275,20 +278,24 @@ impl ConsumerGroups {
     }
 
     /// Returns the log start offset and the high watermark of each partition that has a leader.
-    pub(super) async fn tails(
+    pub(super) async fn log_ends(
         &self,
         partitions: impl Iterator<Item = &TopicPartition>,
     ) -> BTreeMap<TopicPartition, LogEnds> {
-        let asked: Vec<TopicPartition> = partitions.cloned().collect();
-        let tails = stream::iter(asked).map(|at| async move {
-            let tail = self.replicas.tail(&at.topic, at.partition, Freshness::Leader).await;
-            tail.ok().map(|tail| (at, tail))
+        let requested: Vec<TopicPartition> = partitions.cloned().collect();
+        let lookups = stream::iter(requested).map(|tp| async move {
+            let ends = self.replicas.tail(&tp.topic, tp.partition, Freshness::Leader).await;
+            ends.ok().map(|ends| (tp, ends))
         });
-        tails.buffer_unordered(TAILS_AT_ONCE).filter_map(std::future::ready).collect().await
+        lookups
+            .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
     }
 }
 
 /// Returns whether a committed offset belongs to the current topic, rather than to a deleted topic of the same name.
-pub(super) fn is_of(image: &Image, at: &TopicPartition, stored: &Committed) -> bool {
-    image.topic(&at.topic).is_ok_and(|topic| topic.id == stored.topic_id)
+pub(super) fn is_current_offset(image: &Image, tp: &TopicPartition, stored: &Committed) -> bool {
+    image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id)
 }

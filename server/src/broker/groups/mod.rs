@@ -40,7 +40,7 @@ pub(super) use calls::{
     DescribeGroup, EndPoll, GetCommitted, GetPositions, Join, Leave, ListGroups, MemberHeartbeat,
     Seek, Subscribe,
 };
-pub use classic::GroupNow;
+pub use classic::CurrentGroup;
 pub(crate) use classic_requests::FIRST_EPOCH;
 pub use classic_requests::{ClassicError, ClassicSession};
 pub(crate) use origin::member_host;
@@ -52,7 +52,7 @@ pub use request::{
 
 use super::access::Access;
 use super::cluster::{Change, Cluster};
-use super::replicas::{READ_DEADLINE, Replicas};
+use super::replicas::{READ_TIMEOUT, Replicas};
 use super::routing::{Call, Router, Serve, Target};
 use crate::config::LiveConfig;
 use crate::coordinator::limits::{REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
@@ -64,7 +64,7 @@ use crate::error::{Error, ErrorKind};
 use crate::partition::FetchFrom;
 use crate::tasks::Tasks;
 use coordinator::Coordinator;
-use describe::is_of;
+use describe::is_current_offset;
 use futures::future::try_join_all;
 use origin::MemberAcls;
 use parking_lot::Mutex;
@@ -81,10 +81,10 @@ use uuid::Uuid;
 
 /// The maximum number of heartbeats from this node that may long-poll a coordinator, because each occupies an
 /// inter-broker call slot. Beyond it, a poll checks for assignment changes only when its next heartbeat is due.
-const WAITING_BEATS_MAX: usize = 256;
+const WAITING_HEARTBEATS_MAX: usize = 256;
 /// The longest that a heartbeat waits locally when too many are long-polling. It cannot see assignment changes during
 /// that time.
-const WAIT_HERE_MAX: Duration = Duration::from_secs(1);
+const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The consumer groups of the cluster, and the coordinators on this node.
 pub struct ConsumerGroups {
@@ -97,7 +97,7 @@ pub struct ConsumerGroups {
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
     /// Tracks whether poll responses reached their clients.
     receipts: Receipts,
-    waiting_beats: Semaphore,
+    waiting_heartbeats: Semaphore,
     /// How long a changed group waits for further changes before it is rebalanced.
     rebalance_delay: Duration,
     tasks: Tasks,
@@ -120,7 +120,7 @@ impl ConsumerGroups {
             acls: MemberAcls(access),
             coordinators: Mutex::default(),
             receipts: Receipts::default(),
-            waiting_beats: Semaphore::new(WAITING_BEATS_MAX),
+            waiting_heartbeats: Semaphore::new(WAITING_HEARTBEATS_MAX),
             rebalance_delay,
             live,
             tasks,
@@ -130,34 +130,34 @@ impl ConsumerGroups {
     /// Adds a member to its group, and creates the group if it does not exist.
     pub async fn join(&self, join: JoinGroup, deadline: Instant) -> Result<Joined, Error> {
         let group = join.group.clone();
-        let spec = spec_of(join)?;
+        let spec = member_spec(join)?;
         let (member, session_timeout_ms) = (spec.id.clone(), spec.session_timeout_ms);
         let metadata_revision = self.router.image().revision();
         let join = Join { group: group.clone(), spec, metadata_revision };
-        let assignment = self.ask(&group, join, deadline).await?;
+        let assignment = self.call_coordinator(&group, join, deadline).await?;
         Ok(Joined {
             member,
             assignment,
             session_timeout: Duration::from_millis(session_timeout_ms.into()),
-            heartbeat_interval: serve::beat_every(session_timeout_ms),
+            heartbeat_interval: serve::heartbeat_interval(session_timeout_ms),
         })
     }
 
     /// Handles a member's heartbeat, which acknowledges a generation, and returns the member's assignment.
     pub async fn heartbeat(
         &self,
-        beat: Heartbeat,
+        request: Heartbeat,
         deadline: Instant,
     ) -> Result<MemberAssignment, Error> {
-        let Heartbeat { group, member, generation, mut wait } = beat;
-        let place = self.waiting_beats.try_acquire();
-        if !wait.is_zero() && place.is_err() {
+        let Heartbeat { group, member, generation, mut wait } = request;
+        let permit = self.waiting_heartbeats.try_acquire();
+        if !wait.is_zero() && permit.is_err() {
             // Wait locally, which does not occupy an inter-broker call slot.
-            sleep(wait.min(WAIT_HERE_MAX)).await;
+            sleep(wait.min(LOCAL_WAIT_MAX)).await;
             wait = Duration::ZERO;
         }
-        let beat = MemberHeartbeat { group: group.clone(), member, generation, wait };
-        self.ask(&group, beat, deadline).await
+        let request = MemberHeartbeat { group: group.clone(), member, generation, wait };
+        self.call_coordinator(&group, request, deadline).await
     }
 
     /// Changes a member's subscription.
@@ -172,7 +172,7 @@ impl ConsumerGroups {
         let (group, member) = (group.clone(), member.clone());
         let metadata_revision = self.router.image().revision();
         let subscribe = Subscribe { group: group.clone(), member, subscription, metadata_revision };
-        self.ask(&group, subscribe, deadline).await
+        self.call_coordinator(&group, subscribe, deadline).await
     }
 
     /// Removes a member. With auto-commit, first commits the records that it has received: those in responses that
@@ -184,7 +184,7 @@ impl ConsumerGroups {
         deadline: Instant,
     ) -> Result<(), Error> {
         let leave = |received| Leave { group: group.clone(), member: member.clone(), received };
-        self.ask_settled(group, member, leave, deadline).await
+        self.call_with_receipt(group, member, leave, deadline).await
     }
 
     /// Removes a member without committing its last delivery, whose records the group then reads again.
@@ -196,12 +196,12 @@ impl ConsumerGroups {
     ) -> Result<(), Error> {
         let received = Received::NOTHING;
         let leave = |_| Leave { group: group.clone(), member: member.clone(), received };
-        self.ask_settled(group, member, leave, deadline).await
+        self.call_with_receipt(group, member, leave, deadline).await
     }
 
     /// Returns the description of a member.
     pub async fn member(&self, group: &GroupName, member: &MemberId) -> Result<MemberView, Error> {
-        self.described(group).await?.1.member(member)
+        self.fetch_snapshot(group).await?.1.member(member)
     }
 
     /// Commits offsets atomically.
@@ -210,8 +210,8 @@ impl ConsumerGroups {
         commit: CommitOffsets,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let CommitOffsets { group, by, offsets } = commit;
-        self.store_offsets(&group, by, offsets, deadline).await
+        let CommitOffsets { group, by: committer, offsets } = commit;
+        self.store_offsets(&group, committer, offsets, deadline).await
     }
 
     /// Commits the offsets that follow the records that a member with `delivery=server` has received.
@@ -223,7 +223,7 @@ impl ConsumerGroups {
     ) -> Result<(), Error> {
         let commit =
             |received| CommitReceived { group: group.clone(), member: member.clone(), received };
-        self.ask_settled(group, member, commit, deadline).await
+        self.call_with_receipt(group, member, commit, deadline).await
     }
 
     /// Returns a group's committed offsets for `partitions` in the given order, or for all partitions. The result
@@ -233,12 +233,12 @@ impl ConsumerGroups {
         group: &GroupName,
         partitions: Option<Vec<TopicPartition>>,
     ) -> Result<Vec<CommittedOffset>, Error> {
-        let question = GetCommitted { group: group.clone(), partitions };
-        let rows = self.ask(group, question, Instant::now() + READ_DEADLINE).await?;
+        let request = GetCommitted { group: group.clone(), partitions };
+        let rows = self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await?;
         let image = self.router.image();
-        let row = |(at, stored): (TopicPartition, Option<Committed>)| {
-            let stored = stored.filter(|stored| is_of(&image, &at, stored));
-            committed_offset(&at, stored.as_ref())
+        let row = |(tp, stored): (TopicPartition, Option<Committed>)| {
+            let stored = stored.filter(|stored| is_current_offset(&image, &tp, stored));
+            committed_offset(&tp, stored.as_ref())
         };
         Ok(rows.into_iter().map(row).collect())
     }
@@ -251,21 +251,22 @@ impl ConsumerGroups {
         deadline: Instant,
     ) -> Result<(), Error> {
         let partitions = partitions.into_iter().collect();
-        self.ask(group, DeleteOffsets { group: group.clone(), partitions }, deadline).await
+        self.call_coordinator(group, DeleteOffsets { group: group.clone(), partitions }, deadline)
+            .await
     }
 
     /// Deletes an empty group and its committed offsets.
     pub async fn delete(&self, group: &GroupName, deadline: Instant) -> Result<(), Error> {
-        self.ask(group, DeleteGroup { group: group.clone() }, deadline).await
+        self.call_coordinator(group, DeleteGroup { group: group.clone() }, deadline).await
     }
 
     /// Lists all groups, sorted by name.
     pub async fn list(&self) -> Result<Vec<GroupSummary>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
-        let deadline = Instant::now() + READ_DEADLINE;
-        let asked = image.coordinators().map(|(name, placed)| {
-            let target = Target::placed(name, placed);
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let queries = image.coordinators().map(|(name, placement)| {
+            let target = Target::from_placement(name, placement);
             async move {
                 let list = self.router.route(self, &target, ListGroups, deadline).await?;
                 let leader = list.leader.0;
@@ -273,15 +274,15 @@ impl ConsumerGroups {
             }
         });
         let mut groups: Vec<GroupSummary> =
-            try_join_all(asked).await?.into_iter().flatten().collect();
+            try_join_all(queries).await?.into_iter().flatten().collect();
         groups.sort_unstable_by(|a, b| a.group.cmp(&b.group));
         Ok(groups)
     }
 
     /// Describes a group with its members and its lag. Queries the leaders of its partitions.
     pub async fn describe(&self, group: &GroupName) -> Result<GroupView, Error> {
-        let (leader, described) = self.described(group).await?;
-        Ok(self.view(&described, leader).await)
+        let (leader, snapshot) = self.fetch_snapshot(group).await?;
+        Ok(self.view(&snapshot, leader).await)
     }
 
     /// Returns the position of a member with `delivery=server` in each of its partitions. A position is `None` if
@@ -291,8 +292,8 @@ impl ConsumerGroups {
         group: &GroupName,
         member: &MemberId,
     ) -> Result<Vec<(TopicPartition, Option<u64>)>, Error> {
-        let question = GetPositions { group: group.clone(), member: member.clone() };
-        self.ask(group, question, Instant::now() + READ_DEADLINE).await
+        let request = GetPositions { group: group.clone(), member: member.clone() };
+        self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await
     }
 
     /// Moves a member with `delivery=server` to other offsets of its partitions.
@@ -302,32 +303,35 @@ impl ConsumerGroups {
         member: &MemberId,
         to: Vec<(TopicPartition, SeekTo)>,
     ) -> Result<(), Error> {
-        let found = to.into_iter().map(|(at, to)| async move {
+        let lookups = to.into_iter().map(|(tp, to)| async move {
             let from = match to {
-                SeekTo::Offset(offset) => return Ok((at, offset)),
+                SeekTo::Offset(offset) => return Ok((tp, offset)),
                 SeekTo::Beginning => FetchFrom::Earliest,
                 SeekTo::End => FetchFrom::Latest,
                 SeekTo::Timestamp(ms) => FetchFrom::Timestamp(ms),
             };
-            let offset = self.find(&at, from).await?;
-            Ok::<_, Error>((at, offset))
+            let offset = self.find_offset(&tp, from).await?;
+            Ok::<_, Error>((tp, offset))
         });
-        let to = try_join_all(found).await?;
+        let to = try_join_all(lookups).await?;
         let seek = Seek { group: group.clone(), member: member.clone(), to };
-        self.ask(group, seek, Instant::now() + READ_DEADLINE).await
+        self.call_coordinator(group, seek, Instant::now() + READ_TIMEOUT).await
     }
 
-    async fn described(&self, group: &GroupName) -> Result<(u64, describe::GroupSnapshot), Error> {
-        let question = DescribeGroup { group: group.clone() };
-        let described = self.ask(group, question, Instant::now() + READ_DEADLINE).await?;
-        Ok((described.leader.0, described.group))
+    async fn fetch_snapshot(
+        &self,
+        group: &GroupName,
+    ) -> Result<(u64, describe::GroupSnapshot), Error> {
+        let request = DescribeGroup { group: group.clone() };
+        let response = self.call_coordinator(group, request, Instant::now() + READ_TIMEOUT).await?;
+        Ok((response.leader.0, response.group))
     }
 
     /// Commits offsets, bound to the current IDs of their topics.
     async fn store_offsets(
         &self,
         group: &GroupName,
-        by: Committer,
+        committer: Committer,
         offsets: Vec<NewOffset>,
         deadline: Instant,
     ) -> Result<(), Error> {
@@ -345,12 +349,13 @@ impl ConsumerGroups {
         }
         crate::coordinator::offsets::check(&rows)?;
         let (group, metadata_revision) = (group.clone(), image.revision());
-        let commit = Commit { group: group.clone(), by, offsets: rows, metadata_revision };
-        self.ask(&group, commit, deadline).await
+        let commit =
+            Commit { group: group.clone(), by: committer, offsets: rows, metadata_revision };
+        self.call_coordinator(&group, commit, deadline).await
     }
 
     /// Sends a call to the leader of the group's coordinator.
-    async fn ask<C: Call>(
+    async fn call_coordinator<C: Call>(
         &self,
         group: &GroupName,
         call: C,
@@ -368,13 +373,13 @@ impl ConsumerGroups {
     async fn coordinator_of(&self, group: &GroupName, deadline: Instant) -> Result<Target, Error> {
         let known = || {
             let image = self.router.image();
-            let (name, placed) = image.coordinator_of(group.as_str())?;
-            Some(Target::placed(name, placed))
+            let (name, placement) = image.coordinator_of(group.as_str())?;
+            Some(Target::from_placement(name, placement))
         };
         if let Some(known) = known() {
             return Ok(known);
         }
-        Box::pin(self.cluster.change_and_settle(Change::CreateCoordinators, deadline)).await?;
+        Box::pin(self.cluster.change_and_propagate(Change::CreateCoordinators, deadline)).await?;
         known().ok_or_else(|| {
             Error::new(
                 ErrorKind::NotReady,
@@ -385,18 +390,18 @@ impl ConsumerGroups {
 }
 
 /// Builds and validates a member's specification from a join request, and fills in the defaults.
-fn spec_of(join: JoinGroup) -> Result<MemberSpec, Error> {
+fn member_spec(join: JoinGroup) -> Result<MemberSpec, Error> {
     let JoinGroup { member, client, delivery, mut settings, .. } = join;
     let id = match member {
         Some(id) => id,
-        None => made_id(&client)?,
+        None => generate_member_id(&client)?,
     };
     if delivery == Delivery::Server {
         settings.insert(AUTO_OFFSET_RESET.into(), join.auto_offset_reset.as_str().into());
         settings.insert(AUTO_COMMIT.into(), join.auto_commit.to_string());
     }
-    let ms = |said: Option<Duration>, default: u32| {
-        said.map_or(default, |said| u32::try_from(said.as_millis()).unwrap_or(u32::MAX))
+    let to_millis = |timeout: Option<Duration>, default: u32| {
+        timeout.map_or(default, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))
     };
     let spec = MemberSpec {
         id,
@@ -406,8 +411,8 @@ fn spec_of(join: JoinGroup) -> Result<MemberSpec, Error> {
         subscription: join.subscription,
         assignor: join.assignor,
         delivery,
-        session_timeout_ms: ms(join.session_timeout, SESSION_TIMEOUT_MS),
-        rebalance_timeout_ms: ms(join.rebalance_timeout, REBALANCE_TIMEOUT_MS),
+        session_timeout_ms: to_millis(join.session_timeout, SESSION_TIMEOUT_MS),
+        rebalance_timeout_ms: to_millis(join.rebalance_timeout, REBALANCE_TIMEOUT_MS),
         settings,
     };
     spec.check()?;
@@ -415,24 +420,24 @@ fn spec_of(join: JoinGroup) -> Result<MemberSpec, Error> {
 }
 
 /// Generates a unique member ID, prefixed with the client ID for readability.
-fn made_id(client: &str) -> Result<MemberId, Error> {
+fn generate_member_id(client: &str) -> Result<MemberId, Error> {
     let unique = Uuid::new_v4();
-    let room = name::NAME_BYTES_MAX - unique.hyphenated().to_string().len() - 1;
-    let mut shown = String::new();
+    let prefix_bytes_max = name::NAME_BYTES_MAX - unique.hyphenated().to_string().len() - 1;
+    let mut prefix = String::new();
     for c in client.chars().filter(|c| !c.is_control()) {
-        if shown.len() + c.len_utf8() > room {
+        if prefix.len() + c.len_utf8() > prefix_bytes_max {
             break;
         }
-        shown.push(c);
+        prefix.push(c);
     }
-    let shown = if shown.is_empty() { "member" } else { &shown };
-    MemberId::new(&format!("{shown}-{unique}"))
+    let prefix = if prefix.is_empty() { "member" } else { &prefix };
+    MemberId::new(&format!("{prefix}-{unique}"))
 }
 
-fn committed_offset(at: &TopicPartition, stored: Option<&Committed>) -> CommittedOffset {
+fn committed_offset(tp: &TopicPartition, stored: Option<&Committed>) -> CommittedOffset {
     CommittedOffset {
-        topic: at.topic.to_string(),
-        partition: at.partition.0,
+        topic: tp.topic.to_string(),
+        partition: tp.partition.0,
         offset: stored.map(|stored| stored.offset.get()),
         metadata: stored.map_or_else(String::new, |stored| stored.metadata.clone()),
         committed_at_ms: stored.map(|stored| stored.committed_at_ms),

@@ -4,9 +4,9 @@
 //! pattern against that user's ACLs, and Kafka's tools show the address.
 
 use super::request::JoinGroup;
-use crate::broker::access::{Access, Identity, Proof};
+use crate::broker::access::{Access, Credential, Identity};
 use crate::coordinator::{MemberSpec, Visibility};
-use crate::security::{Operation, ResourceKind, Rights, UserName};
+use crate::security::{Operation, Permissions, ResourceKind, UserName};
 use protocol::TopicName;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ impl JoinGroup {
         if !identity.user.is_anonymous() {
             self.settings.insert(USER.to_owned(), identity.user.to_string());
         }
-        if matches!(identity.proof, Proof::Signed { .. }) {
+        if matches!(identity.proof, Credential::Signed { .. }) {
             self.settings.insert(FROM_PROVIDER.to_owned(), String::new());
         }
         self
@@ -49,24 +49,24 @@ pub(super) fn is_origin(setting: &str) -> bool {
 pub(super) struct MemberAcls(pub(super) Arc<Access>);
 
 impl MemberAcls {
-    fn rights(&self, member: &MemberSpec, user: &str) -> Option<Arc<Rights>> {
+    fn permissions(&self, member: &MemberSpec, user: &str) -> Option<Arc<Permissions>> {
         // Each request of the member is authenticated by itself, so the credential's expiry does not matter here.
         let proof = if member.settings.contains_key(FROM_PROVIDER) {
-            Proof::Signed { until: i64::MAX }
+            Credential::Signed { until: i64::MAX }
         } else {
-            Proof::Connection
+            Credential::Connection
         };
         let identity = Identity { user: UserName::external(user).ok()?, proof };
-        Some(self.0.rights_of(&identity, member_host(member)?))
+        Some(self.0.identity_permissions(&identity, member_host(member)?))
     }
 }
 
 impl Visibility for MemberAcls {
     fn hidden(&self, member: &MemberSpec, topics: &BTreeSet<TopicName>) -> BTreeSet<TopicName> {
         let Some(user) = member.settings.get(USER) else { return BTreeSet::new() };
-        let Some(rights) = self.rights(member, user) else { return topics.clone() };
+        let Some(permissions) = self.permissions(member, user) else { return topics.clone() };
         let is_hidden = |topic: &&TopicName| {
-            !rights.may(Operation::Describe, ResourceKind::Topic, topic.as_str())
+            !permissions.may(Operation::Describe, ResourceKind::Topic, topic.as_str())
         };
         topics.iter().filter(is_hidden).cloned().collect()
     }

@@ -19,10 +19,10 @@
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
-use crate::broker::replicas::{Fetch, READ_DEADLINE};
+use crate::broker::replicas::{Fetch, READ_TIMEOUT};
 use crate::coordinator::{Advance, Denied, Received};
 use crate::error::{Error, ErrorKind};
-use crate::partition::{FetchFrom, Found, Freshness};
+use crate::partition::{FetchFrom, Freshness, PartitionFetchResult};
 use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
 use protocol::TopicPartition;
@@ -30,25 +30,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The maximum number of partitions that are read concurrently.
-const AT_ONCE: usize = 8;
+const READS_IN_FLIGHT_MAX: usize = 8;
 
 /// The result of reading one partition.
 struct PartitionPollResult {
-    at: TopicPartition,
+    partition: TopicPartition,
     /// The member's position before the read, according to the coordinator.
-    before: Option<u64>,
-    found: Found,
+    position: Option<u64>,
+    found: PartitionFetchResult,
 }
 
 /// The result of reading all of a member's partitions.
 struct MemberPollResult {
     reads: Vec<PartitionPollResult>,
     /// The last error from a partition that could not be read.
-    failed: Option<Error>,
+    error: Option<Error>,
 }
 
 impl MemberPollResult {
-    fn are_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.reads.iter().all(|read| read.found.batches.is_empty())
     }
 }
@@ -58,15 +58,15 @@ impl PartitionPollResult {
     ///
     /// # Panics
     /// If `next` is outside the readable range, because the group would then skip records.
-    fn step(&self, next: u64) -> Option<Advance> {
+    fn advance_to(&self, next: u64) -> Option<Advance> {
         let (from, end) = (self.found.from, self.found.tail.high_watermark);
         assert!(
             (from..=end).contains(&next),
             "{}: offset {next} is outside {from}..{end}",
-            self.at
+            self.partition
         );
-        let moves = next > from || self.before != Some(from);
-        moves.then(|| Advance { at: self.at.clone(), before: self.before, from, next })
+        let has_moved = next > from || self.position != Some(from);
+        has_moved.then(|| Advance { at: self.partition.clone(), before: self.position, from, next })
     }
 }
 
@@ -81,124 +81,136 @@ impl ConsumerGroups {
         poll: Poll,
         mut render: impl FnMut(&Polled) -> Result<(T, Vec<u64>), Error>,
     ) -> Result<Delivered<T>, Error> {
-        let until = Instant::now() + poll.wait;
+        let wait_deadline = Instant::now() + poll.wait;
         loop {
-            let deadline = until.max(Instant::now()) + READ_DEADLINE;
-            let begun = self.begin(&poll, deadline).await?;
-            let mut read = self.read_now(&begun, poll.bytes_max).await?;
-            if read.are_empty() {
-                let found: Vec<Advance> =
-                    read.reads.iter().filter_map(|read| read.step(read.found.from)).collect();
-                if !found.is_empty() {
+            let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
+            let started = self.begin_poll(&poll, deadline).await?;
+            let mut read = self.read_available(&started, poll.bytes_max).await?;
+            if read.is_empty() {
+                let starts: Vec<Advance> =
+                    read.reads.iter().filter_map(|read| read.advance_to(read.found.from)).collect();
+                if !starts.is_empty() {
                     // Record the member's start positions before waiting at them.
-                    self.end(&poll, &begun, found, deadline).await?.ok();
-                    if Instant::now() < until {
+                    self.end_poll(&poll, &started, starts, deadline).await?.ok();
+                    if Instant::now() < wait_deadline {
                         continue;
                     }
-                } else if Instant::now() < until
-                    && self.wait_for_more(&poll, &begun, &mut read, until).await?
+                } else if Instant::now() < wait_deadline
+                    && self.wait_for_records(&poll, &started, &mut read, wait_deadline).await?
                 {
                     continue;
                 }
-                if let (true, Some(error)) = (read.reads.is_empty(), read.failed.take()) {
+                if let (true, Some(error)) = (read.reads.is_empty(), read.error.take()) {
                     return Err(error);
                 }
             }
             read.reads.retain(|read| !read.found.batches.is_empty());
             let mut polled = Polled {
-                assignment: begun.assignment.clone(),
-                coordinator_term: begun.start.term(),
+                assignment: started.assignment.clone(),
+                coordinator_term: started.start.term(),
                 partitions: Vec::new(),
             };
-            let nothing = |answer| Delivered { answer, number: begun.start.number, receipt: None };
-            let shown = |read: &PartitionPollResult| PolledPartition {
-                at: read.at.clone(),
+            let empty_delivery = |response| Delivered {
+                answer: response,
+                number: started.start.number,
+                receipt: None,
+            };
+            let to_polled = |read: &PartitionPollResult| PolledPartition {
+                at: read.partition.clone(),
                 found: read.found.clone(),
             };
-            polled.partitions.extend(read.reads.iter().map(shown));
-            let (answer, taken) = render(&polled)?;
-            let steps = read.reads.iter().zip(taken);
-            let moves: Vec<Advance> = steps.filter_map(|(read, next)| read.step(next)).collect();
-            if moves.is_empty() {
-                return Ok(nothing(answer));
+            polled.partitions.extend(read.reads.iter().map(to_polled));
+            let (response, next_offsets) = render(&polled)?;
+            let steps = read.reads.iter().zip(next_offsets);
+            let advances: Vec<Advance> =
+                steps.filter_map(|(read, next)| read.advance_to(next)).collect();
+            if advances.is_empty() {
+                return Ok(empty_delivery(response));
             }
-            match self.end(&poll, &begun, moves, deadline).await? {
+            match self.end_poll(&poll, &started, advances, deadline).await? {
                 Ok(number) => {
                     let receipts = &self.receipts;
                     let receipt = receipts.issue(&poll.group, &poll.member, number);
-                    return Ok(Delivered { answer, number, receipt: Some(receipt) });
+                    return Ok(Delivered { answer: response, number, receipt: Some(receipt) });
                 }
                 Err(Denied::Revoked) => {}
                 Err(Denied::Overtaken) => {
                     polled.partitions.clear();
-                    return Ok(nothing(render(&polled)?.0));
+                    return Ok(empty_delivery(render(&polled)?.0));
                 }
             }
         }
     }
 
-    async fn begin(&self, poll: &Poll, deadline: Instant) -> Result<BeginPollReply, Error> {
+    async fn begin_poll(&self, poll: &Poll, deadline: Instant) -> Result<BeginPollReply, Error> {
         let Poll { group, member, delivered, .. } = poll;
-        let begin = |received| BeginPoll { group: group.clone(), member: member.clone(), received };
+        let request =
+            |received| BeginPoll { group: group.clone(), member: member.clone(), received };
         let Some(number) = delivered else {
-            return self.ask_settled(group, member, begin, deadline).await;
+            return self.call_with_receipt(group, member, request, deadline).await;
         };
-        self.ask(group, begin(Received::Named(*number)), deadline).await?.map_err(|unsettled| {
-            Error::new(
-                ErrorKind::Internal,
-                format!("{unsettled:?}, although the poll acknowledged delivery {number}"),
-            )
-        })
+        self.call_coordinator(group, request(Received::Named(*number)), deadline).await?.map_err(
+            |unsettled| {
+                Error::new(
+                    ErrorKind::Internal,
+                    format!("{unsettled:?}, although the poll acknowledged delivery {number}"),
+                )
+            },
+        )
     }
 
-    async fn end(
+    async fn end_poll(
         &self,
         poll: &Poll,
-        begun: &BeginPollReply,
+        started: &BeginPollReply,
         advances: Vec<Advance>,
         deadline: Instant,
     ) -> Result<Result<u64, Denied>, Error> {
-        let end = EndPoll {
+        let request = EndPoll {
             group: poll.group.clone(),
             member: poll.member.clone(),
-            ticket: begun.start.ticket,
+            ticket: started.start.ticket,
             advances,
             by: self.router.id(),
         };
-        self.ask(&poll.group, end, deadline).await
+        self.call_coordinator(&poll.group, request, deadline).await
     }
 
     /// Reads the available records without waiting, and stops once it has `bytes_max` bytes.
-    async fn read_now(
+    async fn read_available(
         &self,
-        begun: &BeginPollReply,
+        started: &BeginPollReply,
         bytes_max: usize,
     ) -> Result<MemberPollResult, Error> {
-        let positions = &begun.start.positions;
+        let positions = &started.start.positions;
         let count = positions.len().max(1);
-        let turn = usize::try_from(begun.start.ticket).unwrap_or(0) % count;
-        let share = (bytes_max / count.min(AT_ONCE)).max(1);
-        let order: Vec<(TopicPartition, Option<u64>)> =
-            positions.iter().skip(turn).chain(positions.iter().take(turn)).cloned().collect();
+        let rotation = usize::try_from(started.start.ticket).unwrap_or(0) % count;
+        let share = (bytes_max / count.min(READS_IN_FLIGHT_MAX)).max(1);
+        let order: Vec<(TopicPartition, Option<u64>)> = positions
+            .iter()
+            .skip(rotation)
+            .chain(positions.iter().take(rotation))
+            .cloned()
+            .collect();
         let mut reading = stream::iter(order)
-            .map(|(at, before)| async move {
-                let found = self.read_at(&at, before, begun.reset, share).await;
-                (at, before, found)
+            .map(|(partition, position)| async move {
+                let found = self.read_partition(&partition, position, started.reset, share).await;
+                (partition, position, found)
             })
-            .buffered(AT_ONCE);
+            .buffered(READS_IN_FLIGHT_MAX);
         let mut reads =
-            MemberPollResult { reads: Vec::with_capacity(positions.len()), failed: None };
+            MemberPollResult { reads: Vec::with_capacity(positions.len()), error: None };
         let mut bytes = 0;
-        while let Some((at, before, found)) = reading.next().await {
+        while let Some((partition, position, found)) = reading.next().await {
             match found {
                 Ok(found) => {
                     bytes += found.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
-                    reads.reads.push(PartitionPollResult { at, before, found });
+                    reads.reads.push(PartitionPollResult { partition, position, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
                 Err(error) => {
-                    tracing::debug!(partition = %at, %error, "cannot read the partition for a member");
-                    reads.failed = Some(error);
+                    tracing::debug!(partition = %partition, %error, "cannot read the partition for a member");
+                    reads.error = Some(error);
                 }
             }
             if bytes >= bytes_max {
@@ -209,36 +221,36 @@ impl ConsumerGroups {
     }
 
     /// Reads a partition at the member's position, or according to `reset` if it has no valid position.
-    async fn read_at(
+    async fn read_partition(
         &self,
-        at: &TopicPartition,
+        tp: &TopicPartition,
         position: Option<u64>,
         reset: OffsetReset,
         bytes_max: usize,
-    ) -> Result<Found, Error> {
-        let begin = match reset {
+    ) -> Result<PartitionFetchResult, Error> {
+        let fallback = match reset {
             OffsetReset::Earliest => Some(FetchFrom::Earliest),
             OffsetReset::Latest => Some(FetchFrom::Latest),
             OffsetReset::None => None,
         };
-        let nowhere = || {
-            let message = format!("{at}: no offset is committed, and auto.offset.reset is none");
+        let no_offset = || {
+            let message = format!("{tp}: no offset is committed, and auto.offset.reset is none");
             Error::new(ErrorKind::OffsetOutOfRange, message)
         };
         let from = match position {
             Some(offset) => FetchFrom::Offset(offset),
-            None => begin.ok_or_else(nowhere)?,
+            None => fallback.ok_or_else(no_offset)?,
         };
-        let found = self.replicas.fetch(fetch(at, from, bytes_max)).await;
-        match (found, begin) {
-            (Err(error), Some(begin))
+        let found = self.replicas.fetch(fetch_request(tp, from, bytes_max)).await;
+        match (found, fallback) {
+            (Err(error), Some(fallback))
                 if error.kind == ErrorKind::OffsetOutOfRange && position.is_some() =>
             {
                 // If the position was deleted, resume at the log start offset so that no remaining record is skipped.
-                let is_before = error.range.is_some_and(|(start, _)| position < Some(start));
-                let begin = if is_before { FetchFrom::Earliest } else { begin };
-                tracing::info!(partition = %at, %error, ?begin, "resetting a member's out-of-range position");
-                self.replicas.fetch(fetch(at, begin, bytes_max)).await
+                let is_below_start = error.range.is_some_and(|(start, _)| position < Some(start));
+                let fallback = if is_below_start { FetchFrom::Earliest } else { fallback };
+                tracing::info!(partition = %tp, %error, begin = ?fallback, "resetting a member's out-of-range position");
+                self.replicas.fetch(fetch_request(tp, fallback, bytes_max)).await
             }
             (found, _) => found,
         }
@@ -246,67 +258,76 @@ impl ConsumerGroups {
 
     /// Waits until one of the partitions has records, and stores them in `read`. Returns `true` if the poll must
     /// instead start again, because the assignment changed or a heartbeat is due.
-    async fn wait_for_more(
+    async fn wait_for_records(
         &self,
         poll: &Poll,
-        begun: &BeginPollReply,
+        started: &BeginPollReply,
         read: &mut MemberPollResult,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<bool, Error> {
-        let slice_end = until.min(Instant::now() + begun.beat_every);
+        let slice_end = deadline.min(Instant::now() + started.beat_every);
         let wait = slice_end.saturating_duration_since(Instant::now());
         let mut waiting: FuturesUnordered<_> = read
             .reads
             .iter()
             .enumerate()
-            .map(|(place, read)| {
+            .map(|(index, read)| {
                 // Use the resolved offset, because resolving `latest` again could skip records.
                 let from = FetchFrom::Offset(read.found.from);
-                let fetch = Fetch { bytes_min: 1, wait, ..fetch(&read.at, from, poll.bytes_max) };
-                async move { (place, self.replicas.fetch(fetch).await) }
+                let fetch = Fetch {
+                    bytes_min: 1,
+                    wait,
+                    ..fetch_request(&read.partition, from, poll.bytes_max)
+                };
+                async move { (index, self.replicas.fetch(fetch).await) }
             })
             .collect();
-        let news = self.news(poll, begun, slice_end);
-        tokio::pin!(news);
+        let rebalance = self.await_rebalance(poll, started, slice_end);
+        tokio::pin!(rebalance);
         loop {
             tokio::select! {
-                Some((place, found)) = waiting.next() => {
+                Some((index, found)) = waiting.next() => {
                     if let Ok(found) = found && !found.batches.is_empty() {
                         drop(waiting);
-                        if let Some(read) = read.reads.get_mut(place) {
+                        if let Some(read) = read.reads.get_mut(index) {
                             read.found = found;
                         }
                         return Ok(false);
                     }
                 }
-                news = &mut news => {
-                    news?;
-                    return Ok(Instant::now() < until);
+                result = &mut rebalance => {
+                    result?;
+                    return Ok(Instant::now() < deadline);
                 }
             }
         }
     }
 
-    /// Waits until the member's assignment changes, or until `until`.
-    async fn news(&self, poll: &Poll, begun: &BeginPollReply, until: Instant) -> Result<(), Error> {
-        let Ok(_place) = self.waiting_beats.try_acquire() else {
-            sleep_until(until).await;
+    /// Waits until the member's assignment changes, or until `deadline`.
+    async fn await_rebalance(
+        &self,
+        poll: &Poll,
+        started: &BeginPollReply,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let Ok(_permit) = self.waiting_heartbeats.try_acquire() else {
+            sleep_until(deadline).await;
             return Ok(());
         };
-        let beat = MemberHeartbeat {
+        let heartbeat = MemberHeartbeat {
             group: poll.group.clone(),
             member: poll.member.clone(),
-            generation: Some(begun.assignment.generation),
-            wait: until.saturating_duration_since(Instant::now()),
+            generation: Some(started.assignment.generation),
+            wait: deadline.saturating_duration_since(Instant::now()),
         };
-        self.ask(&poll.group, beat, until + READ_DEADLINE).await.map(drop)
+        self.call_coordinator(&poll.group, heartbeat, deadline + READ_TIMEOUT).await.map(drop)
     }
 }
 
-fn fetch(at: &TopicPartition, from: FetchFrom, bytes_max: usize) -> Fetch {
+fn fetch_request(tp: &TopicPartition, from: FetchFrom, bytes_max: usize) -> Fetch {
     Fetch {
-        topic: at.topic.clone(),
-        partition: at.partition,
+        topic: tp.topic.clone(),
+        partition: tp.partition,
         from,
         bytes_max,
         bytes_min: 0,

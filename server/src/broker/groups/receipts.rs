@@ -1,7 +1,7 @@
 //! Tracks whether this node's poll responses reached their clients. Only the node that wrote a response can know that.
 //!
 //! ```text
-//!   underway ──► written ──► received      the client has sent its next request on the connection
+//!   in flight ─► written ──► received      the client has sent its next request on the connection
 //!      │            │
 //!      └────────────┴──► lost              an error, a closed or reset connection
 //! ```
@@ -20,12 +20,12 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The maximum number of members whose last response is tracked. At the limit, the older half is discarded.
-const ANSWERS_MAX: usize = 32 * 1024;
+const RECEIPTS_MAX: usize = 32 * 1024;
 /// The estimated memory use of one entry, including its group and member names.
-const ANSWER_BYTES: usize = 512;
+const RECEIPT_BYTES: usize = 512;
 /// How long the next poll waits for a response that is still being written. The client may receive the last byte just
 /// before this node sees the write complete.
-const UNDERWAY_PATIENCE: Duration = Duration::from_secs(1);
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks whether a connection has failed, even if no read has detected that yet.
 type ConnectionFailureCheck = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -33,7 +33,7 @@ type ConnectionFailureCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 /// The delivery state of a response.
 #[derive(Clone)]
 enum ReceiptState {
-    Underway,
+    InFlight,
     Written(ConnectionFailureCheck),
     Received,
     Lost,
@@ -47,7 +47,7 @@ type GroupMemberKey = (GroupName, MemberId);
 struct LastPollResponse {
     /// The number of the delivery that the response contains.
     number: u64,
-    fate: watch::Receiver<ReceiptState>,
+    state: watch::Receiver<ReceiptState>,
 }
 
 /// The last poll response that this node sent to each member.
@@ -88,24 +88,24 @@ impl Receipt {
 
 impl fmt::Debug for ReceiptNotifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fate = match *self.0.borrow() {
-            ReceiptState::Underway => "underway",
+        let state = match *self.0.borrow() {
+            ReceiptState::InFlight => "underway",
             ReceiptState::Written(_) => "written",
             ReceiptState::Received => "received",
             ReceiptState::Lost => "lost",
         };
-        f.write_str(fate)
+        f.write_str(state)
     }
 }
 
 impl Drop for ReceiptNotifier {
     fn drop(&mut self) {
-        self.0.send_if_modified(|fate| {
-            let is_underway = matches!(fate, ReceiptState::Underway);
-            if is_underway {
-                *fate = ReceiptState::Lost;
+        self.0.send_if_modified(|state| {
+            let is_in_flight = matches!(state, ReceiptState::InFlight);
+            if is_in_flight {
+                *state = ReceiptState::Lost;
             }
-            is_underway
+            is_in_flight
         });
     }
 }
@@ -113,13 +113,13 @@ impl Drop for ReceiptNotifier {
 impl LastPollResponse {
     /// Returns whether the client received the response, as far as this node can determine.
     async fn arrived(mut self) -> bool {
-        let settled = self.fate.wait_for(|fate| !matches!(fate, ReceiptState::Underway));
+        let settled = self.state.wait_for(|state| !matches!(state, ReceiptState::InFlight));
         // After a timeout, or if the receipt was dropped, the response counts as lost.
-        let Ok(Ok(fate)) = timeout(UNDERWAY_PATIENCE, settled).await else { return false };
-        match &*fate {
+        let Ok(Ok(state)) = timeout(IN_FLIGHT_TIMEOUT, settled).await else { return false };
+        match &*state {
             ReceiptState::Received => true,
             ReceiptState::Written(is_broken) => !is_broken(),
-            ReceiptState::Underway | ReceiptState::Lost => false,
+            ReceiptState::InFlight | ReceiptState::Lost => false,
         }
     }
 }
@@ -127,40 +127,40 @@ impl LastPollResponse {
 impl Receipts {
     /// Starts tracking the response that is about to carry delivery `number`.
     pub(super) fn issue(&self, group: &GroupName, member: &MemberId, number: u64) -> Receipt {
-        let (teller, fate) = watch::channel(ReceiptState::Underway);
-        let mut known = self.0.lock();
-        if known.young.len() >= ANSWERS_MAX / 2 {
-            known.old = std::mem::take(&mut known.young);
+        let (sender, state) = watch::channel(ReceiptState::InFlight);
+        let mut receipts = self.0.lock();
+        if receipts.young.len() >= RECEIPTS_MAX / 2 {
+            receipts.old = std::mem::take(&mut receipts.young);
         }
-        known.young.insert((group.clone(), member.clone()), LastPollResponse { number, fate });
-        Receipt(Arc::new(ReceiptNotifier(teller)))
+        receipts.young.insert((group.clone(), member.clone()), LastPollResponse { number, state });
+        Receipt(Arc::new(ReceiptNotifier(sender)))
     }
 
     /// Returns the estimated memory use of the receipts.
     pub(super) fn memory(&self) -> MemoryPart {
-        let known = self.0.lock();
-        let answers = known.young.len() + known.old.len();
-        MemoryPart::new("poll_receipts", answers * ANSWER_BYTES, ANSWERS_MAX * ANSWER_BYTES)
+        let receipts = self.0.lock();
+        let count = receipts.young.len() + receipts.old.len();
+        MemoryPart::new("poll_receipts", count * RECEIPT_BYTES, RECEIPTS_MAX * RECEIPT_BYTES)
     }
 
     fn last(&self, group: &GroupName, member: &MemberId) -> Option<LastPollResponse> {
-        let whose = (group.clone(), member.clone());
-        let known = self.0.lock();
-        known.young.get(&whose).or_else(|| known.old.get(&whose)).cloned()
+        let key = (group.clone(), member.clone());
+        let receipts = self.0.lock();
+        receipts.young.get(&key).or_else(|| receipts.old.get(&key)).cloned()
     }
 
     /// Returns the number and the outcome of the last delivery that this node sent to a member, if it has a record of
     /// one.
     pub(super) async fn received(&self, group: &GroupName, member: &MemberId) -> Received {
-        let Some(answer) = self.last(group, member) else { return Received::Untold };
-        let number = answer.number;
-        Received::Answer { number, arrived: answer.arrived().await }
+        let Some(response) = self.last(group, member) else { return Received::Untold };
+        let number = response.number;
+        Received::Answer { number, arrived: response.arrived().await }
     }
 
     /// Returns whether the response with delivery `number` arrived.
     pub(super) async fn arrived(&self, group: &GroupName, member: &MemberId, number: u64) -> bool {
         match self.last(group, member) {
-            Some(answer) if answer.number == number => answer.arrived().await,
+            Some(response) if response.number == number => response.arrived().await,
             Some(_) | None => false,
         }
     }
@@ -170,13 +170,13 @@ impl Receipts {
 mod tests {
     use super::*;
 
-    fn whose() -> (GroupName, MemberId) {
+    fn member_key() -> (GroupName, MemberId) {
         (GroupName::new("g").unwrap(), MemberId::new("m").unwrap())
     }
 
-    async fn arrived(tell: impl FnOnce(Receipt)) -> bool {
-        let (receipts, (group, member)) = (Receipts::default(), whose());
-        tell(receipts.issue(&group, &member, 5));
+    async fn arrived(report: impl FnOnce(Receipt)) -> bool {
+        let (receipts, (group, member)) = (Receipts::default(), member_key());
+        report(receipts.issue(&group, &member, 5));
         receipts.arrived(&group, &member, 5).await
     }
 
@@ -195,18 +195,18 @@ mod tests {
 
     #[tokio::test]
     async fn delivery_check_waits_for_an_in_flight_response() {
-        let (receipts, (group, member)) = (Receipts::default(), whose());
+        let (receipts, (group, member)) = (Receipts::default(), member_key());
         let receipt = receipts.issue(&group, &member, 5);
-        let asked = receipts.arrived(&group, &member, 5);
-        tokio::pin!(asked);
-        assert!(futures::poll!(asked.as_mut()).is_pending());
+        let check = receipts.arrived(&group, &member, 5);
+        tokio::pin!(check);
+        assert!(futures::poll!(check.as_mut()).is_pending());
         receipt.written(|| false);
-        assert!(asked.await);
+        assert!(check.await);
     }
 
     #[tokio::test]
     async fn only_the_latest_response_is_tracked() {
-        let (receipts, (group, member)) = (Receipts::default(), whose());
+        let (receipts, (group, member)) = (Receipts::default(), member_key());
         assert_eq!(receipts.received(&group, &member).await, Received::Untold);
         receipts.issue(&group, &member, 5).received();
         receipts.issue(&group, &member, 6).received();

@@ -6,7 +6,7 @@ use crate::coordinator::{
     Subscription,
 };
 use crate::error::{Error, ErrorKind};
-use crate::partition::Found;
+use crate::partition::PartitionFetchResult;
 use protocol::{Assignor, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl OffsetReset {
     }
 
     /// Parses a value of Kafka's `auto.offset.reset`.
-    pub fn named(name: &str) -> Result<Self, Error> {
+    pub fn from_name(name: &str) -> Result<Self, Error> {
         [Self::Earliest, Self::Latest, Self::None]
             .into_iter()
             .find(|reset| reset.as_str() == name)
@@ -45,6 +45,15 @@ impl OffsetReset {
                     format!("auto.offset.reset={name:?}: expected earliest, latest or none");
                 Error::new(ErrorKind::InvalidRequest, message)
             })
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl OffsetReset {
+    #[deprecated(note = "renamed to `from_name`")]
+    pub fn named(name: &str) -> Result<Self, Error> {
+        Self::from_name(name)
     }
 }
 
@@ -80,16 +89,16 @@ pub struct JoinGroup {
 /// The setting that holds a member's [`OffsetReset`].
 pub const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
 /// Returns where a member with `delivery=server` starts in a partition in which it has no position.
-pub(super) fn reset_of(spec: &MemberSpec) -> OffsetReset {
-    let said = spec.settings.get(AUTO_OFFSET_RESET);
-    said.and_then(|name| OffsetReset::named(name).ok()).unwrap_or_default()
+pub(super) fn reset_policy(spec: &MemberSpec) -> OffsetReset {
+    let value = spec.settings.get(AUTO_OFFSET_RESET);
+    value.and_then(|name| OffsetReset::from_name(name).ok()).unwrap_or_default()
 }
 
 /// Returns whether a member starts at the end of partitions without a committed offset. A member that fetches itself
 /// and has not set a policy decides on the client, so the result is `false`.
-pub(super) fn begins_late(spec: &MemberSpec) -> bool {
-    let has_told = spec.settings.contains_key(AUTO_OFFSET_RESET);
-    (spec.delivery == Delivery::Server || has_told) && reset_of(spec) == OffsetReset::Latest
+pub(super) fn starts_at_latest(spec: &MemberSpec) -> bool {
+    let has_policy = spec.settings.contains_key(AUTO_OFFSET_RESET);
+    (spec.delivery == Delivery::Server || has_policy) && reset_policy(spec) == OffsetReset::Latest
 }
 
 /// The setting that is `false` for a member that commits manually.
@@ -206,7 +215,7 @@ pub struct PolledPartition {
     /// The partition that was read.
     pub at: TopicPartition,
     /// The batches that were found.
-    pub found: Found,
+    pub found: PartitionFetchResult,
 }
 
 /// The target of an offset reset.

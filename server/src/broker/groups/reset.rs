@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that are resolved concurrently.
-const PARTITIONS_AT_ONCE: usize = 16;
+const LOOKUPS_IN_FLIGHT_MAX: usize = 16;
 
 impl ConsumerGroups {
     /// Resets the committed offsets of a group without members, and returns the old and new offsets. A dry run commits
@@ -40,23 +40,23 @@ impl ConsumerGroups {
             .into_iter()
             .filter_map(|row| Some(((row.topic, row.partition), row.offset?)))
             .collect();
-        let places = self.places(&reset, stored.keys())?;
-        let since_ms = Timestamp::now().as_millisecond();
-        let rows: Vec<(TopicPartition, Option<u64>, u64)> = stream::iter(places)
-            .map(|at| {
-                let from = stored.get(&(at.topic.to_string(), at.partition.0)).copied();
+        let partitions = self.selected_partitions(&reset, stored.keys())?;
+        let now_ms = Timestamp::now().as_millisecond();
+        let rows: Vec<(TopicPartition, Option<u64>, u64)> = stream::iter(partitions)
+            .map(|tp| {
+                let from = stored.get(&(tp.topic.to_string(), tp.partition.0)).copied();
                 let to = reset.to;
                 async move {
-                    let goes_to = self.goes_to(&at, from, to, since_ms).await?;
-                    Ok::<_, Error>((at, from, goes_to))
+                    let resolved = self.resolve_reset(&tp, from, to, now_ms).await?;
+                    Ok::<_, Error>((tp, from, resolved))
                 }
             })
-            .buffered(PARTITIONS_AT_ONCE)
+            .buffered(LOOKUPS_IN_FLIGHT_MAX)
             .try_collect()
             .await?;
         if !reset.dry_run && !rows.is_empty() {
-            let offset = |(at, _, to): &(TopicPartition, Option<u64>, u64)| NewOffset {
-                at: at.clone(),
+            let offset = |(tp, _, to): &(TopicPartition, Option<u64>, u64)| NewOffset {
+                at: tp.clone(),
                 offset: *to,
                 metadata: String::new(),
                 leader_epoch: None,
@@ -64,9 +64,9 @@ impl ConsumerGroups {
             let offsets = rows.iter().map(offset).collect();
             self.store_offsets(&reset.group, Committer::Operator, offsets, deadline).await?;
         }
-        let row = |(at, from, to): (TopicPartition, Option<u64>, u64)| ResetRow {
-            topic: at.topic.to_string(),
-            partition: at.partition.0,
+        let row = |(tp, from, to): (TopicPartition, Option<u64>, u64)| ResetRow {
+            topic: tp.topic.to_string(),
+            partition: tp.partition.0,
             from,
             to,
         };
@@ -74,59 +74,59 @@ impl ConsumerGroups {
     }
 
     /// Returns the partitions that `reset` selects.
-    fn places<'a>(
+    fn selected_partitions<'a>(
         &self,
         reset: &ResetOffsets,
         stored: impl Iterator<Item = &'a (String, u32)>,
     ) -> Result<BTreeSet<TopicPartition>, Error> {
         let image = self.router.image();
-        let mut places = BTreeSet::new();
+        let mut selected = BTreeSet::new();
         for name in &reset.topics {
             let count = image.topic(name)?.partition_count();
             let all =
                 (0..count).map(|number| TopicPartition::new(name.clone(), PartitionId(number)));
-            places.extend(all);
+            selected.extend(all);
         }
-        for at in &reset.partitions {
-            image.partition(&at.topic, at.partition)?;
-            places.insert(at.clone());
+        for tp in &reset.partitions {
+            image.partition(&tp.topic, tp.partition)?;
+            selected.insert(tp.clone());
         }
         if reset.topics.is_empty() && reset.partitions.is_empty() {
             for (topic, partition) in stored {
                 let name = protocol::TopicName::new(topic)?;
-                places.insert(TopicPartition::new(name, PartitionId(*partition)));
+                selected.insert(TopicPartition::new(name, PartitionId(*partition)));
             }
         }
-        Ok(places)
+        Ok(selected)
     }
 
-    async fn goes_to(
+    async fn resolve_reset(
         &self,
-        at: &TopicPartition,
+        tp: &TopicPartition,
         from: Option<u64>,
         to: ResetTo,
         now_ms: i64,
     ) -> Result<u64, Error> {
-        let tail = self.replicas.tail(&at.topic, at.partition, Freshness::Linearizable).await?;
+        let ends = self.replicas.tail(&tp.topic, tp.partition, Freshness::Linearizable).await?;
         match to {
             ResetTo::Earliest
             | ResetTo::Latest
             | ResetTo::Offset(_)
             | ResetTo::Shift(_)
-            | ResetTo::Last(_) => Ok(within(tail, from, to)),
-            ResetTo::Timestamp(since) => self.find(at, FetchFrom::Timestamp(since)).await,
+            | ResetTo::Last(_) => Ok(resolve_in_range(ends, from, to)),
+            ResetTo::Timestamp(since) => self.find_offset(tp, FetchFrom::Timestamp(since)).await,
             ResetTo::Duration(ago) => {
                 let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
-                self.find(at, FetchFrom::Timestamp(now_ms.saturating_sub(ago))).await
+                self.find_offset(tp, FetchFrom::Timestamp(now_ms.saturating_sub(ago))).await
             }
         }
     }
 
     /// Returns the offset at which a fetch from `from` would begin.
-    pub async fn find(&self, at: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
+    pub async fn find_offset(&self, tp: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
         let fetch = Fetch {
-            topic: at.topic.clone(),
-            partition: at.partition,
+            topic: tp.topic.clone(),
+            partition: tp.partition,
             from,
             bytes_max: 1,
             bytes_min: 0,
@@ -137,13 +137,24 @@ impl ConsumerGroups {
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl ConsumerGroups {
+    #[deprecated(note = "renamed to `find_offset`")]
+    pub async fn find(&self, tp: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
+        self.find_offset(tp, from).await
+    }
+}
+
 /// Resolves a reset target that needs only the log start offset and the high watermark.
-fn within(tail: LogEnds, from: Option<u64>, to: ResetTo) -> u64 {
-    let (start, end) = (tail.log_start, tail.high_watermark);
+fn resolve_in_range(ends: LogEnds, from: Option<u64>, to: ResetTo) -> u64 {
+    let (start, end) = (ends.log_start, ends.high_watermark);
     match to {
         ResetTo::Earliest => start,
         ResetTo::Offset(offset) => offset.clamp(start, end),
-        ResetTo::Shift(by) => from.unwrap_or(start).saturating_add_signed(by).clamp(start, end),
+        ResetTo::Shift(shift) => {
+            from.unwrap_or(start).saturating_add_signed(shift).clamp(start, end)
+        }
         ResetTo::Last(records) => end.saturating_sub(records).max(start),
         ResetTo::Latest | ResetTo::Timestamp(_) | ResetTo::Duration(_) => end,
     }
@@ -156,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_reset_stays_within_the_log() {
-        let tail =
+        let ends =
             LogEnds { log_start: 10, high_watermark: 50, leader: NodeId(1), leader_epoch: 1 };
         for (from, to, expected) in [
             (Some(30), ResetTo::Earliest, 10),
@@ -172,7 +183,7 @@ mod tests {
             (Some(30), ResetTo::Last(5), 45),
             (Some(30), ResetTo::Last(99), 10),
         ] {
-            assert_eq!(within(tail, from, to), expected, "{from:?} {to:?}");
+            assert_eq!(resolve_in_range(ends, from, to), expected, "{from:?} {to:?}");
         }
     }
 }

@@ -7,14 +7,14 @@ use super::calls::{
     DeleteOffsets, DescribeGroup, DescribeGroupReply, EndPoll, GetCommitted, GetPositions,
     GroupList, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
-use super::coordinator::{CoordinatorContext, LOOK_AGAIN, now_ms};
+use super::coordinator::{COALESCE_INTERVAL, CoordinatorContext, now_ms};
 use super::describe::{GroupListingRow, GroupSnapshot};
-use super::request::{AUTO_COMMIT, OffsetReset, begins_late, reset_of};
+use super::request::{AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::coordinator::{
-    Applied, Beat as Due, Command, CommitRule, Committed, Committer, Delivery, Denied, Group,
-    GroupName, Groups, Member, MemberAssignment, MemberId, MemberSpec, OffsetCommit, Offsets,
-    Partitions, Reader, Subscription, Unsettled, offsets,
+    Applied, Command, CommitRule, Committed, Committer, Delivery, Denied, Group, GroupName, Groups,
+    HeartbeatOutcome as Due, Member, MemberAssignment, MemberId, MemberReader, MemberSpec,
+    OffsetCommit, Offsets, Partitions, Subscription, Unsettled, offsets,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
@@ -27,18 +27,18 @@ use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 /// The minimum interval between auto-commits for a member.
-const AUTO_COMMIT_EVERY: Duration = Duration::from_secs(1);
+const AUTO_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum heartbeat interval, which bounds how long a member takes to learn of a rebalance.
-const BEAT_EVERY_MAX: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a member's heartbeat interval: at most a third of the session timeout, so that two heartbeats can be lost.
-pub(super) fn beat_every(session_timeout_ms: u32) -> Duration {
-    (Duration::from_millis(u64::from(session_timeout_ms)) / 3).min(BEAT_EVERY_MAX)
+pub(super) fn heartbeat_interval(session_timeout_ms: u32) -> Duration {
+    (Duration::from_millis(u64::from(session_timeout_ms)) / 3).min(HEARTBEAT_INTERVAL_MAX)
 }
 
 /// The context of one call for one group on its coordinator.
 struct GroupCallContext<'a> {
-    session: CoordinatorContext<'a>,
+    context: CoordinatorContext<'a>,
     name: &'a GroupName,
 }
 
@@ -53,8 +53,8 @@ macro_rules! serve {
                 deadline: Instant,
             ) -> Result<<$call as Call>::Reply, NotServed> {
                 let coordinator = self.coordinator(target.group)?;
-                let session = CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
-                GroupCallContext { session, name: &call.group }.$method(&call).await
+                let context = CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+                GroupCallContext { context, name: &call.group }.$method(&call).await
             }
         }
     )* };
@@ -62,7 +62,7 @@ macro_rules! serve {
 
 serve! {
     Join => join,
-    MemberHeartbeat => beat,
+    MemberHeartbeat => heartbeat,
     Subscribe => subscribe,
     Leave => leave,
     Commit => commit,
@@ -86,13 +86,13 @@ impl Serve<ListGroups> for ConsumerGroups {
         deadline: Instant,
     ) -> Result<GroupList, NotServed> {
         let coordinator = self.coordinator(target.group)?;
-        let session =
+        let context =
             CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
-        let term = session.confirm().await?;
+        let term = context.confirm_leadership().await?;
         let row = |name: GroupName| {
-            let now = coordinator.classics.group_now(term, &name);
+            let current = coordinator.classics.current_group(term, &name);
             // Skip a group that was deleted in the meantime.
-            Some(GroupListingRow::of(&name, &now.ok()?))
+            Some(GroupListingRow::new(&name, &current.ok()?))
         };
         let rows = coordinator.classics.all_names().into_iter().filter_map(row).collect();
         Ok(GroupList { leader: self.router.id(), rows })
@@ -112,59 +112,64 @@ impl Serve<CheckPollDelivery> for ConsumerGroups {
 
 impl GroupCallContext<'_> {
     fn members(&self) -> Result<Arc<Group>, Error> {
-        self.session.coordinator.members(self.name)
+        self.context.coordinator.members(self.name)
     }
 
     fn renew_session(&self, term: u64, member: &MemberId) {
         let now = Instant::now().into_std();
-        self.session.coordinator.leadership(term).hear(self.name, member, now);
+        self.context.coordinator.leadership(term).renew_session(self.name, member, now);
     }
 
     /// Renews a member's session, or completes its expulsion if that was already decided. A member that is in the group
     /// afterwards has a full session.
-    async fn hear(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
+    async fn renew_or_expel(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
         self.renew_session(term, member);
         let expulsion =
-            self.session.coordinator.leadership(term).pending_expulsion(self.name, member);
+            self.context.coordinator.leadership(term).pending_expulsion(self.name, member);
         if let Some(expulsion) = expulsion {
-            Box::pin(self.session.decide(&expulsion)).await?;
+            Box::pin(self.context.execute(&expulsion)).await?;
         }
         Ok(())
     }
 
     /// Runs `work` on the delivery state of a member with `delivery=server`.
-    fn reader<T>(&self, term: u64, spec: &MemberSpec, work: impl FnOnce(&mut Reader) -> T) -> T {
-        work(self.session.coordinator.leadership(term).reader(self.name, spec))
+    fn with_reader<T>(
+        &self,
+        term: u64,
+        spec: &MemberSpec,
+        work: impl FnOnce(&mut MemberReader) -> T,
+    ) -> T {
+        work(self.context.coordinator.leadership(term).reader(self.name, spec))
     }
 
     async fn join(&self, call: &Join) -> Result<MemberAssignment, NotServed> {
         let Join { spec, metadata_revision, .. } = call;
         spec.check()?;
         let (group, spec, at_ms) = (self.name.clone(), spec.clone(), now_ms());
-        let term = self.session.leads()?;
+        let term = self.context.leader_term()?;
         let applied =
-            self.session.decide(&Command::Join { group, spec: spec.clone(), at_ms }).await;
+            self.context.execute(&Command::Join { group, spec: spec.clone(), at_ms }).await;
         if matches!(&applied, Err(NotServed::Failed(error)) if error.kind == ErrorKind::MemberExists)
         {
-            self.restart(term, &spec.id);
+            self.restart_deliveries(term, &spec.id);
         }
         let applied = applied?;
         let (Applied::Joined(assignment) | Applied::Acknowledged(assignment)) = applied else {
             return Err(unexpected(&applied).into());
         };
-        self.begin(&spec, *metadata_revision).await;
+        self.store_start_offsets(&spec, *metadata_revision).await;
         self.renew_session(term, &spec.id);
         Ok(assignment)
     }
 
     /// Redelivers the records that a member may not have processed. A join under its ID shows that its process was
     /// restarted, and the new process may continue polling even though that join was rejected.
-    fn restart(&self, term: u64, member: &MemberId) {
+    fn restart_deliveries(&self, term: u64, member: &MemberId) {
         let Ok(group) = self.members() else { return };
         let spec = group.member(member).map(Member::spec);
         let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else { return };
-        self.reader(term, spec, |reader| {
-            if commits_itself(spec) {
+        self.with_reader(term, spec, |reader| {
+            if has_auto_commit(spec) {
                 reader.deliveries.restart();
             } else {
                 reader.deliveries.restart_at_committed();
@@ -175,72 +180,73 @@ impl GroupCallContext<'_> {
     async fn subscribe(&self, call: &Subscribe) -> Result<(), NotServed> {
         let Subscribe { member, subscription, metadata_revision, .. } = call;
         subscription.check()?;
-        self.session.leads()?;
+        self.context.leader_term()?;
         let (group, subscription) = (self.name.clone(), subscription.clone());
         let command = Command::Subscribe { group, member: member.clone(), subscription };
-        self.session.decide(&command).await?;
+        self.context.execute(&command).await?;
         let group = self.members()?;
-        self.begin(group.member(member)?.spec(), *metadata_revision).await;
+        self.store_start_offsets(group.member(member)?.spec(), *metadata_revision).await;
         Ok(())
     }
 
     /// Stores the group's start offsets for a member that consumes only new records.
-    async fn begin(&self, spec: &MemberSpec, metadata_revision: u64) {
-        if !begins_late(spec) || spec.subscription == Subscription::nothing() {
+    async fn store_start_offsets(&self, spec: &MemberSpec, metadata_revision: u64) {
+        if !starts_at_latest(spec) || spec.subscription == Subscription::empty() {
             return;
         }
-        let topics = self.session.groups.topics_since(metadata_revision).await;
-        let stored = self.session.store_starts(self.name, Some(&spec.id), &topics).await;
-        if let Err(why) = stored {
+        let topics = self.context.groups.topics_since(metadata_revision).await;
+        let stored = self.context.store_starts(self.name, Some(&spec.id), &topics).await;
+        if let Err(error) = stored {
             // The offsets are stored later, with the assignment or with the first poll.
-            tracing::debug!(group = %self.name, member = %spec.id, ?why, "cannot store the start offsets yet");
+            tracing::debug!(group = %self.name, member = %spec.id, why = ?error, "cannot store the start offsets yet");
         }
     }
 
     /// Handles a heartbeat. Waits for an assignment change for up to `wait`, but not beyond the heartbeat interval.
-    async fn beat(&self, call: &MemberHeartbeat) -> Result<MemberAssignment, NotServed> {
+    async fn heartbeat(&self, call: &MemberHeartbeat) -> Result<MemberAssignment, NotServed> {
         let MemberHeartbeat { member, generation, wait, .. } = call;
-        let (coordinator, generation) = (self.session.coordinator, *generation);
-        let mut term = self.session.confirm().await?;
+        let (coordinator, generation) = (self.context.coordinator, *generation);
+        let mut term = self.context.confirm_leadership().await?;
         let mut memberships = coordinator.groups.changes();
         let mut roles = coordinator.group.watch_role();
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             roles.borrow_and_update();
             memberships.borrow_and_update();
-            self.hear(term, member).await?;
+            self.renew_or_expel(term, member).await?;
             let group = self.members()?;
             let spec = group.member(member)?.spec();
-            let assignment = match group.beat(member, generation)? {
+            let assignment = match group.heartbeat(member, generation)? {
                 Due::Steady(assignment) => assignment,
                 Due::Acknowledge => {
                     let assignment = self.acknowledge(member, group.generation()).await?;
                     // Renew the session again, so that replication time does not count against it.
-                    self.hear(term, member).await?;
+                    self.renew_or_expel(term, member).await?;
                     self.members()?.member(member)?;
                     return Ok(assignment);
                 }
             };
-            let until = began + (*wait).min(beat_every(spec.session_timeout_ms));
-            let until = until.min(self.session.deadline);
-            let is_news =
+            let wait_deadline =
+                started_at + (*wait).min(heartbeat_interval(spec.session_timeout_ms));
+            let wait_deadline = wait_deadline.min(self.context.deadline);
+            let has_changed =
                 generation != Some(assignment.generation) || !assignment.revoke.is_empty();
-            if is_news || Instant::now() >= until {
+            if has_changed || Instant::now() >= wait_deadline {
                 return Ok(assignment);
             }
-            let _waits = stages::begin(Stage::Wait, None);
+            let _stage = stages::begin(Stage::Wait, None);
             tokio::select! {
                 changed = memberships.changed() => if changed.is_err() {
                     return Err(NotServed::no_leader());
                 },
                 changed = roles.changed() => if changed.is_err() { return Err(NotServed::no_leader()) },
-                () = sleep_until(until) => {}
+                () = sleep_until(wait_deadline) => {}
             }
-            sleep_until((Instant::now() + LOOK_AGAIN).min(until)).await;
-            term = self.session.leads()?;
+            sleep_until((Instant::now() + COALESCE_INTERVAL).min(wait_deadline)).await;
+            term = self.context.leader_term()?;
             // A coordinator that was isolated in the meantime must not confirm partitions that other members may own by
             // now.
-            if coordinator.group.renew_lease(self.session.deadline).await.is_err() {
+            if coordinator.group.renew_lease(self.context.deadline).await.is_err() {
                 return Err(NotServed::no_leader());
             }
         }
@@ -252,7 +258,7 @@ impl GroupCallContext<'_> {
         generation: u32,
     ) -> Result<MemberAssignment, NotServed> {
         let (group, member) = (self.name.clone(), member.clone());
-        match self.session.decide(&Command::Acknowledge { group, member, generation }).await? {
+        match self.context.execute(&Command::Acknowledge { group, member, generation }).await? {
             Applied::Acknowledged(assignment) | Applied::Joined(assignment) => Ok(assignment),
             other @ (Applied::Done | Applied::Stale) => Err(unexpected(&other).into()),
         }
@@ -260,30 +266,30 @@ impl GroupCallContext<'_> {
 
     async fn leave(&self, call: &Leave) -> Result<Result<(), Unsettled>, NotServed> {
         let Leave { member, received, .. } = call;
-        let term = self.session.leads()?;
+        let term = self.context.leader_term()?;
         let group = self.members()?;
         let spec = group.member(member)?.spec();
-        if spec.delivery == Delivery::Server && commits_itself(spec) {
+        if spec.delivery == Delivery::Server && has_auto_commit(spec) {
             let (topics, owned) =
                 (self.topic_ids(group.member(member)?.owned()), group.member(member)?.owned());
-            let parted = self.reader(term, spec, |reader| {
-                reader.deliveries.renew(topics);
-                reader.deliveries.keep(owned);
-                reader.deliveries.part(*received)
+            let settled = self.with_reader(term, spec, |reader| {
+                reader.deliveries.update_topic_ids(topics);
+                reader.deliveries.retain_owned(owned);
+                reader.deliveries.settle_on_leave(*received)
             });
-            if let Err(unsettled) = parted {
+            if let Err(unsettled) = settled {
                 return Ok(Err(unsettled));
             }
             self.store_received(term, spec, CommitRule::Forward).await?;
         }
         let (group, member, at_ms) = (self.name.clone(), member.clone(), now_ms());
-        self.session.decide(&Command::Leave { group, member, at_ms }).await?;
+        self.context.execute(&Command::Leave { group, member, at_ms }).await?;
         Ok(Ok(()))
     }
 
     async fn commit(&self, call: &Commit) -> Result<(), NotServed> {
-        let Commit { by, offsets, metadata_revision, .. } = call.clone();
-        self.store_offsets(by, offsets, CommitRule::Explicit, metadata_revision).await
+        let Commit { by: committer, offsets, metadata_revision, .. } = call.clone();
+        self.store_offsets(committer, offsets, CommitRule::Explicit, metadata_revision).await
     }
 
     async fn commit_forward(&self, call: &CommitForward) -> Result<(), NotServed> {
@@ -293,26 +299,29 @@ impl GroupCallContext<'_> {
 
     async fn delete_offsets(&self, call: &DeleteOffsets) -> Result<(), NotServed> {
         let (group, partitions) = (self.name.clone(), call.partitions.clone());
-        let now = self.session.coordinator.classics.group_now(self.session.leads()?, &group);
-        if let Ok(now) = now
-            && let Some(read) = now.read_by_classic(&partitions)
+        let current =
+            self.context.coordinator.classics.current_group(self.context.leader_term()?, &group);
+        if let Ok(current) = current
+            && let Some(subscribed) = current.first_subscribed(&partitions)
         {
-            let why = format!("members of the group are subscribed to topic {}", read.topic);
-            return Err(Error::new(ErrorKind::GroupNotEmpty, why).into());
+            let message =
+                format!("members of the group are subscribed to topic {}", subscribed.topic);
+            return Err(Error::new(ErrorKind::GroupNotEmpty, message).into());
         }
-        self.session.decide(&Command::DeleteOffsets { group, partitions }).await.map(drop)
+        self.context.execute(&Command::DeleteOffsets { group, partitions }).await.map(drop)
     }
 
     async fn delete(&self, _: &DeleteGroup) -> Result<(), NotServed> {
-        self.session.decide(&Command::DeleteGroup { group: self.name.clone() }).await.map(drop)
+        self.context.execute(&Command::DeleteGroup { group: self.name.clone() }).await.map(drop)
     }
 
     async fn describe(&self, _: &DescribeGroup) -> Result<DescribeGroupReply, NotServed> {
-        let term = self.session.confirm().await?;
-        let coordinator = self.session.coordinator;
-        let now = coordinator.classics.group_now(term, self.name)?;
-        let group = coordinator.groups.look(|groups| GroupSnapshot::of(groups, self.name, now));
-        Ok(DescribeGroupReply { leader: self.session.groups.router.id(), group })
+        let term = self.context.confirm_leadership().await?;
+        let coordinator = self.context.coordinator;
+        let current = coordinator.classics.current_group(term, self.name)?;
+        let group =
+            coordinator.groups.with_groups(|groups| GroupSnapshot::new(groups, self.name, current));
+        Ok(DescribeGroupReply { leader: self.context.groups.router.id(), group })
     }
 
     /// Returns the group's committed offsets. An unknown group has none.
@@ -320,36 +329,41 @@ impl GroupCallContext<'_> {
         &self,
         call: &GetCommitted,
     ) -> Result<Vec<(TopicPartition, Option<Committed>)>, NotServed> {
-        self.session.confirm().await?;
+        self.context.confirm_leadership().await?;
         let partitions = call.partitions.as_deref();
-        Ok(self.session.coordinator.groups.look(|groups| committed(groups, self.name, partitions)))
+        Ok(self
+            .context
+            .coordinator
+            .groups
+            .with_groups(|groups| committed_offsets(groups, self.name, partitions)))
     }
 
     async fn store_offsets(
         &self,
-        by: Committer,
+        committer: Committer,
         rows: Vec<OffsetCommit>,
         rule: CommitRule,
         metadata_revision: u64,
     ) -> Result<(), NotServed> {
         offsets::check(&rows)?;
-        let term = self.session.leads()?;
-        if let Committer::Member { id, .. } = &by {
-            self.hear(term, id).await?;
+        let term = self.context.leader_term()?;
+        if let Committer::Member { id, .. } = &committer {
+            self.renew_or_expel(term, id).await?;
         }
         let (group, at_ms) = (self.name.clone(), now_ms());
-        let command = Command::Commit { group, by, offsets: rows, rule, metadata_revision, at_ms };
+        let command =
+            Command::Commit { group, by: committer, offsets: rows, rule, metadata_revision, at_ms };
         #[cfg(feature = "sabotage")]
         if storage::planted!(CommitInMemory) {
             return self
-                .session
+                .context
                 .coordinator
                 .groups
-                .fold_alone(command)
+                .apply_unreplicated(command)
                 .map(drop)
                 .map_err(NotServed::Failed);
         }
-        self.session.decide(&command).await?;
+        self.context.execute(&command).await?;
         if let Command::Commit { by: Committer::Member { id, .. }, .. } = &command {
             self.renew_session(term, id);
         }
@@ -363,12 +377,13 @@ impl GroupCallContext<'_> {
         spec: &MemberSpec,
         rule: CommitRule,
     ) -> Result<(), NotServed> {
-        let received = self.reader(term, spec, |reader| reader.deliveries.received().clone());
+        let received = self.with_reader(term, spec, |reader| reader.deliveries.received().clone());
         if received.is_empty() {
             return Ok(());
         }
-        self.store(spec, received.iter().map(|(at, next)| (at.clone(), *next)), rule).await?;
-        self.reader(term, spec, |reader| {
+        self.commit_for_member(spec, received.iter().map(|(tp, next)| (tp.clone(), *next)), rule)
+            .await?;
+        self.with_reader(term, spec, |reader| {
             reader.deliveries.committed(&received);
             reader.committed = Some(Instant::now().into_std());
         });
@@ -376,13 +391,13 @@ impl GroupCallContext<'_> {
     }
 
     /// Commits offsets on behalf of a member with `delivery=server`.
-    async fn store(
+    async fn commit_for_member(
         &self,
         spec: &MemberSpec,
         offsets: impl Iterator<Item = (TopicPartition, u64)>,
         rule: CommitRule,
     ) -> Result<(), NotServed> {
-        let image = self.session.groups.router.image();
+        let image = self.context.groups.router.image();
         let row = |(partition, offset): (TopicPartition, u64)| {
             // A topic that was deleted in the meantime needs no offset.
             let topic_id = image.topic(&partition.topic).ok()?.id;
@@ -390,8 +405,9 @@ impl GroupCallContext<'_> {
             let metadata = String::new();
             Some(OffsetCommit { partition, topic_id, offset, leader_epoch: None, metadata })
         };
-        let by = Committer::Member { id: spec.id.clone(), generation: None };
-        self.store_offsets(by, offsets.filter_map(row).collect(), rule, image.revision()).await
+        let committer = Committer::Member { id: spec.id.clone(), generation: None };
+        self.store_offsets(committer, offsets.filter_map(row).collect(), rule, image.revision())
+            .await
     }
 
     async fn commit_received(
@@ -399,12 +415,12 @@ impl GroupCallContext<'_> {
         call: &CommitReceived,
     ) -> Result<Result<(), Unsettled>, NotServed> {
         let CommitReceived { member, received, .. } = call;
-        let (term, group) = self.read_for(member).await?;
+        let (term, group) = self.check_server_delivery(member).await?;
         let (spec, owned) = (group.member(member)?.spec(), group.member(member)?.owned());
         let topics = self.topic_ids(owned);
-        let settled = self.reader(term, spec, |reader| {
-            reader.deliveries.renew(topics);
-            reader.deliveries.keep(owned);
+        let settled = self.with_reader(term, spec, |reader| {
+            reader.deliveries.update_topic_ids(topics);
+            reader.deliveries.retain_owned(owned);
             reader.deliveries.settle(*received)
         });
         if let Err(unsettled) = settled {
@@ -416,9 +432,12 @@ impl GroupCallContext<'_> {
 
     /// Renews the member's session and returns the term and the current group. Fails unless the member uses
     /// `delivery=server`.
-    async fn read_for(&self, member: &MemberId) -> Result<(u64, Arc<Group>), NotServed> {
-        let term = self.session.confirm().await?;
-        self.hear(term, member).await?;
+    async fn check_server_delivery(
+        &self,
+        member: &MemberId,
+    ) -> Result<(u64, Arc<Group>), NotServed> {
+        let term = self.context.confirm_leadership().await?;
+        self.renew_or_expel(term, member).await?;
         let group = self.members()?;
         let delivery = group.member(member)?.spec().delivery;
         match delivery {
@@ -438,91 +457,92 @@ impl GroupCallContext<'_> {
         call: &BeginPoll,
     ) -> Result<Result<BeginPollReply, Unsettled>, NotServed> {
         let BeginPoll { member, received, .. } = call;
-        let (term, group) = self.read_for(member).await?;
-        let known = group.member(member)?;
-        let (spec, topics) = (known.spec(), self.topic_ids(known.owned()));
-        let settled = self.reader(term, spec, |reader| {
+        let (term, group) = self.check_server_delivery(member).await?;
+        let member_state = group.member(member)?;
+        let (spec, topics) = (member_state.spec(), self.topic_ids(member_state.owned()));
+        let settled = self.with_reader(term, spec, |reader| {
             let deliveries = &mut reader.deliveries;
-            deliveries.renew(topics);
-            deliveries.keep(known.owned());
+            deliveries.update_topic_ids(topics);
+            deliveries.retain_owned(member_state.owned());
             let is_idle = !deliveries.settle_for_poll(*received)?;
-            let is_due = reader.committed.is_none_or(|last| last.elapsed() >= AUTO_COMMIT_EVERY);
+            let is_due = reader.committed.is_none_or(|last| last.elapsed() >= AUTO_COMMIT_INTERVAL);
             Ok(is_idle || is_due)
         });
         let commit_now = match settled {
             Ok(commit_now) => commit_now,
             Err(unsettled) => return Ok(Err(unsettled)),
         };
-        let beat = group.beat(member, Some(group.generation()))?;
-        if commits_itself(spec) && (commit_now || beat == Due::Acknowledge) {
+        let due = group.heartbeat(member, Some(group.generation()))?;
+        if has_auto_commit(spec) && (commit_now || due == Due::Acknowledge) {
             match self.store_received(term, spec, CommitRule::Forward).await {
                 Err(NotServed::Failed(error)) => {
                     // The next poll retries the commit. At worst the next owner gets the records again, so none are
                     // lost.
                     tracing::debug!(group = %self.name, %member, %error, "auto-commit failed");
                 }
-                done => done?,
+                result => result?,
             }
         }
-        let assignment = match beat {
+        let assignment = match due {
             Due::Steady(assignment) => assignment,
             Due::Acknowledge => self.acknowledge(member, group.generation()).await?,
         };
         let topics = self.topic_ids(&assignment.assigned);
-        let mut stored = self.stored(&assignment.assigned);
-        if stored.len() < assignment.assigned.len() && begins_late(spec) {
-            self.begin(spec, 0).await;
-            stored = self.stored(&assignment.assigned);
+        let mut stored = self.stored_offsets(&assignment.assigned);
+        if stored.len() < assignment.assigned.len() && starts_at_latest(spec) {
+            self.store_start_offsets(spec, 0).await;
+            stored = self.stored_offsets(&assignment.assigned);
         }
-        let start = self.reader(term, spec, |reader| {
-            reader.deliveries.renew(topics);
-            reader.deliveries.begin_poll(&assignment.assigned, |at| stored.get(at).copied())
+        let start = self.with_reader(term, spec, |reader| {
+            reader.deliveries.update_topic_ids(topics);
+            reader.deliveries.begin_poll(&assignment.assigned, |tp| stored.get(tp).copied())
         });
-        let (reset, beat_every) = (reset_of(spec), beat_every(spec.session_timeout_ms));
+        let (reset, beat_every) = (reset_policy(spec), heartbeat_interval(spec.session_timeout_ms));
         Ok(Ok(BeginPollReply { assignment, start, reset, beat_every }))
     }
 
     /// Ends a poll by advancing the member's positions, and returns the delivery number.
     async fn end_poll(&self, call: &EndPoll) -> Result<Result<u64, Denied>, NotServed> {
         let EndPoll { member, ticket, advances, by, .. } = call;
-        let (term, group) = self.read_for(member).await?;
+        let (term, group) = self.check_server_delivery(member).await?;
         let spec = group.member(member)?.spec();
-        let begun = advances.iter().filter(|step| step.before.is_none());
-        if reset_of(spec) == OffsetReset::Latest && begun.clone().next().is_some() {
+        let starts = advances.iter().filter(|advance| advance.before.is_none());
+        if reset_policy(spec) == OffsetReset::Latest && starts.clone().next().is_some() {
             // Commit the offset that `latest` resolved to. Otherwise a new coordinator would resolve it again and skip
             // the records produced in between.
-            let begun = begun.map(|step| (step.at.clone(), step.from));
-            self.store(spec, begun, CommitRule::Forward).await?;
+            let starts = starts.map(|advance| (advance.at.clone(), advance.from));
+            self.commit_for_member(spec, starts, CommitRule::Forward).await?;
         }
         let assigned: Partitions = group.assignment(member)?.assigned;
-        Ok(self.reader(term, spec, |reader| {
+        Ok(self.with_reader(term, spec, |reader| {
             reader.deliveries.deliver(*ticket, advances, &assigned, *by)
         }))
     }
 
     /// Returns the current IDs of the topics of `partitions`.
     fn topic_ids(&self, partitions: &Partitions) -> BTreeMap<TopicName, Uuid> {
-        let image = self.session.groups.router.image();
+        let image = self.context.groups.router.image();
         let mut ids = BTreeMap::new();
-        for at in partitions {
-            if !ids.contains_key(&at.topic)
-                && let Ok(topic) = image.topic(&at.topic)
+        for tp in partitions {
+            if !ids.contains_key(&tp.topic)
+                && let Ok(topic) = image.topic(&tp.topic)
             {
-                ids.insert(at.topic.clone(), topic.id);
+                ids.insert(tp.topic.clone(), topic.id);
             }
         }
         ids
     }
 
     /// Returns the committed offsets of `partitions`, ignoring offsets from earlier topics of the same name.
-    fn stored(&self, partitions: &Partitions) -> BTreeMap<TopicPartition, u64> {
-        let image = self.session.groups.router.image();
-        self.session.coordinator.groups.look(|groups| {
+    fn stored_offsets(&self, partitions: &Partitions) -> BTreeMap<TopicPartition, u64> {
+        let image = self.context.groups.router.image();
+        self.context.coordinator.groups.with_groups(|groups| {
             let Ok(offsets) = groups.offsets(self.name) else { return BTreeMap::new() };
-            let stored = partitions.iter().filter_map(|at| {
-                let stored = offsets.get(at)?;
-                let is_of = image.topic(&at.topic).is_ok_and(|topic| topic.id == stored.topic_id);
-                is_of.then(|| (at.clone(), stored.offset.get()))
+            let stored = partitions.iter().filter_map(|tp| {
+                let stored = offsets.get(tp)?;
+                let is_current =
+                    image.topic(&tp.topic).is_ok_and(|topic| topic.id == stored.topic_id);
+                is_current.then(|| (tp.clone(), stored.offset.get()))
             });
             stored.collect()
         })
@@ -530,10 +550,10 @@ impl GroupCallContext<'_> {
 
     async fn seek(&self, call: &Seek) -> Result<(), NotServed> {
         let Seek { member, to, .. } = call;
-        let (term, group) = self.read_for(member).await?;
-        check_owned(&group, member, to.iter().map(|(at, _)| at))?;
+        let (term, group) = self.check_server_delivery(member).await?;
+        check_owned(&group, member, to.iter().map(|(tp, _)| tp))?;
         let spec = group.member(member)?.spec();
-        self.reader(term, spec, |reader| {
+        self.with_reader(term, spec, |reader| {
             reader.deliveries.seek(to.iter().cloned());
         });
         Ok(())
@@ -544,15 +564,15 @@ impl GroupCallContext<'_> {
         call: &GetPositions,
     ) -> Result<Vec<(TopicPartition, Option<u64>)>, NotServed> {
         let member = &call.member;
-        let (term, group) = self.read_for(member).await?;
-        let known = group.member(member)?;
-        let stored = self.stored(known.owned());
-        Ok(self.reader(term, known.spec(), |reader| {
-            let position = |at: &TopicPartition| {
-                let stored = || stored.get(at).copied();
-                (at.clone(), reader.deliveries.position(at).or_else(stored))
+        let (term, group) = self.check_server_delivery(member).await?;
+        let member_state = group.member(member)?;
+        let stored = self.stored_offsets(member_state.owned());
+        Ok(self.with_reader(term, member_state.spec(), |reader| {
+            let position = |tp: &TopicPartition| {
+                let stored = || stored.get(tp).copied();
+                (tp.clone(), reader.deliveries.position(tp).or_else(stored))
             };
-            known.owned().iter().map(position).collect()
+            member_state.owned().iter().map(position).collect()
         }))
     }
 }
@@ -562,17 +582,17 @@ fn check_owned<'a>(
     member: &MemberId,
     mut partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> Result<(), Error> {
-    match partitions.find(|at| group.owner(at) != Some(member)) {
+    match partitions.find(|tp| group.owner(tp) != Some(member)) {
         None => Ok(()),
-        Some(at) => {
-            let message = format!("{at} does not belong to member {member}");
+        Some(tp) => {
+            let message = format!("{tp} does not belong to member {member}");
             Err(Error::new(ErrorKind::NotOwner, message))
         }
     }
 }
 
 /// Returns a group's committed offsets. An unknown group has none.
-fn committed(
+fn committed_offsets(
     groups: &Groups,
     name: &GroupName,
     partitions: Option<&[TopicPartition]>,
@@ -581,17 +601,17 @@ fn committed(
     match partitions {
         None => {
             let rows = offsets.into_iter().flat_map(Offsets::iter);
-            rows.map(|(at, stored)| (at.clone(), Some(stored.clone()))).collect()
+            rows.map(|(tp, stored)| (tp.clone(), Some(stored.clone()))).collect()
         }
         Some(partitions) => {
-            let stored = |at: &TopicPartition| offsets?.get(at).cloned();
-            partitions.iter().map(|at| (at.clone(), stored(at))).collect()
+            let stored = |tp: &TopicPartition| offsets?.get(tp).cloned();
+            partitions.iter().map(|tp| (tp.clone(), stored(tp))).collect()
         }
     }
 }
 
 /// Returns whether auto-commit is enabled for a member.
-fn commits_itself(spec: &MemberSpec) -> bool {
+fn has_auto_commit(spec: &MemberSpec) -> bool {
     spec.settings.get(AUTO_COMMIT).is_none_or(|value| value != "false")
 }
 

@@ -3,7 +3,7 @@
 
 use super::ConsumerGroups;
 use super::coordinator::{CoordinatorContext, now_ms};
-use super::request::begins_late;
+use super::request::starts_at_latest;
 use crate::broker::routing::NotServed;
 use crate::coordinator::{
     Catalog, Command, GroupName, MemberId, OffsetCommit, Starts, Topics, starts,
@@ -17,34 +17,35 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// The timeout for looking up the end of a log. A partition without a leader is retried later.
-const ENDS_PATIENCE: Duration = Duration::from_millis(500);
+const LOG_END_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of log ends that are looked up concurrently.
-const ENDS_AT_ONCE: usize = 64;
+const LOOKUPS_IN_FLIGHT_MAX: usize = 64;
 /// The maximum number of start offsets in one command.
 const STARTS_MAX: usize = 1000;
 /// How long a join waits for the local metadata to catch up with that of the node that received the request.
-const METADATA_PATIENCE: Duration = Duration::from_secs(1);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ConsumerGroups {
     /// Returns the topics at metadata `revision` or later. If that revision does not arrive soon, returns the locally
     /// known topics.
     pub(super) async fn topics_since(&self, revision: u64) -> Topics {
         let mut images = self.router.images();
-        let known = images.wait_for(|image| image.revision() >= revision);
+        let caught_up = images.wait_for(|image| image.revision() >= revision);
         // Without this wait, a topic created just before the join would count as created after it, and be read from the
         // start.
-        drop(timeout(METADATA_PATIENCE, known).await);
+        drop(timeout(METADATA_TIMEOUT, caught_up).await);
         Topics::of(&self.router.image())
     }
 
     /// Returns a partition's high watermark, or `None` if its leader does not respond in time.
-    async fn end_of(&self, at: &TopicPartition) -> Option<u64> {
-        let deadline = Instant::now() + ENDS_PATIENCE;
-        let tail = self.replicas.tail_by(&at.topic, at.partition, Freshness::Leader, deadline);
+    async fn high_watermark(&self, tp: &TopicPartition) -> Option<u64> {
+        let deadline = Instant::now() + LOG_END_TIMEOUT;
+        let tail =
+            self.replicas.tail_with_deadline(&tp.topic, tp.partition, Freshness::Leader, deadline);
         Box::pin(tail)
             .await
             .inspect_err(
-                |error| tracing::debug!(partition = %at, %error, "cannot get the high watermark"),
+                |error| tracing::debug!(partition = %tp, %error, "cannot get the high watermark"),
             )
             .ok()
             .map(|tail| tail.high_watermark)
@@ -60,22 +61,29 @@ impl CoordinatorContext<'_> {
         newcomer: Option<&MemberId>,
         topics: &Topics,
     ) -> Result<(), NotServed> {
-        let due = self.coordinator.groups.look(|groups| {
+        let due = self.coordinator.groups.with_groups(|groups| {
             let members = groups.group(group)?;
             let offsets = groups.offsets(group)?;
             let catalog = Catalog { topics, visibility: &self.groups.acls };
-            Ok::<_, NotServed>(starts::due_within(members, offsets, catalog, newcomer, begins_late))
+            Ok::<_, NotServed>(starts::due_within(
+                members,
+                offsets,
+                catalog,
+                newcomer,
+                starts_at_latest,
+            ))
         })?;
         let Starts { first, end } = due;
-        let mut found: Vec<(TopicPartition, u64)> = first.into_iter().map(|at| (at, 0)).collect();
+        let mut start_offsets: Vec<(TopicPartition, u64)> =
+            first.into_iter().map(|tp| (tp, 0)).collect();
         let mut ends = stream::iter(end)
-            .map(|at| async move {
-                let end = self.groups.end_of(&at).await?;
-                Some((at, end))
+            .map(|tp| async move {
+                let end = self.groups.high_watermark(&tp).await?;
+                Some((tp, end))
             })
-            .buffer_unordered(ENDS_AT_ONCE);
+            .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX);
         while let Some(end) = ends.next().await {
-            found.extend(end);
+            start_offsets.extend(end);
         }
         let row = |(partition, offset): &(TopicPartition, u64)| {
             let topic_id = topics.shapes.get(&partition.topic)?.id;
@@ -83,14 +91,14 @@ impl CoordinatorContext<'_> {
             let metadata = String::new();
             Some(OffsetCommit { partition, topic_id, offset, leader_epoch: None, metadata })
         };
-        for some in found.chunks(STARTS_MAX) {
+        for chunk in start_offsets.chunks(STARTS_MAX) {
             let command = Command::Begin {
                 group: group.clone(),
-                starts: some.iter().filter_map(row).collect(),
+                starts: chunk.iter().filter_map(row).collect(),
                 metadata_revision: topics.revision,
                 at_ms: now_ms(),
             };
-            self.decide(&command).await?;
+            self.execute(&command).await?;
         }
         Ok(())
     }

@@ -16,21 +16,21 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between balancing rounds.
-const EVERY: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of leadership transfers per round. Each stalls its partition for a few milliseconds.
 const TRANSFERS_PER_ROUND: usize = 4;
 /// The maximum number of leadership transfers per round from a broker that should lead nothing.
-const TRANSFERS_WHEN_LEAVING: usize = 32;
+const TRANSFERS_WHEN_DRAINING: usize = 32;
 /// How long a broker must have been up to receive leaderships, so that a flapping broker does not keep getting them.
-const UP_FOR: Duration = Duration::from_secs(5);
+const UPTIME_MIN: Duration = Duration::from_secs(5);
 /// The number of rounds over which elections are counted.
-const CALM_ROUNDS: usize = 10;
+const WINDOW_ROUNDS: usize = 10;
 /// The number of local elections within those rounds that is considered normal. With many groups, the limit is one per
-/// `CALM_GROUPS_PER_ELECTION` groups instead.
-const CALM_ELECTIONS_MAX: u64 = 8;
-const CALM_GROUPS_PER_ELECTION: u64 = 100;
+/// `STABLE_GROUPS_PER_ELECTION` groups instead.
+const STABLE_ELECTIONS_MAX: u64 = 8;
+const STABLE_GROUPS_PER_ELECTION: u64 = 100;
 /// How long a group is skipped after a transfer if its leadership came back.
-const LEFT_ALONE_FOR: Duration = Duration::from_secs(30);
+const TRANSFER_COOLDOWN: Duration = Duration::from_secs(30);
 
 /// A sliding window of election counts.
 #[derive(Debug, Default)]
@@ -41,13 +41,13 @@ struct ElectionRateWindow {
 
 impl ElectionRateWindow {
     /// Records the total number of elections since the start, and returns whether unusually many were recent.
-    fn note(&mut self, elections: u64, groups: u64) -> bool {
-        if self.counts.len() > CALM_ROUNDS {
+    fn record(&mut self, elections: u64, groups: u64) -> bool {
+        if self.counts.len() > WINDOW_ROUNDS {
             self.counts.pop_front();
         }
         self.counts.push_back(elections);
-        let before = self.counts.front().copied().unwrap_or(elections);
-        elections - before > CALM_ELECTIONS_MAX.max(groups / CALM_GROUPS_PER_ELECTION)
+        let oldest = self.counts.front().copied().unwrap_or(elections);
+        elections - oldest > STABLE_ELECTIONS_MAX.max(groups / STABLE_GROUPS_PER_ELECTION)
     }
 }
 
@@ -56,16 +56,16 @@ impl ElectionRateWindow {
 struct RecentLeaderTransfers(BTreeMap<GroupId, (Term, Instant)>);
 
 impl RecentLeaderTransfers {
-    fn note(&mut self, group: GroupId, term: Term, now: Instant) {
-        self.0.retain(|_, (_, at)| now.duration_since(*at) < LEFT_ALONE_FOR);
+    fn record(&mut self, group: GroupId, term: Term, now: Instant) {
+        self.0.retain(|_, (_, at)| now.duration_since(*at) < TRANSFER_COOLDOWN);
         self.0.insert(group, (term, now));
     }
 
     /// Returns whether the group's leadership was recently transferred and has come back. A transfer that never took
     /// effect may be retried.
-    fn came_back(&self, group: GroupId, term: Term, now: Instant) -> bool {
-        self.0.get(&group).is_some_and(|(handed_in, at)| {
-            term > *handed_in && now.duration_since(*at) < LEFT_ALONE_FOR
+    fn has_returned(&self, group: GroupId, term: Term, now: Instant) -> bool {
+        self.0.get(&group).is_some_and(|(transfer_term, at)| {
+            term > *transfer_term && now.duration_since(*at) < TRANSFER_COOLDOWN
         })
     }
 }
@@ -80,43 +80,47 @@ pub(in crate::broker) struct Balancer {
 impl Balancer {
     /// Balances leaderships for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
-        let mut rounds = interval(EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(ROUND_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut up_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let (mut unrest, mut handed_over) =
+        let (mut elections, mut transfers) =
             (ElectionRateWindow::default(), RecentLeaderTransfers::default());
         loop {
-            let now = rounds.tick().await;
+            let now = ticker.tick().await;
             let image = self.router.image();
-            let reached = |node: &NodeId| self.cluster.is_alive(*node);
-            let up: Vec<NodeId> = image.brokers().map(|broker| broker.id).filter(reached).collect();
+            let is_alive = |node: &NodeId| self.cluster.is_alive(*node);
+            let up: Vec<NodeId> =
+                image.brokers().map(|broker| broker.id).filter(is_alive).collect();
             up_since.retain(|node, _| up.contains(node));
             for node in up {
                 up_since.entry(node).or_insert(now);
             }
-            let settled = |node: NodeId| {
-                up_since.get(&node).is_some_and(|since| now.duration_since(*since) >= UP_FOR)
+            let is_stable = |node: NodeId| {
+                up_since.get(&node).is_some_and(|since| now.duration_since(*since) >= UPTIME_MIN)
             };
-            let full = |node: NodeId| {
+            let is_ineligible = |node: NodeId| {
                 self.replicas.is_disk_full(node) || image.state_of(node) != BrokerState::Active
             };
-            let leaves = full(self.router.id());
+            let is_draining = is_ineligible(self.router.id());
             let groups = self.router.node().groups();
             let count = u64::try_from(groups.len()).unwrap_or(u64::MAX);
-            if unrest.note(self.router.node().group_counters().elections, count) && !leaves {
+            if elections.record(self.router.node().group_counters().elections, count)
+                && !is_draining
+            {
                 continue;
             }
             let due = groups.into_iter().filter_map(|group| {
-                let to = due(&image, &group, leaves, full).filter(|to| settled(*to))?;
-                let stays = handed_over.came_back(group.id(), group.role().term(), now);
-                (leaves || !stays).then_some((group, to))
+                let to = transfer_target(&image, &group, is_draining, is_ineligible)
+                    .filter(|to| is_stable(*to))?;
+                let in_cooldown = transfers.has_returned(group.id(), group.role().term(), now);
+                (is_draining || !in_cooldown).then_some((group, to))
             });
-            let most = if leaves { TRANSFERS_WHEN_LEAVING } else { TRANSFERS_PER_ROUND };
-            let due: Vec<(Group, NodeId)> = due.take(most).collect();
+            let limit = if is_draining { TRANSFERS_WHEN_DRAINING } else { TRANSFERS_PER_ROUND };
+            let due: Vec<(Group, NodeId)> = due.take(limit).collect();
             for (group, to) in due {
-                handed_over.note(group.id(), group.role().term(), now);
-                if let Err(why) = group.transfer_leader(to).await {
-                    tracing::debug!(group = %group.id(), %to, %why, "leadership transfer failed");
+                transfers.record(group.id(), group.role().term(), now);
+                if let Err(error) = group.transfer_leader(to).await {
+                    tracing::debug!(group = %group.id(), %to, why = %error, "leadership transfer failed");
                 }
             }
         }
@@ -125,24 +129,24 @@ impl Balancer {
 
 /// Returns the node that should lead the group instead of this one. A broker with a full disk should lead no
 /// partitions, and a drained broker should lead nothing.
-fn due(
+fn transfer_target(
     image: &Image,
     group: &Group,
-    leaves: bool,
-    full: impl Fn(NodeId) -> bool,
+    is_draining: bool,
+    is_ineligible: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     if !matches!(group.role(), Role::Leading { .. }) {
         return None;
     }
-    let placed = image.placed(group.id())?;
+    let placement = image.placement(group.id())?;
     let followers = group.replicas()?;
     // During a move, do not return the leadership to a replica that is being removed.
-    let replicas = image.move_of(group.id()).map_or(&placed.replicas, |pending| &pending.target);
-    let mut with_room = replicas.iter().copied().filter(|node| !full(*node));
-    if leaves {
-        return with_room.find_map(|node| successor(node, &followers));
+    let replicas = image.move_of(group.id()).map_or(&placement.replicas, |pending| &pending.target);
+    let mut eligible = replicas.iter().copied().filter(|node| !is_ineligible(*node));
+    if is_draining {
+        return eligible.find_map(|node| successor(node, &followers));
     }
-    successor(*replicas.first()?, &followers).filter(|to| !full(*to))
+    successor(*replicas.first()?, &followers).filter(|to| !is_ineligible(*to))
 }
 
 /// Returns the preferred leader if it is an in-sync, voting follower, and therefore not this node.
@@ -158,7 +162,7 @@ mod tests {
 
     fn follower(node: u64, in_sync: bool, voter: bool) -> ReplicaProgress {
         ReplicaProgress {
-            member: Member::founder(NodeId(node)),
+            member: Member::initial(NodeId(node)),
             voter,
             matching: None,
             alive: in_sync,
@@ -181,21 +185,24 @@ mod tests {
 
     #[test]
     fn many_recent_elections_count_as_instability_until_they_leave_the_window() {
-        let mut unrest = ElectionRateWindow::default();
-        assert!(!unrest.note(500, 1000), "elections before the first sample do not count");
-        assert!(!unrest.note(510, 1000));
-        assert!(unrest.note(511, 1000));
-        let restless = (0..20).take_while(|_| unrest.note(511, 1000)).count();
-        assert_eq!(restless, CALM_ROUNDS - 2, "until the first sample leaves the window");
+        let mut window = ElectionRateWindow::default();
+        assert!(!window.record(500, 1000), "elections before the first sample do not count");
+        assert!(!window.record(510, 1000));
+        assert!(window.record(511, 1000));
+        let unstable_rounds = (0..20).take_while(|_| window.record(511, 1000)).count();
+        assert_eq!(unstable_rounds, WINDOW_ROUNDS - 2, "until the first sample leaves the window");
     }
 
     #[test]
     fn a_group_whose_leadership_returned_is_not_transferred_during_a_cooldown() {
         let (group, now) = (GroupId::new(7), Instant::now());
-        let mut handed_over = RecentLeaderTransfers::default();
-        handed_over.note(group, Term::new(3), now);
-        assert!(!handed_over.came_back(group, Term::new(3), now), "the transfer never took effect");
-        assert!(handed_over.came_back(group, Term::new(5), now));
-        assert!(!handed_over.came_back(group, Term::new(5), now + LEFT_ALONE_FOR));
+        let mut transfers = RecentLeaderTransfers::default();
+        transfers.record(group, Term::new(3), now);
+        assert!(
+            !transfers.has_returned(group, Term::new(3), now),
+            "the transfer never took effect"
+        );
+        assert!(transfers.has_returned(group, Term::new(5), now));
+        assert!(!transfers.has_returned(group, Term::new(5), now + TRANSFER_COOLDOWN));
     }
 }

@@ -7,10 +7,12 @@
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
-use crate::compaction::{AppendTimes, Cleaning, CompactionLag, KEYS_BYTES_MAX, Pass, Swept};
+use crate::compaction::{
+    AppendTimes, CompactionLag, CompactionPolicy, CompactionResult, KEYS_BYTES_MAX, Pass,
+};
 use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
-use crate::partition::{Command, Replicated};
+use crate::partition::{Command, ReplicatedState};
 use crate::retention::Extent;
 use crate::tasks::blocking;
 use futures::future::join_all;
@@ -24,23 +26,23 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// The maximum interval between checks, which need no disk I/O.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(15);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of concurrent compaction proposals. Each is a log entry with its own flush, which competes with
 /// producers.
-const PROPOSALS_AT_ONCE: usize = 16;
+const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a proposal. A failed one is repeated at the next check.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The read rate limit of a pass, which leaves the remaining disk bandwidth to producers and consumers.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// A replica of a compacted topic.
 struct CompactedReplica {
     group: Group,
-    kept: Replicated,
-    cleaning: Cleaning,
+    state: ReplicatedState,
+    cleaning: CompactionPolicy,
     lag: CompactionLag,
     /// Whether compaction is the topic's only cleanup policy.
-    only: bool,
+    is_compact_only: bool,
 }
 
 /// The memory used by the running compaction. Clones share the value.
@@ -49,7 +51,7 @@ pub(in crate::broker) struct MemoryGauge(Arc<AtomicUsize>);
 
 impl MemoryGauge {
     /// Returns the current memory use.
-    pub(in crate::broker) fn part(&self) -> MemoryPart {
+    pub(in crate::broker) fn usage(&self) -> MemoryPart {
         MemoryPart::new("compaction", self.0.load(Ordering::Relaxed), KEYS_BYTES_MAX)
     }
 
@@ -81,33 +83,33 @@ impl Compactor {
             if stopping.run_until_cancelled(pause).await.is_none() {
                 return;
             }
-            let replicas = self.compacted(&self.router.image());
+            let replicas = self.compacted_replicas(&self.router.image());
             append_times = self.sample_append_times(&replicas, append_times).await;
             let now_ms = self.cluster.now_ms();
-            for some in replicas.chunks(PROPOSALS_AT_ONCE) {
-                let decided = join_all(some.iter().map(|replica| {
+            for chunk in replicas.chunks(PROPOSALS_IN_FLIGHT_MAX) {
+                let proposals = join_all(chunk.iter().map(|replica| {
                     self.decide_compaction(replica, append_times.get(&replica.group.id()), now_ms)
                 }));
-                if stopping.run_until_cancelled(decided).await.is_none() {
+                if stopping.run_until_cancelled(proposals).await.is_none() {
                     return;
                 }
             }
             for replica in &replicas {
-                self.bring(replica).await;
+                self.compact_replica(replica).await;
             }
         }
     }
 
-    fn compacted(&self, image: &Image) -> Vec<CompactedReplica> {
+    fn compacted_replicas(&self, image: &Image) -> Vec<CompactedReplica> {
         let groups = self.router.node().groups().into_iter();
         groups
             .filter_map(|group| {
                 let (_, _, topic, _) = image.group(group.id())?;
                 let cleaning = topic.settings.cleaning()?;
-                let kept = self.replicas.replicated(group.id())?;
-                let (lag, only) =
+                let state = self.replicas.replicated(group.id())?;
+                let (lag, is_compact_only) =
                     (topic.settings.compaction_lag(), topic.settings.is_compacted_only());
-                Some(CompactedReplica { group, kept, cleaning, lag, only })
+                Some(CompactedReplica { group, state, cleaning, lag, is_compact_only })
             })
             .collect()
     }
@@ -119,12 +121,12 @@ impl Compactor {
         mut previous: BTreeMap<GroupId, AppendTimes>,
     ) -> BTreeMap<GroupId, AppendTimes> {
         let mut sampled = BTreeMap::new();
-        for CompactedReplica { group, kept, lag, .. } in replicas {
+        for CompactedReplica { group, state, lag, .. } in replicas {
             if lag.max_ms.is_none() {
                 continue;
             }
             let watermark = group.watermark();
-            let start = kept.compactions.now().goal().upto.max(watermark.log_start);
+            let start = state.compactions.snapshot().goal().upto.max(watermark.log_start);
             let (sealed, active) = group.log().segment_ends();
             let now_ms = self.cluster.now_ms();
             let appended_ms = sealed.iter().chain(&active).rev().find_map(|end| end.appended_ms);
@@ -153,7 +155,7 @@ impl Compactor {
         append_times: Option<&AppendTimes>,
         now_ms: i64,
     ) {
-        let CompactedReplica { group, kept, cleaning, lag, .. } = replica;
+        let CompactedReplica { group, state, cleaning, lag, .. } = replica;
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
@@ -169,10 +171,10 @@ impl Compactor {
         let margin = 2 * check_interval(&self.live.now());
         let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
-        let due = cleaning.due_with_lag(log, &kept.compactions.now(), *lag, overdue, now_ms);
+        let due = cleaning.due_with_lag(log, &state.compactions.snapshot(), *lag, overdue, now_ms);
         let Some(compact) = due else { return };
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
-        let outcome = group.propose(proposal, Instant::now() + PATIENCE).await;
+        let outcome = group.propose(proposal, Instant::now() + PROPOSAL_TIMEOUT).await;
         let (partition, goal) = (self.router.name_of(group.id()), compact.goal);
         match outcome {
             Outcome::Appended(_) => tracing::debug!(partition, ?goal, "compaction decided"),
@@ -184,23 +186,23 @@ impl Compactor {
     }
 
     /// Compacts a local replica up to its replicated goal.
-    async fn bring(&self, replica: &CompactedReplica) {
-        let (group, goal) = (&replica.group, replica.kept.compactions.now().goal());
-        let before = replica.kept.compactions.reached();
-        if before == goal {
+    async fn compact_replica(&self, replica: &CompactedReplica) {
+        let (group, goal) = (&replica.group, replica.state.compactions.snapshot().goal());
+        let reached = replica.state.compactions.reached();
+        if reached == goal {
             return;
         }
         let partition = self.router.name_of(group.id());
-        let began = Instant::now();
-        let pass = Pass::new(group.log().clone(), before, goal);
-        let outcome = run(pass, &self.memory, &self.stopping).await;
+        let started_at = Instant::now();
+        let pass = Pass::new(group.log().clone(), reached, goal);
+        let outcome = run_pass(pass, &self.memory, &self.stopping).await;
         self.memory.set(0);
         match outcome {
             Ok(None) => {}
             Ok(Some(swept)) => {
-                tracing::debug!(partition, ?goal, ?swept, took = ?began.elapsed(), "compacted");
-                replica.kept.compactions.reach(goal);
-                if replica.only {
+                tracing::debug!(partition, ?goal, ?swept, took = ?started_at.elapsed(), "compacted");
+                replica.state.compactions.set_reached(goal);
+                if replica.is_compact_only {
                     let trim = self.trim_compacted(group, swept.first_kept);
                     self.stopping.run_until_cancelled(trim).await;
                 }
@@ -221,7 +223,7 @@ impl Compactor {
         if !frees_segments || !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
-        let outcome = group.trim(first_kept, Instant::now() + PATIENCE).await;
+        let outcome = group.trim(first_kept, Instant::now() + PROPOSAL_TIMEOUT).await;
         let partition = self.router.name_of(group.id());
         tracing::debug!(partition, %first_kept, ?outcome, "proposed trimming the empty prefix of the log");
     }
@@ -229,7 +231,7 @@ impl Compactor {
 
 /// Returns the interval between checks of all compacted partitions.
 fn check_interval(config: &Config) -> Duration {
-    config.retention_check.min(LOOK_EVERY_MAX)
+    config.retention_check.min(CHECK_INTERVAL_MAX)
 }
 
 /// Returns the timestamp of the batch at `offset`, which stands in for an append time that was not sampled, such as one
@@ -241,22 +243,22 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
 
 /// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns `None` if the pass
 /// is cancelled.
-async fn run(
+async fn run_pass(
     mut pass: Pass,
     memory: &MemoryGauge,
     stopping: &CancellationToken,
-) -> std::io::Result<Option<Swept>> {
+) -> std::io::Result<Option<CompactionResult>> {
     loop {
         // A running step is never cancelled, because it holds the log.
         let step = blocking(move || {
             let step = pass.step();
             (pass, step)
         });
-        let (after, step) = step.await.map_err(std::io::Error::other)?;
-        pass = after;
+        let (returned, step) = step.await.map_err(std::io::Error::other)?;
+        pass = returned;
         memory.set(pass.memory_bytes());
         let Some(bytes) = step? else { return Ok(Some(pass.swept())) };
-        let pause = sleep(Duration::from_secs(1).mul_f64(share(bytes)));
+        let pause = sleep(Duration::from_secs(1).mul_f64(throttle_seconds(bytes)));
         if stopping.run_until_cancelled(pause).await.is_none() {
             return Ok(None);
         }
@@ -264,7 +266,7 @@ async fn run(
 }
 
 /// Returns the number of seconds that reading `bytes` may take at the rate limit.
-fn share(bytes: u64) -> f64 {
+fn throttle_seconds(bytes: u64) -> f64 {
     let kib = |bytes: u64| f64::from(u32::try_from(bytes >> 10).unwrap_or(u32::MAX));
     kib(bytes) / kib(BYTES_PER_SECOND)
 }

@@ -5,7 +5,7 @@
 //!   Reconciler ── opens, reconfigures and removes this node's replicas to match the metadata
 //!   Balancer   ── transfers leaderships back to the preferred replicas
 //!   Mover      ── changes the members of groups to carry out the moves in the metadata
-//!   Retainer   ── trims logs that exceed their retention time or size
+//!   RetentionEnforcer ── trims logs that exceed their retention time or size
 //!   Compactor  ── keeps the last record of each key
 //!   Scrubber   ── reads old segments, to find damage
 //! ```

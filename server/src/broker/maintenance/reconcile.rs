@@ -6,7 +6,7 @@ use crate::broker::groups::ConsumerGroups;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
 use crate::metadata::Image;
-use crate::metadata::reconcile::{Held, Plan};
+use crate::metadata::reconcile::{LocalReplicaState, Plan};
 use crate::metadata::settings::Tuning;
 use futures::StreamExt;
 use futures::stream;
@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// The maximum number of groups that are opened or removed concurrently. Each waits for the disk, and a node may have
 /// hundreds.
-const GROUPS_AT_ONCE: usize = 16;
+const GROUPS_IN_FLIGHT_MAX: usize = 16;
 /// The delay before retrying a failed removal, or an open that failed for a transient reason.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Reconciles this node's replicas with the metadata.
 pub(in crate::broker) struct Reconciler {
@@ -36,27 +36,27 @@ impl Reconciler {
         let mut images = self.router.images();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
-            self.cluster.keep_peers(&image);
-            let whole = self.pass(&image).await;
-            self.replicas.follow(image.revision());
-            let again = Instant::now() + RETRY_AFTER;
+            self.cluster.update_peers(&image);
+            let is_complete = self.reconcile(&image).await;
+            self.replicas.mark_reconciled(image.revision());
+            let retry_at = Instant::now() + RETRY_BACKOFF;
             tokio::select! {
                 changed = images.changed() => if changed.is_err() { return },
-                () = self.replicas.reopening() => {}
-                () = sleep_until(again), if !whole => {}
+                () = self.replicas.await_reopen_request() => {}
+                () = sleep_until(retry_at), if !is_complete => {}
             }
         }
     }
 
     /// Runs one reconciliation pass. Returns `false` if something must be retried.
-    async fn pass(&self, image: &Image) -> bool {
+    async fn reconcile(&self, image: &Image) -> bool {
         let commands = Tuning::of_commands(self.replicas.store().segment_bytes());
         let plan = Plan::new(image, self.router.id(), &self.replicas.holdings(), commands);
         for (group, tuning) in plan.tune {
-            if let Some(open) = self.router.node().group(group) {
-                open.log().set_flush(tuning.flush);
-                open.log().set_roll(tuning.roll);
-                self.replicas.note(group, Some(Held::Open(tuning)));
+            if let Some(replica) = self.router.node().group(group) {
+                replica.log().set_flush(tuning.flush);
+                replica.log().set_roll(tuning.roll);
+                self.replicas.set_state(group, Some(LocalReplicaState::Open(tuning)));
             }
         }
         for spec in &plan.take_over {
@@ -65,21 +65,21 @@ impl Reconciler {
         let replaced = plan.replace.into_iter().map(|spec| (spec, true));
         let opened =
             plan.open.into_iter().chain(plan.take_over).map(|spec| (spec, false)).chain(replaced);
-        let opening = opened.map(|(spec, has_earlier)| async move {
+        let opening = opened.map(|(spec, has_old_files)| async move {
             // The files of an earlier replica belong to a different member of the group, so remove them first.
-            (!has_earlier || self.remove(spec.id).await) && self.open(spec, image).await
+            (!has_old_files || self.remove(spec.id).await) && self.open(spec, image).await
         });
-        let opened = stream::iter(opening).buffer_unordered(GROUPS_AT_ONCE);
+        let opened = stream::iter(opening).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
         let opened = opened.fold(true, |all, opened| async move { all && opened }).await;
         let removing = plan.remove.into_iter().map(|group| self.remove(group));
-        let removed = stream::iter(removing).buffer_unordered(GROUPS_AT_ONCE);
+        let removed = stream::iter(removing).buffer_unordered(GROUPS_IN_FLIGHT_MAX);
         removed.fold(opened, |all, removed| async move { all && removed }).await
     }
 
     /// Opens a replica. Returns `false` if the attempt must be retried.
     async fn open(&self, spec: GroupSpec, image: &Image) -> bool {
         let (group, tuning) = (spec.id, Tuning { flush: spec.flush, roll: spec.roll });
-        if let Err(error) = self.replicas.expect(&spec, image.revision()) {
+        if let Err(error) = self.replicas.record_arrival(&spec, image.revision()) {
             tracing::warn!(%group, %error, "cannot persist the arrival of a replica");
             return false;
         }
@@ -88,17 +88,17 @@ impl Reconciler {
         } else {
             self.replicas.open(spec).await
         };
-        let held = match opened {
-            Ok(()) => Held::Open(tuning),
-            Err(error) => not_opened(&error),
+        let state = match opened {
+            Ok(()) => LocalReplicaState::Open(tuning),
+            Err(error) => state_after_error(&error),
         };
-        self.replicas.note(group, Some(held));
-        held != Held::Closed
+        self.replicas.set_state(group, Some(state));
+        state != LocalReplicaState::Closed
     }
 
     /// Removes a replica. Returns `false` if the attempt must be retried.
     async fn remove(&self, group: GroupId) -> bool {
-        self.groups.forget(group);
+        self.groups.remove_coordinator(group);
         let removed = self.replicas.remove(group).await;
         if let Err(error) = &removed {
             tracing::warn!(%group, %error, "cannot delete the files of a removed replica");
@@ -109,9 +109,9 @@ impl Reconciler {
 
 /// Returns the state of a replica that could not be opened. The node has already logged the reason and lists it as
 /// broken. A lack of disk space or file descriptors is retried.
-fn not_opened(error: &io::Error) -> Held {
+fn state_after_error(error: &io::Error) -> LocalReplicaState {
     match storage::fault::of_storage(error) {
-        Some(fault) if fault.passes() => Held::Closed,
-        Some(_) | None => Held::Broken,
+        Some(fault) if fault.is_transient() => LocalReplicaState::Closed,
+        Some(_) | None => LocalReplicaState::Broken,
     }
 }

@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum delay before the first check after a start.
-const FIRST_LOOK: Duration = Duration::from_secs(10);
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent trim proposals. Each is a log entry with its own flush, which competes with
 /// producers.
-const TRIMS_AT_ONCE: usize = 16;
+const TRIMS_IN_FLIGHT_MAX: usize = 16;
 /// The timeout of a trim. A failed one is repeated at the next check.
-const TRIM_PATIENCE: Duration = Duration::from_secs(10);
+const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Trims logs that exceed their retention time or size.
 pub(in crate::broker) struct RetentionEnforcer {
@@ -32,25 +32,25 @@ impl RetentionEnforcer {
     /// Enforces retention for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         // Sleep first, so that the other brokers' clock readings have arrived before the first check.
-        self.live.pause(|config| config.retention_check.min(FIRST_LOOK)).await;
+        self.live.pause(|config| config.retention_check.min(FIRST_CHECK_DELAY)).await;
         loop {
             let now_ms = self.cluster.now_ms();
             let image = self.router.image();
             let due = self.router.node().groups().into_iter().filter_map(|group| {
                 let (_, _, topic, _) = image.group(group.id())?;
-                let to = due(&group, topic.settings.retention(), now_ms)?;
+                let to = trim_offset(&group, topic.settings.retention(), now_ms)?;
                 Some((group, to))
             });
             let due: Vec<(Group, Offset)> = due.collect();
             let trims = due.into_iter().map(|(group, to)| self.trim(group, to));
-            stream::iter(trims).for_each_concurrent(TRIMS_AT_ONCE, |trim| trim).await;
+            stream::iter(trims).for_each_concurrent(TRIMS_IN_FLIGHT_MAX, |trim| trim).await;
             self.live.pause(|config| config.retention_check).await;
         }
     }
 
     async fn trim(&self, group: Group, to: Offset) {
         let name = self.router.name_of(group.id());
-        match group.trim(to, Instant::now() + TRIM_PATIENCE).await {
+        match group.trim(to, Instant::now() + TRIM_TIMEOUT).await {
             Outcome::Appended(_) => tracing::debug!(partition = name, %to, "retention trimmed"),
             // The new leader runs the same check.
             Outcome::NotAppended(NotAppended::NotLeader { .. } | NotAppended::ShuttingDown) => {}
@@ -63,7 +63,7 @@ impl RetentionEnforcer {
 }
 
 /// Returns the new log start offset of a group, if this node leads it and retention requires a trim.
-fn due(group: &Group, retention: Retention, now_ms: i64) -> Option<Offset> {
+fn trim_offset(group: &Group, retention: Retention, now_ms: i64) -> Option<Offset> {
     if !matches!(group.role(), Role::Leading { .. }) {
         return None;
     }

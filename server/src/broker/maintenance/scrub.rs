@@ -21,10 +21,10 @@ use storage::Index;
 use tokio::time::sleep;
 
 /// The minimum and maximum interval between checks for segments that are due.
-const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
-const LOOK_EVERY_MAX: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_mins(1);
 /// The size of one read and the pause after it, which limit scrubbing to about 50 MB per second.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Reads this node's segments to detect damage.
@@ -38,23 +38,24 @@ impl Scrubber {
     /// Scrubs segments for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         let now_ms = || u64::try_from(self.replicas.now_ms()).unwrap_or(0);
-        let mut looked = 0..now_ms();
+        let mut window = 0..now_ms();
         loop {
-            self.live.pause(|config| look_every(config.scrub_every)).await;
-            looked = looked.end..now_ms();
-            for (group, entries) in self.due(&looked) {
+            self.live.pause(|config| check_interval(config.scrub_every)).await;
+            window = window.end..now_ms();
+            for (group, entries) in self.due_segments(&window) {
                 self.scrub(group, entries).await;
             }
         }
     }
 
     /// Returns the entry ranges of the segments that are scheduled within `time_ms`.
-    fn due(&self, time_ms: &Range<u64>) -> Vec<(GroupId, Range<Index>)> {
-        let every_ms = u64::try_from(self.live.now().scrub_every.as_millis()).unwrap_or(u64::MAX);
+    fn due_segments(&self, time_ms: &Range<u64>) -> Vec<(GroupId, Range<Index>)> {
+        let interval_ms =
+            u64::try_from(self.live.now().scrub_every.as_millis()).unwrap_or(u64::MAX);
         let mut due = Vec::new();
         for group in self.router.node().groups() {
             for entries in group.log().segment_ranges() {
-                if is_due((self.router.id(), group.id(), entries.start), every_ms, time_ms) {
+                if is_due((self.router.id(), group.id(), entries.start), interval_ms, time_ms) {
                     due.push((group.id(), entries));
                 }
             }
@@ -67,7 +68,7 @@ impl Scrubber {
         while let Some(log) = self.router.node().group(id).map(|group| group.log().clone()) {
             let rest = entries.clone();
             // The log itself reports an error.
-            let Ok(Ok(Some(next))) = blocking(move || log.scrub(rest, PIECE_BYTES)).await else {
+            let Ok(Ok(Some(next))) = blocking(move || log.scrub(rest, CHUNK_BYTES)).await else {
                 return;
             };
             entries.start = next;
@@ -76,21 +77,21 @@ impl Scrubber {
     }
 }
 
-fn look_every(scrub_every: Duration) -> Duration {
-    if scrub_every.is_zero() {
-        return LOOK_EVERY_MAX;
+fn check_interval(scrub_interval: Duration) -> Duration {
+    if scrub_interval.is_zero() {
+        return CHECK_INTERVAL_MAX;
     }
-    (scrub_every / 10).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)
+    (scrub_interval / 10).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
 }
 
 /// Returns whether the segment is scheduled within `time_ms`. Checking the last two intervals suffices, because a
 /// longer range covers one of them entirely.
-fn is_due(segment: impl Hash, every_ms: u64, time_ms: &Range<u64>) -> bool {
-    let Some(last) = time_ms.end.checked_div(every_ms) else { return false };
+fn is_due(segment: impl Hash, period_ms: u64, time_ms: &Range<u64>) -> bool {
+    let Some(last) = time_ms.end.checked_div(period_ms) else { return false };
     (last.saturating_sub(1)..=last).any(|interval| {
         let mut hasher = DefaultHasher::new();
         (&segment, interval).hash(&mut hasher);
-        time_ms.contains(&(interval * every_ms).saturating_add(hasher.finish() % every_ms))
+        time_ms.contains(&(interval * period_ms).saturating_add(hasher.finish() % period_ms))
     })
 }
 
@@ -98,35 +99,38 @@ fn is_due(segment: impl Hash, every_ms: u64, time_ms: &Range<u64>) -> bool {
 mod tests {
     use super::*;
 
-    const EVERY: u64 = 1000;
+    const PERIOD_MS: u64 = 1000;
 
     /// Returns which of the hundred checks within `interval` find the segment due.
-    fn looks(segment: u32, interval: u64) -> Vec<u64> {
-        let time = |look: u64| interval * EVERY + look * 10..interval * EVERY + look * 10 + 10;
-        (0..100).filter(|look| is_due(segment, EVERY, &time(*look))).collect()
+    fn due_checks(segment: u32, interval: u64) -> Vec<u64> {
+        let time =
+            |check: u64| interval * PERIOD_MS + check * 10..interval * PERIOD_MS + check * 10 + 10;
+        (0..100).filter(|check| is_due(segment, PERIOD_MS, &time(*check))).collect()
     }
 
     #[test]
     fn each_segment_is_scrubbed_once_per_interval_and_checks_are_spread_out() {
         let mut due_at = [0; 100];
         for segment in 0..2000 {
-            let [look] = looks(segment, 7)[..] else { panic!("{:?}", looks(segment, 7)) };
-            due_at[usize::try_from(look).unwrap()] += 1;
+            let [check] = due_checks(segment, 7)[..] else {
+                panic!("{:?}", due_checks(segment, 7))
+            };
+            due_at[usize::try_from(check).unwrap()] += 1;
         }
         assert!(due_at.iter().all(|count| *count < 50), "{due_at:?}");
     }
 
     #[test]
     fn the_scrub_time_of_a_segment_varies_between_intervals() {
-        assert!((1..10).any(|interval| looks(1, interval) != looks(1, 0)));
+        assert!((1..10).any(|interval| due_checks(1, interval) != due_checks(1, 0)));
     }
 
     #[test]
     fn all_segments_are_due_after_a_long_gap_and_none_if_off_or_time_goes_back() {
-        let (early, late) = (3 * EVERY, 90 * EVERY + 1);
+        let (early, late) = (3 * PERIOD_MS, 90 * PERIOD_MS + 1);
         for segment in 0..100 {
-            assert!(is_due(segment, EVERY, &(early..late)));
-            assert!(!is_due(segment, EVERY, &(late..early)));
+            assert!(is_due(segment, PERIOD_MS, &(early..late)));
+            assert!(!is_due(segment, PERIOD_MS, &(late..early)));
             assert!(!is_due(segment, 0, &(early..late)));
         }
     }

@@ -12,8 +12,8 @@ impl Call for GetActivity {
     type Reply = NodeActivity;
     const KIND: u8 = 23;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -27,8 +27,8 @@ impl Call for GetEvents {
     type Reply = Vec<EventView>;
     const KIND: u8 = 24;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -42,8 +42,8 @@ impl Call for GetLagHistory {
     type Reply = Vec<LagSample>;
     const KIND: u8 = 28;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 

@@ -15,11 +15,11 @@ use storage::{DiskState, Index};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The interval between snapshots.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of events that a node retains.
 pub(super) const EVENTS_MAX: usize = 10_000;
 /// The maximum number of simultaneous changes of one kind that get separate events. More are merged into one event.
-const EACH_MAX: usize = 8;
+const SEPARATE_EVENTS_MAX: usize = 8;
 /// The number of objects that a merged event names.
 const NAMED_MAX: usize = 4;
 
@@ -27,17 +27,17 @@ const NAMED_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct EventLog {
     node: u64,
-    kept: Mutex<(u64, VecDeque<EventView>)>,
+    buffer: Mutex<(u64, VecDeque<EventView>)>,
 }
 
 impl EventLog {
     pub(super) fn new(node: u64) -> Self {
-        Self { node, kept: Mutex::default() }
+        Self { node, buffer: Mutex::default() }
     }
 
     fn add(&self, kind: &str, text: String) {
-        let mut kept = self.kept.lock();
-        let (number, events) = &mut *kept;
+        let mut buffer = self.buffer.lock();
+        let (number, events) = &mut *buffer;
         if events.len() >= EVENTS_MAX {
             events.pop_front();
         }
@@ -50,7 +50,7 @@ impl EventLog {
 
     /// Adds an event for each name, or a single merged event if there are many.
     fn add_each(&self, kind: &str, names: &[String], text: impl Fn(&str) -> String) {
-        if names.len() <= EACH_MAX {
+        if names.len() <= SEPARATE_EVENTS_MAX {
             for name in names {
                 self.add(kind, text(name));
             }
@@ -61,8 +61,8 @@ impl EventLog {
     }
 
     pub(super) fn since(&self, since_ms: i64) -> Vec<EventView> {
-        let kept = self.kept.lock();
-        kept.1.iter().filter(|event| event.at_ms >= since_ms).cloned().collect()
+        let buffer = self.buffer.lock();
+        buffer.1.iter().filter(|event| event.at_ms >= since_ms).cloned().collect()
     }
 }
 
@@ -74,8 +74,8 @@ struct EventStateSnapshot {
     stopped: BTreeSet<GroupId>,
     /// For groups that this node leads: the follower that lost acknowledged entries, and the last index that it had
     /// acknowledged.
-    setbacks: BTreeMap<GroupId, (NodeId, Index)>,
-    silent: BTreeSet<NodeId>,
+    regressions: BTreeMap<GroupId, (NodeId, Index)>,
+    unresponsive: BTreeSet<NodeId>,
     disk: DiskState,
     has_controller: bool,
 }
@@ -83,71 +83,72 @@ struct EventStateSnapshot {
 impl Monitor {
     /// Compares snapshots periodically and records the differences as events. Runs for the lifetime of the broker.
     pub(super) async fn watch_events(self: Arc<Self>) {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let version = crate::metadata::Software::here(0).version;
+        let mut ticker = interval(SNAPSHOT_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let version = crate::metadata::Software::current(0).version;
         self.events.add("started", format!("node {} runs version {version}", self.router.id()));
-        let mut before: Option<EventStateSnapshot> = None;
+        let mut previous: Option<EventStateSnapshot> = None;
         loop {
-            let at = looks.tick().await;
-            if let Some(text) = self.slow.look(at.into_std()) {
+            let tick = ticker.tick().await;
+            if let Some(text) = self.slow.tick(tick.into_std()) {
                 self.events.add("slow-requests", format!("node {}: {text}", self.router.id()));
             }
-            if let Some(text) = self.traces.look() {
+            if let Some(text) = self.traces.take_failure() {
                 self.events.add("traces-dropped", format!("node {}: {text}", self.router.id()));
             }
-            let now = self.see();
-            if let Some(before) = &before {
-                self.tell_of_node(before, &now);
+            let current = self.snapshot();
+            if let Some(previous) = &previous {
+                self.record_node_events(previous, &current);
                 if self.cluster.controller() == Some(self.router.id()) {
-                    self.tell_of_cluster(before, &now);
+                    self.record_cluster_events(previous, &current);
                 }
             }
-            before = Some(now);
+            previous = Some(current);
         }
     }
 
-    fn see(&self) -> EventStateSnapshot {
+    fn snapshot(&self) -> EventStateSnapshot {
         let (image, node) = (self.router.image(), self.router.node());
         let groups = node.groups();
         let led = groups.iter().filter_map(|group| match group.role() {
             Role::Leading { term } => Some((group.id(), term.get())),
             Role::Following { .. } | Role::Electing { .. } | Role::Taking { .. } => None,
         });
-        let setbacks = groups.iter().filter_map(|group| Some((group.id(), group.setback()?)));
+        let regressions =
+            groups.iter().filter_map(|group| Some((group.id(), group.last_follower_loss()?)));
         let brokers = image.brokers().map(|broker| broker.id);
         EventStateSnapshot {
             led: led.collect(),
-            setbacks: setbacks.collect(),
+            regressions: regressions.collect(),
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
-            silent: brokers.filter(|broker| !self.cluster.is_alive(*broker)).collect(),
+            unresponsive: brokers.filter(|broker| !self.cluster.is_alive(*broker)).collect(),
             disk: self.replicas.store().space().state,
             has_controller: self.cluster.controller().is_some(),
             image,
         }
     }
 
-    fn tell_of_node(&self, before: &EventStateSnapshot, now: &EventStateSnapshot) {
+    fn record_node_events(&self, previous: &EventStateSnapshot, current: &EventStateSnapshot) {
         let (node, events) = (self.router.id(), &self.events);
         let names = |groups: Vec<GroupId>| -> Vec<String> {
             groups.into_iter().map(|group| self.router.name_of(group)).collect()
         };
-        let is_new = |(group, term): &(&GroupId, &u64)| before.led.get(*group) != Some(*term);
-        let led = now.led.iter().filter(is_new).map(|(group, _)| *group).collect();
+        let is_new = |(group, term): &(&GroupId, &u64)| previous.led.get(*group) != Some(*term);
+        let led = current.led.iter().filter(is_new).map(|(group, _)| *group).collect();
         events.add_each("leader", &names(led), |name| format!("node {node} leads {name}"));
-        let stopped = now.stopped.difference(&before.stopped).copied().collect();
+        let stopped = current.stopped.difference(&previous.stopped).copied().collect();
         let text = |name: &str| format!("a replica on node {node} stopped: {name}");
         events.add_each("replica-stopped", &names(stopped), text);
-        for (group, setback) in &now.setbacks {
-            if before.setbacks.get(group) != Some(setback) {
-                let (name, follower) = (self.router.name_of(*group), setback.0);
+        for (group, regression) in &current.regressions {
+            if previous.regressions.get(group) != Some(regression) {
+                let (name, follower) = (self.router.name_of(*group), regression.0);
                 let text = format!(
                     "node {follower} returned without records of {name} that it had acknowledged; they are being replicated to it again"
                 );
                 events.add("replica-set-back", text);
             }
         }
-        match (before.has_controller, now.has_controller) {
+        match (previous.has_controller, current.has_controller) {
             (true, false) => events.add(
                 "quorum-lost",
                 format!("node {node} has lost contact with the metadata quorum"),
@@ -160,52 +161,61 @@ impl Monitor {
             }
             (true, true) | (false, false) => {}
         }
-        if before.disk != now.disk {
-            let word = match now.disk {
+        if previous.disk != current.disk {
+            let description = match current.disk {
                 DiskState::Ample => "has enough free space",
                 DiskState::Low => "is low on space",
                 DiskState::Full => "is full: records are rejected",
             };
-            events.add("disk", format!("the disk of node {node} {word}"));
+            events.add("disk", format!("the disk of node {node} {description}"));
         }
     }
 
-    fn tell_of_cluster(&self, before: &EventStateSnapshot, now: &EventStateSnapshot) {
+    fn record_cluster_events(&self, previous: &EventStateSnapshot, current: &EventStateSnapshot) {
         let events = &self.events;
         let nodes = |nodes: Vec<NodeId>| -> Vec<String> {
             nodes.into_iter().map(|node| format!("node {node}")).collect()
         };
-        let silent = nodes(now.silent.difference(&before.silent).copied().collect());
-        events.add_each("broker-silent", &silent, |name| format!("not responding: {name}"));
-        let back = nodes(before.silent.difference(&now.silent).copied().collect());
-        events.add_each("broker-back", &back, |name| format!("responding again: {name}"));
-        if Arc::ptr_eq(&before.image, &now.image) {
+        let unresponsive =
+            nodes(current.unresponsive.difference(&previous.unresponsive).copied().collect());
+        events.add_each("broker-silent", &unresponsive, |name| format!("not responding: {name}"));
+        let recovered =
+            nodes(previous.unresponsive.difference(&current.unresponsive).copied().collect());
+        events.add_each("broker-back", &recovered, |name| format!("responding again: {name}"));
+        if Arc::ptr_eq(&previous.image, &current.image) {
             return;
         }
-        let (old, new) = (&before.image, &now.image);
+        let (old, new) = (&previous.image, &current.image);
         let ids = |image: &Image| image.brokers().map(|it| it.id).collect::<BTreeSet<NodeId>>();
-        let came = nodes(ids(new).difference(&ids(old)).copied().collect());
-        events.add_each("broker-joined", &came, |name| format!("joined: {name}"));
-        let left = nodes(ids(old).difference(&ids(new)).copied().collect());
-        events.add_each("broker-removed", &left, |name| format!("removed: {name}"));
+        let joined = nodes(ids(new).difference(&ids(old)).copied().collect());
+        events.add_each("broker-joined", &joined, |name| format!("joined: {name}"));
+        let removed = nodes(ids(old).difference(&ids(new)).copied().collect());
+        events.add_each("broker-removed", &removed, |name| format!("removed: {name}"));
         for broker in ids(new).intersection(&ids(old)) {
-            let (was, is) = (old.state_of(*broker), new.state_of(*broker));
-            if was != is {
-                events.add("broker-state", format!("node {broker} is now {}", is.name()));
+            let (old_state, new_state) = (old.state_of(*broker), new.state_of(*broker));
+            if old_state != new_state {
+                events.add("broker-state", format!("node {broker} is now {}", new_state.name()));
             }
         }
-        let gone_from = |from: &Image, to: &Image| -> Vec<String> {
+        let topics_only_in = |from: &Image, to: &Image| -> Vec<String> {
             let topics = from.topics().filter(|(_, topic)| to.topic_of(topic.id).is_none());
             topics.map(|(name, _)| name.to_string()).collect()
         };
-        events.add_each("topic-created", &gone_from(new, old), |name| format!("created: {name}"));
-        events.add_each("topic-deleted", &gone_from(old, new), |name| format!("deleted: {name}"));
-        let moves = |from: &Image, to: &Image| -> Vec<String> {
-            let begun = from.moves().filter(|(group, _)| to.move_of(*group).is_none());
-            begun.map(|(group, _)| new.name_of(group)).collect()
+        events.add_each("topic-created", &topics_only_in(new, old), |name| {
+            format!("created: {name}")
+        });
+        events.add_each("topic-deleted", &topics_only_in(old, new), |name| {
+            format!("deleted: {name}")
+        });
+        let moves_only_in = |from: &Image, to: &Image| -> Vec<String> {
+            let missing = from.moves().filter(|(group, _)| to.move_of(*group).is_none());
+            missing.map(|(group, _)| new.name_of(group)).collect()
         };
-        events.add_each("move-begun", &moves(new, old), |name| format!("move started: {name}"));
-        events.add_each("move-ended", &moves(old, new), |name| format!("move ended: {name}"));
+        events.add_each("move-begun", &moves_only_in(new, old), |name| {
+            format!("move started: {name}")
+        });
+        events
+            .add_each("move-ended", &moves_only_in(old, new), |name| format!("move ended: {name}"));
     }
 }
 
@@ -216,14 +226,14 @@ mod tests {
     #[test]
     fn similar_events_are_coalesced_and_old_events_are_evicted() {
         let events = EventLog::new(1);
-        let names = |count: usize| (0..count).map(|at| format!("t-{at}")).collect::<Vec<_>>();
+        let names = |count: usize| (0..count).map(|index| format!("t-{index}")).collect::<Vec<_>>();
         events.add_each("leader", &names(2), |name| format!("leads {name}"));
         events.add_each("leader", &names(9), |name| format!("leads {name}"));
         let texts: Vec<String> = events.since(0).into_iter().map(|event| event.text).collect();
         assert_eq!(texts, ["leads t-0", "leads t-1", "leads t-0, t-1, t-2, t-3 and 5 more"]);
         (0..EVENTS_MAX).for_each(|_| events.add("x", String::new()));
-        let kept = events.since(0);
-        assert_eq!((kept.len(), kept[0].number), (EVENTS_MAX, 3));
+        let retained = events.since(0);
+        assert_eq!((retained.len(), retained[0].number), (EVENTS_MAX, 3));
         assert!(events.since(i64::MAX).is_empty());
     }
 }

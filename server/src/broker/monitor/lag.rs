@@ -19,36 +19,37 @@ use tokio::time::Instant;
 /// chosen.
 pub const LAG_SERIES_MAX: usize = 1000;
 /// The maximum number of high watermark samples per partition. Beyond it, every second sample is dropped.
-const ENDS_MAX: usize = 32;
+const WATERMARK_SAMPLES_MAX: usize = 32;
 /// The number of lag samples kept per group, which covers ten minutes.
 const HISTORY_MAX: usize = 60;
 
 /// The current lags, and the samples from which they are computed.
 #[derive(Debug, Default)]
 pub(super) struct Lags {
-    now: Mutex<Arc<Vec<GroupLagView>>>,
-    ends: Mutex<BTreeMap<GroupId, HighWatermarkSamples>>,
-    history: Mutex<History>,
+    current: Mutex<Arc<Vec<GroupLagView>>>,
+    watermarks: Mutex<BTreeMap<GroupId, HighWatermarkSamples>>,
+    history: Mutex<LagHistory>,
 }
 
 /// The recent lag samples, oldest first, of each group that is exported in the metrics.
 #[derive(Debug, Default)]
-struct History(BTreeMap<String, VecDeque<LagSample>>);
+struct LagHistory(BTreeMap<String, VecDeque<LagSample>>);
 
-impl History {
+impl LagHistory {
     /// Adds one sample per group. `lags` must be sorted with the largest lag first.
-    fn note(&mut self, at_ms: i64, lags: &[GroupLagView]) {
-        let mut now: BTreeMap<&str, LagSample> = BTreeMap::new();
+    fn record(&mut self, at_ms: i64, lags: &[GroupLagView]) {
+        let mut current: BTreeMap<&str, LagSample> = BTreeMap::new();
         for lag in lags {
-            if now.len() >= LAG_SERIES_MAX && !now.contains_key(lag.group.as_str()) {
+            if current.len() >= LAG_SERIES_MAX && !current.contains_key(lag.group.as_str()) {
                 continue;
             }
-            let sum = now.entry(&lag.group).or_insert(LagSample { at_ms, ..LagSample::default() });
+            let sum =
+                current.entry(&lag.group).or_insert(LagSample { at_ms, ..LagSample::default() });
             sum.lag_records += lag.lag_records;
             sum.lag_seconds = sum.lag_seconds.max(lag.lag_seconds);
         }
-        self.0.retain(|group, _| now.contains_key(group.as_str()));
-        for (group, sample) in now {
+        self.0.retain(|group, _| current.contains_key(group.as_str()));
+        for (group, sample) in current {
             let samples = self.0.entry(group.to_owned()).or_default();
             if samples.len() >= HISTORY_MAX {
                 samples.pop_front();
@@ -63,13 +64,13 @@ impl History {
 struct HighWatermarkSamples(VecDeque<(Instant, u64)>);
 
 impl HighWatermarkSamples {
-    fn note(&mut self, now: Instant, end: u64) {
+    fn record(&mut self, now: Instant, end: u64) {
         // Only the first time at which an offset was seen matters.
         if self.0.back().is_some_and(|(_, last)| *last == end) {
             return;
         }
         self.0.push_back((now, end));
-        if self.0.len() > ENDS_MAX {
+        if self.0.len() > WATERMARK_SAMPLES_MAX {
             let mut keep = false;
             self.0.retain(|_| {
                 keep = !keep;
@@ -79,14 +80,14 @@ impl HighWatermarkSamples {
     }
 
     /// Returns the time of the first sample whose high watermark exceeds `offset`.
-    fn beyond(&self, offset: u64) -> Option<Instant> {
+    fn first_beyond(&self, offset: u64) -> Option<Instant> {
         self.0.iter().find(|(_, end)| *end > offset).map(|(at, _)| *at)
     }
 }
 
 impl Lags {
-    pub(super) fn now(&self) -> Arc<Vec<GroupLagView>> {
-        Arc::clone(&self.now.lock())
+    pub(super) fn current(&self) -> Arc<Vec<GroupLagView>> {
+        Arc::clone(&self.current.lock())
     }
 
     /// Returns the lag samples of the last ten minutes, for the time in which this node coordinated the group.
@@ -95,50 +96,51 @@ impl Lags {
     }
 
     /// Samples the high watermarks of all partitions that this node's groups consume, and recomputes the lags.
-    pub(super) async fn look(&self, image: &Image, cluster: &Cluster, groups: &ConsumerGroups) {
-        let progress = groups.progress_here();
-        let placed = |at: &protocol::TopicPartition| {
-            image.partition(&at.topic, at.partition).ok().map(|(_, placed)| placed.group)
+    pub(super) async fn sample(&self, image: &Image, cluster: &Cluster, groups: &ConsumerGroups) {
+        let progress = groups.local_progress();
+        let placed = |tp: &protocol::TopicPartition| {
+            image.partition(&tp.topic, tp.partition).ok().map(|(_, placed)| placed.group)
         };
-        let read: BTreeSet<GroupId> = progress
+        let consumed: BTreeSet<GroupId> = progress
             .iter()
-            .flat_map(|group| &group.wants)
-            .filter_map(|(at, _)| placed(at))
+            .flat_map(|group| &group.next_offsets)
+            .filter_map(|(tp, _)| placed(tp))
             .collect();
-        let spans = cluster.spans(&read).await;
+        let ranges = cluster.offset_ranges(&consumed).await;
         let now = Instant::now();
-        let mut ends = self.ends.lock();
-        ends.retain(|group, _| read.contains(group));
-        for (group, (_, end)) in &spans {
-            ends.entry(*group).or_default().note(now, *end);
+        let mut watermarks = self.watermarks.lock();
+        watermarks.retain(|group, _| consumed.contains(group));
+        for (group, (_, end)) in &ranges {
+            watermarks.entry(*group).or_default().record(now, *end);
         }
         let mut lags: BTreeMap<(&str, &str), GroupLagView> = BTreeMap::new();
         for group in &progress {
-            for (at, wanted) in &group.wants {
+            for (tp, offset) in &group.next_offsets {
                 let Some((partition, (start, end))) =
-                    placed(at).and_then(|group| Some((group, *spans.get(&group)?)))
+                    placed(tp).and_then(|group| Some((group, *ranges.get(&group)?)))
                 else {
                     continue;
                 };
                 // Records that were deleted before they were read do not count as lag.
-                let next = (*wanted).max(start);
-                let since = ends.get(&partition).and_then(|ends| ends.beyond(next));
-                let waits = since.map_or(0, |since| now.duration_since(since).as_secs());
-                let key = (group.name.as_str(), at.topic.as_str());
+                let next = (*offset).max(start);
+                let since =
+                    watermarks.get(&partition).and_then(|watermarks| watermarks.first_beyond(next));
+                let lag_seconds = since.map_or(0, |since| now.duration_since(since).as_secs());
+                let key = (group.name.as_str(), tp.topic.as_str());
                 let lag = lags.entry(key).or_insert_with(|| GroupLagView {
                     group: group.name.to_string(),
-                    topic: at.topic.to_string(),
+                    topic: tp.topic.to_string(),
                     members: u64::try_from(group.members).unwrap_or(u64::MAX),
                     ..GroupLagView::default()
                 });
                 lag.lag_records += end.saturating_sub(next);
-                lag.lag_seconds = lag.lag_seconds.max(waits);
+                lag.lag_seconds = lag.lag_seconds.max(lag_seconds);
             }
         }
         let mut lags: Vec<GroupLagView> = lags.into_values().collect();
         lags.sort_by_key(|lag| std::cmp::Reverse(lag.lag_records));
-        self.history.lock().note(Timestamp::now().as_millisecond(), &lags);
-        *self.now.lock() = Arc::new(lags);
+        self.history.lock().record(Timestamp::now().as_millisecond(), &lags);
+        *self.current.lock() = Arc::new(lags);
     }
 }
 
@@ -156,17 +158,18 @@ mod tests {
             lag_seconds: lag_records,
             members: 1,
         };
-        let mut history = History::default();
-        let looks = i64::try_from(HISTORY_MAX).unwrap() + 5;
-        for at in 0..looks {
-            history.note(at, &[lag("a", "t", 7), lag("a", "u", 3), lag("b", "t", 1)]);
+        let mut history = LagHistory::default();
+        let count = i64::try_from(HISTORY_MAX).unwrap() + 5;
+        for index in 0..count {
+            history.record(index, &[lag("a", "t", 7), lag("a", "u", 3), lag("b", "t", 1)]);
         }
-        let last = LagSample { at_ms: looks - 1, lag_records: 10, lag_seconds: 7 };
+        let last = LagSample { at_ms: count - 1, lag_records: 10, lag_seconds: 7 };
         assert_eq!((history.0["a"].len(), history.0["a"].back()), (HISTORY_MAX, Some(&last)));
-        history.note(looks, &[lag("b", "t", 1)]);
+        history.record(count, &[lag("b", "t", 1)]);
         assert!(!history.0.contains_key("a"), "the history of a deleted group is dropped");
-        let many: Vec<_> = (0..2 * LAG_SERIES_MAX).map(|at| lag(&at.to_string(), "t", 1)).collect();
-        history.note(looks + 1, &many);
+        let many: Vec<_> =
+            (0..2 * LAG_SERIES_MAX).map(|index| lag(&index.to_string(), "t", 1)).collect();
+        history.record(count + 1, &many);
         assert_eq!(history.0.len(), LAG_SERIES_MAX);
     }
 
@@ -175,16 +178,16 @@ mod tests {
         let (mut ends, start) = (HighWatermarkSamples::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for (second, end) in [(0, 10), (10, 10), (20, 15), (30, 40)] {
-            ends.note(at(second), end);
+            ends.record(at(second), end);
         }
-        assert_eq!(ends.beyond(9), Some(at(0)));
-        assert_eq!(ends.beyond(10), Some(at(20)));
-        assert_eq!(ends.beyond(15), Some(at(30)));
-        assert_eq!(ends.beyond(40), None);
+        assert_eq!(ends.first_beyond(9), Some(at(0)));
+        assert_eq!(ends.first_beyond(10), Some(at(20)));
+        assert_eq!(ends.first_beyond(15), Some(at(30)));
+        assert_eq!(ends.first_beyond(40), None);
         for second in 0..1000 {
-            ends.note(at(40 + second), 41 + second);
+            ends.record(at(40 + second), 41 + second);
         }
-        assert!(ends.0.len() <= ENDS_MAX);
-        assert!(ends.beyond(0) == Some(at(0)), "the oldest sample is kept");
+        assert!(ends.0.len() <= WATERMARK_SAMPLES_MAX);
+        assert!(ends.first_beyond(0) == Some(at(0)), "the oldest sample is kept");
     }
 }

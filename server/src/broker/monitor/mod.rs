@@ -46,11 +46,11 @@ use traces::Traces;
 use uuid::Uuid;
 
 /// The interval between samples of log sizes, consumer lag and cluster health.
-const SURVEY_EVERY: Duration = Duration::from_secs(10);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout for another node to return its monitoring data.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The period of the timer that measures scheduling delay.
-const TIMER: Duration = Duration::from_millis(100);
+const DELAY_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The monitoring data of this node.
 pub struct Monitor {
@@ -98,33 +98,37 @@ impl Monitor {
     }
 
     /// Starts the monitoring tasks.
-    pub(super) fn begin(self: &Arc<Self>, tasks: &Tasks) {
+    pub(super) fn start(self: &Arc<Self>, tasks: &Tasks) {
         tasks.spawn("events", Arc::clone(self).watch_events());
         tasks.spawn("samples", Arc::clone(self).take_samples());
         tasks.spawn("survey", Arc::clone(self).survey());
-        tasks.spawn("timer", Arc::clone(self).watch_timers());
+        tasks.spawn("timer", Arc::clone(self).measure_timer_delays());
         let (monitor, stopping) = (Arc::clone(self), tasks.stopping().clone());
         tasks.spawn_to_end("traces", async move {
             let name_of = |group| monitor.router.name_of(group);
-            monitor.traces.send(&stopping, name_of).await;
+            monitor.traces.run_exporter(&stopping, name_of).await;
         });
     }
 
-    /// Creates the stage recorder for a request that started at `began`. `named` is the client's `traceparent`, if any.
-    pub(crate) fn stages(&self, began: std::time::Instant, named: Option<&str>) -> Stages {
-        Stages::of_trace(began, self.traces.begin(named))
+    /// Creates the stage recorder for a request that began at `started_at`. `traceparent` is the client's header, if any.
+    pub(crate) fn stages(
+        &self,
+        started_at: std::time::Instant,
+        traceparent: Option<&str>,
+    ) -> Stages {
+        Stages::of_trace(started_at, self.traces.begin(traceparent))
     }
 
     /// Attaches the inter-broker call that this task is serving to a trace.
     pub(super) fn join_trace(&self, trace: u128) {
-        stages::join(self.traces.part_of(trace));
+        stages::join_trace(self.traces.remote_context(trace));
     }
 
     /// Records that a request completed or that its client disconnected. A slow request is logged and reported as an
     /// event, and the spans of a traced request are exported.
-    pub(crate) fn answered(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
+    pub(crate) fn record_request(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
-        self.slow.answered(stages, |group| self.router.name_of(group), describe);
+        self.slow.record(stages, |group| self.router.name_of(group), describe);
     }
 
     /// Returns the number of requests whose traces were exported, and the number whose traces were dropped.
@@ -151,7 +155,7 @@ impl Monitor {
 
     /// Returns the lag of the groups that this node coordinates, largest first.
     pub fn lags(&self) -> Arc<Vec<GroupLagView>> {
-        self.lags.now()
+        self.lags.current()
     }
 
     /// Returns the activity of the topics with local replicas or traffic, sorted by name.
@@ -160,20 +164,20 @@ impl Monitor {
         let (traffic, sizes) = (self.replicas.traffic(), self.sizes.lock());
         let mut topics = BTreeMap::new();
         for (name, topic) in image.topics() {
-            let here: Vec<_> = topic.partitions.iter().filter(|it| it.is_on(id)).collect();
-            let leads = |group| {
-                let open = self.router.node().group(group);
-                open.is_some_and(|open| matches!(open.role(), Role::Leading { .. }))
+            let local: Vec<_> = topic.partitions.iter().filter(|it| it.is_on(id)).collect();
+            let is_leader = |group| {
+                let replica = self.router.node().group(group);
+                replica.is_some_and(|replica| matches!(replica.role(), Role::Leading { .. }))
             };
             let traffic = traffic.get(&topic.id).copied().unwrap_or_default();
-            if here.is_empty() && traffic == TopicTraffic::default() {
+            if local.is_empty() && traffic == TopicTraffic::default() {
                 continue;
             }
             let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
             let activity = TopicActivity {
                 topic: name.to_string(),
-                leading: count(here.iter().filter(|placed| leads(placed.group)).count()),
-                replicas: count(here.len()),
+                leading: count(local.iter().filter(|placement| is_leader(placement.group)).count()),
+                replicas: count(local.len()),
                 log_bytes: sizes.get(&topic.id).copied().unwrap_or(0),
                 produced_records: traffic.produced.0,
                 produced_bytes: traffic.produced.1,
@@ -185,7 +189,7 @@ impl Monitor {
         topics.into_values().collect()
     }
 
-    fn activity_here(&self) -> NodeActivity {
+    fn local_activity(&self) -> NodeActivity {
         let mut groups = self.lags().to_vec();
         groups.sort_by(|a, b| (&a.group, &a.topic).cmp(&(&b.group, &b.topic)));
         let (node, samples) = (self.router.id().0, self.samples.all());
@@ -194,51 +198,51 @@ impl Monitor {
 
     /// Returns the activity of every node that responds, sorted by node ID.
     pub async fn activity(&self) -> Vec<NodeActivity> {
-        let mut all = self.ask_others(GetActivity).await;
-        all.push(self.activity_here());
+        let mut all = self.query_peers(GetActivity).await;
+        all.push(self.local_activity());
         all.sort_by_key(|activity| activity.node);
         all
     }
 
-    /// Returns the latest `most` events since `since_ms` (milliseconds since the Unix epoch) from all nodes that
+    /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from all nodes that
     /// respond, oldest first.
-    pub async fn events(&self, since_ms: i64, most: usize) -> Vec<EventView> {
-        let mut all = self.ask_others(GetEvents { since_ms }).await.concat();
+    pub async fn events(&self, since_ms: i64, limit: usize) -> Vec<EventView> {
+        let mut all = self.query_peers(GetEvents { since_ms }).await.concat();
         all.extend(self.events.since(since_ms));
         all.sort();
-        let skipped = all.len().saturating_sub(most.min(EVENTS_MAX));
+        let skipped = all.len().saturating_sub(limit.min(EVENTS_MAX));
         all.split_off(skipped)
     }
 
     /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its coordinator changed.
     pub async fn lag_history(&self, group: &str) -> Vec<LagSample> {
-        let mut all = self.ask_others(GetLagHistory { group: group.to_owned() }).await.concat();
+        let mut all = self.query_peers(GetLagHistory { group: group.to_owned() }).await.concat();
         all.extend(self.lags.history(group));
         all.sort();
         all
     }
 
-    async fn ask_others<C: Call>(&self, call: C) -> Vec<C::Reply> {
-        let (image, deadline) = (self.router.image(), Instant::now() + PATIENCE);
+    async fn query_peers<C: Call>(&self, call: C) -> Vec<C::Reply> {
+        let (image, deadline) = (self.router.image(), Instant::now() + QUERY_TIMEOUT);
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
-        let asked =
-            others.map(|broker| self.router.ask(broker, METADATA_GROUP, call.clone(), deadline));
-        let answers = join_all(asked).await.into_iter();
-        answers.filter_map(|answer| answer.ok()?.ok()).collect()
+        let queries = others
+            .map(|broker| self.router.call_broker(broker, METADATA_GROUP, call.clone(), deadline));
+        let responses = join_all(queries).await.into_iter();
+        responses.filter_map(|response| response.ok()?.ok()).collect()
     }
 
     async fn survey(self: Arc<Self>) {
-        let mut rounds = interval(SURVEY_EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(SURVEY_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            rounds.tick().await;
+            ticker.tick().await;
             let sizes = self.topic_sizes().await;
             *self.sizes.lock() = sizes;
-            self.lags.look(&self.router.image(), &self.cluster, &self.groups).await;
-            let leads = self.cluster.controller() == Some(self.router.id());
+            self.lags.sample(&self.router.image(), &self.cluster, &self.groups).await;
+            let is_controller = self.cluster.controller() == Some(self.router.id());
             // Without a controller, every remaining node must report the cluster's health.
-            let tells = leads || self.cluster.view().controller.is_none();
-            let health = if tells { Some(self.cluster.health().await) } else { None };
+            let reports_health = is_controller || self.cluster.view().controller.is_none();
+            let health = if reports_health { Some(self.cluster.health().await) } else { None };
             *self.health.lock() = health;
         }
     }
@@ -261,11 +265,11 @@ impl Monitor {
         blocking(sizes).await.unwrap_or_default()
     }
 
-    async fn watch_timers(self: Arc<Self>) {
+    async fn measure_timer_delays(self: Arc<Self>) {
         loop {
-            let due = Instant::now() + TIMER;
-            sleep(TIMER).await;
-            self.delays.note(due.elapsed());
+            let due = Instant::now() + DELAY_PROBE_INTERVAL;
+            sleep(DELAY_PROBE_INTERVAL).await;
+            self.delays.record(due.elapsed());
         }
     }
 }
@@ -277,7 +281,7 @@ impl Serve<GetActivity> for Monitor {
         _: GetActivity,
         _: Instant,
     ) -> Result<NodeActivity, super::routing::NotServed> {
-        Ok(self.activity_here())
+        Ok(self.local_activity())
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The sampling interval.
-const EVERY: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of samples kept, which covers ten minutes.
 const SAMPLES_MAX: usize = 120;
 
@@ -37,10 +37,10 @@ impl Samples {
 impl Monitor {
     /// Takes samples periodically for the lifetime of the broker.
     pub(super) async fn take_samples(self: Arc<Self>) {
-        let mut rounds = interval(EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(SAMPLE_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            rounds.tick().await;
+            ticker.tick().await;
             self.samples.add(self.sample());
         }
     }

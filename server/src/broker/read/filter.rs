@@ -39,17 +39,18 @@ pub(crate) struct RecordFilter {
 impl RecordFilter {
     /// Parses and validates the conditions.
     pub(crate) fn new(conditions: &SearchConditions) -> Result<Self, Error> {
-        let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
-        let time = |name: &str, text: Option<&String>| {
-            let read = |text: &String| {
-                timestamp::parse(text).map_err(|why| refuse(format!("{name} {text:?}: {why}")))
+        let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+        let parse_time = |name: &str, text: Option<&String>| {
+            let parse = |text: &String| {
+                timestamp::parse(text)
+                    .map_err(|reason| invalid(format!("{name} {text:?}: {reason}")))
             };
-            text.map(read).transpose()
+            text.map(parse).transpose()
         };
         let json = conditions.json.as_ref().map(|json| {
             let pair = json.split_once('=').filter(|(pointer, _)| pointer.starts_with('/'));
             let pair = pair.map(|(pointer, value)| (pointer.to_owned(), value.to_owned()));
-            pair.ok_or_else(|| refuse(format!("json {json:?} is not /POINTER=VALUE")))
+            pair.ok_or_else(|| invalid(format!("json {json:?} is not /POINTER=VALUE")))
         });
         let header = conditions.header.as_ref().map(|header| match header.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
@@ -63,36 +64,36 @@ impl RecordFilter {
             key: conditions.key.clone(),
             header,
             json: json.transpose()?,
-            since: time("since", conditions.since.as_ref())?,
-            until: time("until", conditions.until.as_ref())?,
+            since: parse_time("since", conditions.since.as_ref())?,
+            until: parse_time("until", conditions.until.as_ref())?,
         })
     }
 
     /// Returns whether a record matches. The cheapest conditions are checked first.
     pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
-        let has = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
+        let contains = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
             bytes.is_some_and(|bytes| finder.find(bytes).is_some())
         };
         self.since.is_none_or(|since| record.timestamp >= since)
             && self.key.as_ref().is_none_or(|key| record.key == Some(key.as_bytes()))
             && self.header.as_ref().is_none_or(|(name, value)| {
-                record.headers().any(|(its_name, its_value)| {
-                    *its_name == **name
-                        && value.as_ref().is_none_or(|value| its_value == Some(value.as_bytes()))
+                record.headers().any(|(header_name, header_value)| {
+                    *header_name == **name
+                        && value.as_ref().is_none_or(|value| header_value == Some(value.as_bytes()))
                 })
             })
             && self
                 .contains
                 .as_ref()
-                .is_none_or(|text| has(text, record.value) || has(text, record.key))
-            && self.json.as_ref().is_none_or(|(pointer, wanted)| {
+                .is_none_or(|text| contains(text, record.value) || contains(text, record.key))
+            && self.json.as_ref().is_none_or(|(pointer, expected)| {
                 let document = record.value.and_then(|value| serde_json::from_slice(value).ok());
                 let found = document.as_ref().and_then(|value: &Value| value.pointer(pointer));
                 let text = |found: &Value| match found.as_str() {
                     Some(text) => text.to_owned(),
                     None => found.to_string(),
                 };
-                found.map(text).as_ref() == Some(wanted)
+                found.map(text).as_ref() == Some(expected)
             })
     }
 }
@@ -117,7 +118,7 @@ mod tests {
         let text = |text: &str| Some(text.to_owned());
         let value = r#"{"customer": {"id": 17, "name": "Ada"}, "paid": true}"#;
         let none = SearchConditions::default;
-        let rows = [
+        let cases = [
             (none(), true),
             (SearchConditions { contains: text("Ada"), ..none() }, true),
             (SearchConditions { contains: text("ada"), ..none() }, false),
@@ -136,7 +137,7 @@ mod tests {
             (SearchConditions { since: text("1001"), ..none() }, false),
             (SearchConditions { key: text("k"), contains: text("Bob"), ..none() }, false),
         ];
-        for (conditions, expected) in rows {
+        for (conditions, expected) in cases {
             assert_eq!(matches(&conditions, value), expected, "{conditions:?}");
         }
         assert!(!matches(&SearchConditions { json: text("/a=1"), ..none() }, "no JSON"));

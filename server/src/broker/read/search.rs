@@ -102,7 +102,7 @@ impl TopicSearch {
         cancel: &CancellationToken,
         decode: impl FnOnce(&Fetched, &mut PageMatcher<'_>) -> Result<u64, Error>,
     ) -> Result<SearchStep, Error> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut scans = self.partitions.iter_mut().enumerate();
         let Some((index, scan)) = scans.find(|(_, scan)| scan.next < scan.end) else {
             return Ok(SearchStep::Complete);
@@ -121,7 +121,7 @@ impl TopicSearch {
             }
             Some(Err(error)) => Err(error),
         };
-        sleep(began.elapsed()).await;
+        sleep(started.elapsed()).await;
         step
     }
 

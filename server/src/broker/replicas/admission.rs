@@ -18,9 +18,9 @@ pub(in crate::broker) struct Admission {
 
 #[derive(Debug, Clone)]
 struct AdmissionLimit {
-    free: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     max: usize,
-    what: &'static str,
+    resource: &'static str,
 }
 
 impl Admission {
@@ -33,38 +33,38 @@ impl Admission {
 
     /// Acquires a permit for one fetch.
     pub(in crate::broker) fn fetch(&self) -> Result<OwnedSemaphorePermit, Error> {
-        self.fetches.take(1)
+        self.fetches.try_acquire(1)
     }
 
     /// Acquires a permit for a batch of `bytes`. A batch that is larger than the limit acquires all of it.
     pub(in crate::broker) fn produce(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        self.produce_bytes.take(bytes)
+        self.produce_bytes.try_acquire(bytes)
     }
 
     /// Returns the number of fetches that are being served or are waiting for records.
     pub(in crate::broker) fn fetches(&self) -> usize {
-        self.fetches.max - self.fetches.free.available_permits()
+        self.fetches.max - self.fetches.permits.available_permits()
     }
 
     /// Returns the memory used by in-flight produce batches.
     pub(in crate::broker) fn memory(&self) -> MemoryPart {
-        let AdmissionLimit { free, max, .. } = &self.produce_bytes;
+        let AdmissionLimit { permits: free, max, .. } = &self.produce_bytes;
         MemoryPart::new("produce_requests", max - free.available_permits(), *max)
     }
 }
 
 impl AdmissionLimit {
-    fn new(max: usize, what: &'static str) -> Self {
-        Self { free: Arc::new(Semaphore::new(max)), max, what }
+    fn new(max: usize, resource: &'static str) -> Self {
+        Self { permits: Arc::new(Semaphore::new(max)), max, resource }
     }
 
-    fn take(&self, count: usize) -> Result<OwnedSemaphorePermit, Error> {
+    fn try_acquire(&self, count: usize) -> Result<OwnedSemaphorePermit, Error> {
         let count = u32::try_from(count.min(self.max)).unwrap_or(u32::MAX);
-        Arc::clone(&self.free).try_acquire_many_owned(count).map_err(|_full| {
-            let Self { max, what, .. } = self;
+        Arc::clone(&self.permits).try_acquire_many_owned(count).map_err(|_full| {
+            let Self { max, resource, .. } = self;
             Error::new(
                 ErrorKind::Busy,
-                format!("this broker is at its limit of {max} {what} in flight"),
+                format!("this broker is at its limit of {max} {resource} in flight"),
             )
             .with_retry_after(RETRY_AFTER)
         })

@@ -1,11 +1,11 @@
 //! Groups the records of one produce request into batches per partition, and appends them.
 //!
 //! ```text
-//!   records ── push ──> lanes: partition 0 │ sealed batches, open batch
-//!                              partition 3 │ …
-//!                       placed: record 0 → lane, batch, delta; record 1 → …
-//!   send: lanes (one per partition) run concurrently; the batches of a lane are sent in order
-//!   AppendResult: the outcome of each batch and, through `placed`, of each record in request order
+//!   records ── push ──> partitions: partition 0 │ sealed batches, open batch
+//!                                   partition 3 │ …
+//!                       locations: record 0 → partition, batch, delta; record 1 → …
+//!   send: the partitions run concurrently; the batches of one partition are sent in order
+//!   AppendResult: the outcome of each batch and, through `locations`, of each record in request order
 //! ```
 //!
 //! As in Kafka's sticky partitioner (KIP-480), all records of a request that have no key go to the same partition,
@@ -18,7 +18,7 @@
 //! The topic's size limit applies to the batch after compression. Records may shrink many times over, so with
 //! compression a record of any size is tried, in a batch of its own.
 
-use super::normalize::without_key;
+use super::normalize::missing_key;
 use super::sticky_partitioner::RoundRobinSlot;
 use super::{AppendBatch, Durability, Idempotence, Produced, Replicas};
 use crate::broker::routing::Target;
@@ -41,7 +41,7 @@ const RECORDS_MAX: usize = 1_000_000;
 
 /// The acknowledgement level, precondition and deadline of an append.
 #[derive(Debug, Clone, Copy)]
-pub struct AppendTerms {
+pub struct AppendOptions {
     /// The acknowledgement level to wait for.
     pub acks: Acks,
     /// If set, the append succeeds only if its first record would get this offset.
@@ -70,18 +70,18 @@ pub struct Append<'a> {
     /// The topic's metadata when the request arrived.
     topic: Arc<Topic>,
     /// The partition for all records, if the request specifies one.
-    fixed: Option<PartitionId>,
+    fixed_partition: Option<PartitionId>,
     compression: Compression,
     now_ms: i64,
     idempotence: Idempotence,
     keyless: KeylessPartition,
-    turn: Option<RoundRobinSlot>,
+    slot: Option<RoundRobinSlot>,
     /// The request's trace context, which is added to its records as a header for consumers.
     trace: Option<Arc<str>>,
     /// The batches of the partitions that have records, in ascending order. It is sparse, so that the cost of a request
     /// does not depend on the partition count.
-    lanes: Vec<(u32, PartitionAppend)>,
-    placed: Vec<RecordLocation>,
+    partitions: Vec<(u32, PartitionAppend)>,
+    locations: Vec<RecordLocation>,
 }
 
 /// The records for one partition.
@@ -120,8 +120,8 @@ pub struct RecordResult<'a> {
 /// The outcome of an append.
 pub struct AppendResult {
     /// The result of each batch, grouped by partition.
-    lanes: Vec<(u32, Vec<Result<Produced, Error>>)>,
-    placed: Vec<RecordLocation>,
+    partitions: Vec<(u32, Vec<Result<Produced, Error>>)>,
+    locations: Vec<RecordLocation>,
     /// The total size of the batches in bytes.
     pub bytes: usize,
 }
@@ -134,16 +134,16 @@ impl<'a> Append<'a> {
     pub(super) fn new(
         replicas: &'a Replicas,
         name: TopicName,
-        fixed: Option<PartitionId>,
+        fixed_partition: Option<PartitionId>,
         compression: Compression,
         idempotence: Idempotence,
     ) -> Result<Self, Error> {
         let topic = Arc::clone(replicas.router.image().topic(&name)?);
         let partitions = topic.partition_count();
-        if let Some(fixed) = fixed {
-            known(&name, fixed.0, partitions)?;
+        if let Some(fixed_partition) = fixed_partition {
+            check_partition(&name, fixed_partition.0, partitions)?;
         }
-        let keyless = match (&idempotence, fixed) {
+        let keyless = match (&idempotence, fixed_partition) {
             (Idempotence::Key(key), None) => {
                 KeylessPartition(Some(Murmur2.partition(key, partitions)))
             }
@@ -157,14 +157,14 @@ impl<'a> Append<'a> {
             compression: topic.settings.compression().unwrap_or(compression),
             name,
             topic,
-            fixed,
+            fixed_partition,
             idempotence,
             keyless,
-            turn: None,
-            trace: stages::named_trace(),
+            slot: None,
+            trace: stages::client_traceparent(),
             now_ms: replicas.now_ms(),
-            lanes: Vec::new(),
-            placed: Vec::new(),
+            partitions: Vec::new(),
+            locations: Vec::new(),
         })
     }
 
@@ -179,10 +179,10 @@ impl<'a> Append<'a> {
             Err(error)
                 if error.kind == ErrorKind::RecordTooLarge && self.trace.take().is_some() =>
             {
-                self.lanes.iter_mut().for_each(|(_, lane)| lane.remove_traces());
+                self.partitions.iter_mut().for_each(|(_, lane)| lane.remove_traces());
                 self.add(record, headers)
             }
-            added => added,
+            result => result,
         }
     }
 
@@ -191,62 +191,67 @@ impl<'a> Append<'a> {
         record: NewRecord<'_>,
         headers: &(impl Iterator<Item = (&'r str, Option<&'r [u8]>)> + Clone),
     ) -> Result<(), Error> {
-        if self.placed.len() >= RECORDS_MAX {
+        if self.locations.len() >= RECORDS_MAX {
             let message = format!("more than {RECORDS_MAX} records in one request");
             return Err(Error::new(ErrorKind::BodyTooLarge, message));
         }
         if self.topic.settings.cleaning().is_some() && record.key.is_none() {
-            return Err(without_key(self.name.as_str(), self.placed.len()));
+            return Err(missing_key(self.name.as_str(), self.locations.len()));
         }
-        let partition = self.partition_of(record)?;
+        let partition = self.choose_partition(record)?;
         let trace = self.trace.clone();
-        let has_own = trace.is_some() && headers.clone().any(|(name, _)| name == TRACE_PARENT);
-        let trace = trace.as_deref().filter(|_| !has_own);
+        let has_own_trace =
+            trace.is_some() && headers.clone().any(|(name, _)| name == TRACE_PARENT);
+        let trace = trace.as_deref().filter(|_| !has_own_trace);
         let trace = trace.map(|trace| (TRACE_PARENT, Some(trace.as_bytes())));
         #[expect(
             clippy::map_identity,
             reason = "it shortens the headers' lifetime to that of the trace"
         )]
         let headers = headers.clone().map(|(name, value)| (name, value)).chain(trace);
-        let lane = lane_of(&mut self.lanes, partition);
+        let queue = partition_entry(&mut self.partitions, partition);
         let timestamp = record.timestamp.unwrap_or(self.now_ms);
-        let with_it = |batch: &BatchBuilder| {
+        let size_with_record = |batch: &BatchBuilder| {
             batch.len_bytes_with(timestamp, record.key, record.value, headers.clone())
         };
-        let (most, mut bytes) = (self.topic.settings.batch_bytes_max(), with_it(&lane.open));
+        let (bytes_max, mut bytes) =
+            (self.topic.settings.batch_bytes_max(), size_with_record(&queue.open));
         let is_plain = self.compression == Compression::None;
         // Leave headroom, because a codec slightly enlarges incompressible data.
-        let full = if is_plain { most } else { most - most / 64 };
-        if bytes > full && !lane.open.is_empty() && self.idempotence == Idempotence::None {
-            lane.sealed.push(finish(std::mem::take(&mut lane.open), self.compression, most));
-            lane.own_traces.clear();
-            bytes = with_it(&lane.open);
+        let seal_threshold = if is_plain { bytes_max } else { bytes_max - bytes_max / 64 };
+        if bytes > seal_threshold && !queue.open.is_empty() && self.idempotence == Idempotence::None
+        {
+            queue.sealed.push(finish(std::mem::take(&mut queue.open), self.compression, bytes_max));
+            queue.own_traces.clear();
+            bytes = size_with_record(&queue.open);
         }
-        if bytes > most && (is_plain || self.trace.is_some()) {
-            let what = if lane.open.is_empty() {
+        if bytes > bytes_max && (is_plain || self.trace.is_some()) {
+            let subject = if queue.open.is_empty() {
                 "the record alone needs a batch"
             } else {
                 "an idempotent append allows one batch per partition, and these records need a batch"
             };
-            return Err(too_large(&self.name, &format!("{what} of {bytes} bytes"), most));
+            return Err(too_large(&self.name, &format!("{subject} of {bytes} bytes"), bytes_max));
         }
-        if planted!(BatchInPieces) && !lane.open.is_empty() && self.idempotence == Idempotence::None
+        if planted!(BatchInPieces)
+            && !queue.open.is_empty()
+            && self.idempotence == Idempotence::None
         {
-            lane.sealed.push(std::mem::take(&mut lane.open).finish(self.compression));
-            lane.own_traces.clear();
+            queue.sealed.push(std::mem::take(&mut queue.open).finish(self.compression));
+            queue.own_traces.clear();
         }
-        self.placed.push(RecordLocation {
+        self.locations.push(RecordLocation {
             partition,
-            batch: u32::try_from(lane.sealed.len()).expect("the batch count fits in 32 bits"),
-            delta: lane.open.record_count(),
+            batch: u32::try_from(queue.sealed.len()).expect("the batch count fits in 32 bits"),
+            delta: queue.open.record_count(),
         });
-        if planted!(DropRecord) && lane.open.record_count() == 2 {
+        if planted!(DropRecord) && queue.open.record_count() == 2 {
             return Ok(());
         }
-        if has_own {
-            lane.own_traces.insert(lane.open.record_count());
+        if has_own_trace {
+            queue.own_traces.insert(queue.open.record_count());
         }
-        lane.open.push(timestamp, record.key, record.value, headers.clone());
+        queue.open.push(timestamp, record.key, record.value, headers.clone());
         Ok(())
     }
 
@@ -255,7 +260,7 @@ impl<'a> Append<'a> {
     /// # Panics
     /// If the append has no fixed partition.
     pub fn push_batches(&mut self, batches: Vec<RecordBatch>) -> Result<(), Error> {
-        let partition = self.fixed.expect("prebuilt batches require a fixed partition").0;
+        let partition = self.fixed_partition.expect("prebuilt batches require a fixed partition").0;
         let batches = self.idempotence.stamp_all(batches)?;
         for (batch, number) in batches.iter().zip(0..) {
             if batch.bytes().len() > self.topic.settings.batch_bytes_max() {
@@ -267,71 +272,85 @@ impl<'a> Append<'a> {
                 );
                 return Err(Error::new(ErrorKind::RecordTooLarge, message));
             }
-            self.placed.push(RecordLocation { partition, batch: number, delta: 0 });
+            self.locations.push(RecordLocation { partition, batch: number, delta: 0 });
         }
-        lane_of(&mut self.lanes, partition).sealed = batches;
+        partition_entry(&mut self.partitions, partition).sealed = batches;
         Ok(())
     }
 
     /// Sends all batches to their partition leaders.
-    pub async fn send(self, terms: AppendTerms) -> Result<AppendResult, Error> {
-        let Self { replicas, name, topic, lanes, placed, compression, idempotence, turn, .. } =
-            self;
+    pub async fn send(self, options: AppendOptions) -> Result<AppendResult, Error> {
+        let Self {
+            replicas,
+            name,
+            topic,
+            partitions,
+            locations,
+            compression,
+            idempotence,
+            slot,
+            ..
+        } = self;
         let batch_bytes_max = topic.settings.batch_bytes_max();
-        if placed.is_empty() {
+        if locations.is_empty() {
             return Err(Error::new(
                 ErrorKind::InvalidRequest,
                 "no records: at least one is needed",
             ));
         }
-        let seal = |lane: PartitionAppend| lane.seal(compression, &idempotence, batch_bytes_max);
-        let lanes: Vec<_> =
-            lanes.into_iter().map(|(partition, lane)| (partition, seal(lane))).collect();
-        let sizes = lanes.iter().flat_map(|(_, lane)| lane).map(|batch| batch.bytes().len());
+        let seal = |queue: PartitionAppend| queue.seal(compression, &idempotence, batch_bytes_max);
+        let partitions: Vec<_> =
+            partitions.into_iter().map(|(partition, queue)| (partition, seal(queue))).collect();
+        let sizes = partitions.iter().flat_map(|(_, queue)| queue).map(|batch| batch.bytes().len());
         let bytes = sizes.clone().sum();
-        if let Some(turn) = &turn {
-            turn.count(bytes);
+        if let Some(slot) = &slot {
+            slot.add_bytes(bytes);
         }
         if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
-            let what = format!("a batch has {bytes} bytes after compression and cannot be split");
-            return Err(too_large(&name, &what, batch_bytes_max));
+            let subject =
+                format!("a batch has {bytes} bytes after compression and cannot be split");
+            return Err(too_large(&name, &subject, batch_bytes_max));
         }
-        if terms.expected_end.is_some() && lanes.iter().any(|(_, lane)| lane.len() > 1) {
+        if options.expected_end.is_some() && partitions.iter().any(|(_, queue)| queue.len() > 1) {
             let message = "a conditional append must fit in one batch, but these records exceed the \
             topic's max.message.bytes";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
-        let sending = lanes.into_iter().map(|(partition, batches)| {
-            let placed = usize::try_from(partition).ok().and_then(|at| topic.partitions.get(at));
-            let placed = placed.expect("the partition was checked");
-            let target = Target::placed(format!("{name}-{partition}"), placed);
-            let answers = replicas.append_lane(&topic, target, batches, terms).boxed();
-            answers.map(move |answers| (partition, answers))
+        let appends = partitions.into_iter().map(|(partition, batches)| {
+            let locations =
+                usize::try_from(partition).ok().and_then(|index| topic.partitions.get(index));
+            let locations = locations.expect("the partition was checked");
+            let target = Target::from_placement(format!("{name}-{partition}"), locations);
+            let results = replicas.append_in_order(&topic, target, batches, options).boxed();
+            results.map(move |results| (partition, results))
         });
-        Ok(AppendResult { lanes: join_all(sending).await, placed, bytes })
+        Ok(AppendResult { partitions: join_all(appends).await, locations, bytes })
     }
 
     /// Chooses a record's partition. In order of precedence: the request's partition, the record's partition, the hash
     /// of its key, and the request's sticky partition.
-    fn partition_of(&mut self, record: NewRecord<'_>) -> Result<u32, Error> {
+    fn choose_partition(&mut self, record: NewRecord<'_>) -> Result<u32, Error> {
         let partitions = self.topic.partition_count();
-        match (self.fixed, record.partition) {
+        match (self.fixed_partition, record.partition) {
             (Some(fixed), None) if planted!(WrongPartition) && self.now_ms % 64 == 0 => {
                 Ok((fixed.0 + 1) % partitions)
             }
             (Some(fixed), None) => Ok(fixed.0),
-            (Some(fixed), Some(named)) if fixed.0 == named => Ok(named),
-            (Some(fixed), Some(named)) => {
-                let message = format!("names partition {named} in a request to partition {fixed}");
+            (Some(fixed), Some(requested)) if fixed.0 == requested => Ok(requested),
+            (Some(fixed), Some(requested)) => {
+                let message =
+                    format!("names partition {requested} in a request to partition {fixed}");
                 Err(Error::new(ErrorKind::InvalidRequest, message))
             }
-            (None, Some(named)) => known(&self.name, named, partitions).map(|()| named),
+            (None, Some(requested)) => {
+                check_partition(&self.name, requested, partitions).map(|()| requested)
+            }
             (None, None) => {
                 let partition = match record.key {
                     Some(key) => Murmur2.partition(key, partitions),
                     None => self.keyless.partition(|| {
-                        let (turn, partition) = self.replicas.next_partition(&self.topic);
-                        self.turn = Some(turn);
+                        let (slot, partition) = self.replicas.next_partition(&self.topic);
+                        self.slot = Some(slot);
                         partition
                     }),
                 };
@@ -341,14 +360,17 @@ impl<'a> Append<'a> {
     }
 }
 
-/// Returns the lane of a partition, and inserts it in sorted order if it is new.
-fn lane_of(lanes: &mut Vec<(u32, PartitionAppend)>, partition: u32) -> &mut PartitionAppend {
-    let found = lanes.binary_search_by_key(&partition, |(partition, _)| *partition);
-    let at = found.unwrap_or_else(|at| {
-        lanes.insert(at, (partition, PartitionAppend::default()));
-        at
+/// Returns the pending batches of a partition, and inserts an entry in sorted order if the partition is new.
+fn partition_entry(
+    partitions: &mut Vec<(u32, PartitionAppend)>,
+    partition: u32,
+) -> &mut PartitionAppend {
+    let found = partitions.binary_search_by_key(&partition, |(partition, _)| *partition);
+    let index = found.unwrap_or_else(|index| {
+        partitions.insert(index, (partition, PartitionAppend::default()));
+        index
     });
-    &mut lanes.get_mut(at).expect("the queue was found or inserted").1
+    &mut partitions.get_mut(index).expect("the queue was found or inserted").1
 }
 
 impl KeylessPartition {
@@ -380,10 +402,10 @@ impl PartitionAppend {
         mut self,
         compression: Compression,
         idempotence: &Idempotence,
-        most: usize,
+        bytes_max: usize,
     ) -> Vec<RecordBatch> {
         if !self.open.is_empty() {
-            self.sealed.push(finish(idempotence.stamp_open(self.open), compression, most));
+            self.sealed.push(finish(idempotence.stamp_open(self.open), compression, bytes_max));
         }
         self.sealed
     }
@@ -391,73 +413,73 @@ impl PartitionAppend {
 
 impl Replicas {
     /// Appends the batches for one partition in order. After a failure, the remaining batches are not sent.
-    async fn append_lane(
+    async fn append_in_order(
         &self,
         topic: &Topic,
         target: Target,
         batches: Vec<RecordBatch>,
-        terms: AppendTerms,
+        options: AppendOptions,
     ) -> Vec<Result<Produced, Error>> {
-        let AppendTerms { acks, expected_end, deadline } = terms;
-        let mut answers: Vec<Result<Produced, Error>> = Vec::with_capacity(batches.len());
+        let AppendOptions { acks, expected_end, deadline } = options;
+        let mut results: Vec<Result<Produced, Error>> = Vec::with_capacity(batches.len());
         for batch in batches {
-            let answer = if answers.last().is_some_and(Result::is_err) {
+            let outcome = if results.last().is_some_and(Result::is_err) {
                 let message = format!("not sent: an earlier batch for {} failed", target.name);
                 Err(Error::new(ErrorKind::NoLeader, message))
             } else {
                 let append = AppendBatch { batch, acks, expected_end };
                 self.append_batch(topic, &target, append, deadline).await
             };
-            answers.push(answer);
+            results.push(outcome);
         }
-        answers
+        results
     }
 
     /// Chooses the partition for a request's keyless records, round-robin over the topic's partitions.
     fn next_partition(&self, topic: &Topic) -> (RoundRobinSlot, PartitionId) {
-        let turn = self.turns.take(topic.id, &self.router.image());
-        let partition = PartitionId(turn.number % topic.partition_count().max(1));
-        (turn, partition)
+        let slot = self.round_robin.acquire(topic.id, &self.router.image());
+        let partition = PartitionId(slot.number % topic.partition_count().max(1));
+        (slot, partition)
     }
 }
 
 impl AppendResult {
     /// Returns the outcome of each record or prebuilt batch, in request order.
     pub fn records(&self, acks: Acks) -> impl Iterator<Item = RecordResult<'_>> {
-        self.placed.iter().map(move |place| {
-            let answer = self.answer(*place);
-            let offset = match answer {
+        self.locations.iter().map(move |location| {
+            let result = self.result_at(*location);
+            let offset = match result {
                 Ok(_) if acks == Acks::None => Ok(None),
-                Ok(produced) => Ok(Some(produced.base_offset + u64::from(place.delta))),
+                Ok(produced) => Ok(Some(produced.base_offset + u64::from(location.delta))),
                 Err(error) => Err(error),
             };
-            let duplicate = answer.as_ref().is_ok_and(|produced| produced.duplicate);
-            RecordResult { partition: place.partition, offset, duplicate }
+            let duplicate = result.as_ref().is_ok_and(|produced| produced.duplicate);
+            RecordResult { partition: location.partition, offset, duplicate }
         })
     }
 
     /// Returns the number of records or prebuilt batches in the request.
     pub fn record_count(&self) -> usize {
-        self.placed.len()
+        self.locations.len()
     }
 
     /// Returns the first error if all batches failed with the same kind of error.
-    pub fn failed(&self) -> Option<&Error> {
-        let mut answers = self.answers();
-        let first = answers.next()?.as_ref().err()?;
-        answers
-            .all(|answer| answer.as_ref().err().is_some_and(|error| error.kind == first.kind))
+    pub fn common_error(&self) -> Option<&Error> {
+        let mut results = self.results();
+        let first = results.next()?.as_ref().err()?;
+        results
+            .all(|outcome| outcome.as_ref().err().is_some_and(|error| error.kind == first.kind))
             .then_some(first)
     }
 
     /// Returns whether every batch was a duplicate.
     pub fn is_duplicate(&self) -> bool {
-        !self.is_mixed() && self.produced().all(|produced| produced.duplicate)
+        !self.has_failures() && self.produced().all(|produced| produced.duplicate)
     }
 
     /// Returns whether any batch failed.
-    pub fn is_mixed(&self) -> bool {
-        self.answers().any(Result::is_err)
+    pub fn has_failures(&self) -> bool {
+        self.results().any(Result::is_err)
     }
 
     /// Returns the weakest durability among the appended batches.
@@ -474,39 +496,55 @@ impl AppendResult {
 
     /// Returns the results of the batches that were appended.
     pub fn produced(&self) -> impl Iterator<Item = &Produced> {
-        self.answers().filter_map(|answer| answer.as_ref().ok())
+        self.results().filter_map(|result| result.as_ref().ok())
     }
 
-    fn answers(&self) -> impl Iterator<Item = &Result<Produced, Error>> {
-        self.lanes.iter().flat_map(|(_, answers)| answers)
+    fn results(&self) -> impl Iterator<Item = &Result<Produced, Error>> {
+        self.partitions.iter().flat_map(|(_, results)| results)
     }
 
-    fn answer(&self, place: RecordLocation) -> &Result<Produced, Error> {
-        let lane = self.lanes.binary_search_by_key(&place.partition, |(partition, _)| *partition);
-        let lane = lane.ok().and_then(|at| self.lanes.get(at));
-        let batch = usize::try_from(place.batch).ok();
-        lane.zip(batch)
-            .and_then(|((_, lane), batch)| lane.get(batch))
+    fn result_at(&self, location: RecordLocation) -> &Result<Produced, Error> {
+        let entry =
+            self.partitions.binary_search_by_key(&location.partition, |(partition, _)| *partition);
+        let entry = entry.ok().and_then(|index| self.partitions.get(index));
+        let batch = usize::try_from(location.batch).ok();
+        entry
+            .zip(batch)
+            .and_then(|((_, entry), batch)| entry.get(batch))
             .expect("every batch has a result")
     }
 }
 
-/// Finishes a batch. If only compression would push it over `most` bytes, it stays uncompressed.
-fn finish(batch: BatchBuilder, codec: Compression, most: usize) -> RecordBatch {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl AppendResult {
+    #[deprecated(note = "renamed to `common_error`")]
+    pub fn failed(&self) -> Option<&Error> {
+        self.common_error()
+    }
+
+    #[deprecated(note = "renamed to `has_failures`")]
+    pub fn is_mixed(&self) -> bool {
+        self.has_failures()
+    }
+}
+
+/// Finishes a batch. If only compression would push it over `bytes_max`, it stays uncompressed.
+fn finish(batch: BatchBuilder, codec: Compression, bytes_max: usize) -> RecordBatch {
     let plain_bytes = batch.len_bytes();
     let batch = batch.finish(codec);
-    if batch.bytes().len() <= most || plain_bytes > most {
+    if batch.bytes().len() <= bytes_max || plain_bytes > bytes_max {
         return batch;
     }
     batch.recompress(Compression::None, plain_bytes).expect("a locally built batch is valid")
 }
 
-fn too_large(topic: &TopicName, what: &str, most: usize) -> Error {
-    let message = format!("{what}; max.message.bytes of topic {topic} is {most}");
+fn too_large(topic: &TopicName, subject: &str, bytes_max: usize) -> Error {
+    let message = format!("{subject}; max.message.bytes of topic {topic} is {bytes_max}");
     Error::new(ErrorKind::RecordTooLarge, message)
 }
 
-fn known(topic: &TopicName, partition: u32, partitions: u32) -> Result<(), Error> {
+fn check_partition(topic: &TopicName, partition: u32, partitions: u32) -> Result<(), Error> {
     if partition < partitions {
         return Ok(());
     }
@@ -521,11 +559,11 @@ mod tests {
 
     #[test]
     fn keyless_records_in_one_request_go_to_the_same_partition() {
-        let mut turns = 0..;
+        let mut slots = 0..;
         let mut request = |records: usize| {
             let mut keyless = KeylessPartition::default();
             let mut partition = || {
-                let next = || PartitionId(turns.next().expect("the range is unbounded"));
+                let next = || PartitionId(slots.next().expect("the range is unbounded"));
                 keyless.partition(next).0
             };
             (0..records).map(|_| partition()).collect::<Vec<u32>>()

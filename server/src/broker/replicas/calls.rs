@@ -1,8 +1,8 @@
 //! Inter-broker calls that a partition leader serves, and disk space notifications.
 
 use super::{Fetched, Produced};
-use crate::broker::routing::{Call, Message, RetrySafety, no_batches, plain_messages};
-use crate::error::{Due, Error};
+use crate::broker::routing::{Call, Message, RetrySafety, plain_messages, reject_trailing_bytes};
+use crate::error::{Error, ExpectedProducerState};
 use crate::partition::{FetchFrom, Freshness, LogEnds};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
@@ -25,19 +25,19 @@ impl Call for AppendBatch {
     type Reply = Produced;
     const KIND: u8 = 2;
 
-    fn repeat(&self) -> RetrySafety {
+    fn retry_safety(&self) -> RetrySafety {
         match self.batch.sequenced() {
-            Some(_) => RetrySafety::DoesOnce,
-            None => RetrySafety::Harms,
+            Some(_) => RetrySafety::Idempotent,
+            None => RetrySafety::NonIdempotent,
         }
     }
 
     /// A sequence gap before the batch proves that no earlier attempt was appended.
-    fn settles_earlier_copies(&self, error: &Error) -> bool {
+    fn rules_out_earlier_attempts(&self, error: &Error) -> bool {
         match (self.batch.sequenced(), error.due) {
             (None, _) => true,
-            (Some(batch), Some(Due::Sequence(due))) => batch.is_ahead_of(due),
-            (Some(_), Some(Due::Epoch(_)) | None) => false,
+            (Some(batch), Some(ExpectedProducerState::Sequence(due))) => batch.is_ahead_of(due),
+            (Some(_), Some(ExpectedProducerState::Epoch(_)) | None) => false,
         }
     }
 }
@@ -50,7 +50,7 @@ impl Message for AppendBatch {
     }
 
     fn from_parts((acks, expected_end): Self::Control, batches: Bytes) -> io::Result<Self> {
-        Ok(Self { batch: stored(batches)?, acks, expected_end })
+        Ok(Self { batch: decode_batch(batches)?, acks, expected_end })
     }
 }
 
@@ -68,8 +68,8 @@ impl Call for FetchBatches {
     type Reply = Fetched;
     const KIND: u8 = 3;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 
     fn wait(&self) -> Duration {
@@ -80,7 +80,7 @@ impl Call for FetchBatches {
         Some(Self { wait: Duration::ZERO, ..*self })
     }
 
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         true
     }
 }
@@ -102,12 +102,12 @@ impl Message for Fetched {
         for length in lengths {
             let length = usize::try_from(length).map_err(io::Error::other)?;
             if length > rest.len() {
-                let why = format!("{length} bytes of a batch, {} left", rest.len());
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                let message = format!("{length} bytes of a batch, {} left", rest.len());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            batches.push(stored(rest.split_to(length))?);
+            batches.push(decode_batch(rest.split_to(length))?);
         }
-        no_batches(&rest)?;
+        reject_trailing_bytes(&rest)?;
         Ok(Self { from, batches, tail })
     }
 }
@@ -122,8 +122,8 @@ impl Call for GetTail {
     type Reply = LogEnds;
     const KIND: u8 = 4;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -137,8 +137,8 @@ impl Call for TrimLog {
     type Reply = LogEnds;
     const KIND: u8 = 5;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::Harms
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
     }
 }
 
@@ -164,14 +164,14 @@ impl Call for ReportDiskUsage {
     type Reply = ();
     const KIND: u8 = 6;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
 plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
 
-fn stored(bytes: Bytes) -> io::Result<RecordBatch> {
+fn decode_batch(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
@@ -182,7 +182,7 @@ mod tests {
     use protocol::batch::{BatchBuilder, Compression};
     use raft::NodeId;
 
-    const TAIL: LogEnds =
+    const ENDS: LogEnds =
         LogEnds { log_start: 3, high_watermark: 9, leader: NodeId(2), leader_epoch: 5 };
 
     fn batch(value: &[u8], sequence: Option<i32>) -> RecordBatch {
@@ -201,13 +201,13 @@ mod tests {
     #[test]
     fn fetched_batches_round_trip_through_the_peer_encoding() {
         let batches = vec![batch(b"a", None), batch(b"a longer one", None)];
-        let fetched = || Fetched { from: 4, batches: batches.clone(), tail: TAIL };
+        let fetched = || Fetched { from: 4, batches: batches.clone(), tail: ENDS };
         let (control, raw) = fetched().into_parts();
         let body = joined(raw);
-        let found = Fetched::from_parts(control.clone(), body.clone()).unwrap();
-        assert_eq!((found.from, found.batches, found.tail), (4, batches.clone(), TAIL));
-        let cut_off = body.slice(..body.len() - 1);
-        assert!(Fetched::from_parts(control, cut_off).is_err());
+        let decoded = Fetched::from_parts(control.clone(), body.clone()).unwrap();
+        assert_eq!((decoded.from, decoded.batches, decoded.tail), (4, batches.clone(), ENDS));
+        let truncated = body.slice(..body.len() - 1);
+        assert!(Fetched::from_parts(control, truncated).is_err());
     }
 
     #[test]
@@ -216,13 +216,17 @@ mod tests {
             let batch = batch(b"x", sequence);
             AppendBatch { batch, acks: Acks::Quorum, expected_end: None }
         };
-        assert_eq!(append(None).repeat(), RetrySafety::Harms);
+        assert_eq!(append(None).retry_safety(), RetrySafety::NonIdempotent);
         let fifth = append(Some(5));
-        assert_eq!(fifth.repeat(), RetrySafety::DoesOnce);
-        let due = |due| Error::new(ErrorKind::OutOfOrderSequence, "").with_due(Due::Sequence(due));
-        assert!(fifth.settles_earlier_copies(&due(3)), "the batch before it is missing");
-        assert!(!fifth.settles_earlier_copies(&due(9)));
-        let fenced = Error::new(ErrorKind::ProducerFenced, "").with_due(Due::Epoch(4));
-        assert!(!fifth.settles_earlier_copies(&fenced));
+        assert_eq!(fifth.retry_safety(), RetrySafety::Idempotent);
+        let due = |due| {
+            Error::new(ErrorKind::OutOfOrderSequence, "")
+                .with_expected(ExpectedProducerState::Sequence(due))
+        };
+        assert!(fifth.rules_out_earlier_attempts(&due(3)), "the batch before it is missing");
+        assert!(!fifth.rules_out_earlier_attempts(&due(9)));
+        let fenced = Error::new(ErrorKind::ProducerFenced, "")
+            .with_expected(ExpectedProducerState::Epoch(4));
+        assert!(!fifth.rules_out_earlier_attempts(&fenced));
     }
 }

@@ -12,7 +12,7 @@
 //! restore first claims the topic, and passes its session ID with each request.
 
 use super::Replicas;
-use super::normalize::checked_copies;
+use super::normalize::validate_copies;
 use super::serve::await_in_sync;
 use crate::broker::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use crate::error::{Error, ErrorKind};
@@ -27,12 +27,12 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The maximum total size of the batches in one call to the leader, unless a single batch is larger.
-const CALL_BYTES: usize = 8 << 20;
+const CALL_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of offsets that an empty filler batch can span, because a batch counts them in 31 bits.
-const HOLE_MAX: u32 = i32::MAX.cast_unsigned();
+const FILLER_SPAN_MAX: u32 = i32::MAX.cast_unsigned();
 /// The maximum number of filler batches for one gap. That allows a gap of 2^42 offsets, which is more than a hundred
 /// years at a thousand records per second.
-const HOLES_MAX: u64 = 2048;
+const FILLERS_MAX: u64 = 2048;
 
 /// Appends batches of another log at their original offsets.
 #[derive(Debug, Clone)]
@@ -44,8 +44,8 @@ impl Call for CopyBatches {
     type Reply = LogEnds;
     const KIND: u8 = 7;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::DoesOnce
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Idempotent
     }
 }
 
@@ -95,12 +95,12 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
         let image = self.router.image();
-        let (found, placed) = image.partition(topic, partition)?;
-        if !image.origins().get(found.id).is_some_and(|origin| origin.is_claimed_by(session)) {
+        let (metadata, placement) = image.partition(topic, partition)?;
+        if !image.origins().get(metadata.id).is_some_and(|origin| origin.is_claimed_by(session)) {
             let message = format!("this session no longer holds the claim on topic {topic}");
             return Err(Error::new(ErrorKind::IllegalState, message));
         }
-        let target = Target::placed(format!("{topic}-{partition}"), placed);
+        let target = Target::from_placement(format!("{topic}-{partition}"), placement);
         self.copy_to(&target, batches, deadline).await
     }
 
@@ -110,24 +110,24 @@ impl Replicas {
         batches: Vec<RecordBatch>,
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
-        let most = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
+        let bytes_max = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
         let mut batches = batches.into_iter().peekable();
         loop {
-            let mut some = CopyBatches { batches: Vec::new() };
+            let mut call = CopyBatches { batches: Vec::new() };
             let mut bytes = 0;
             while let Some(batch) =
-                batches.next_if(|batch| bytes == 0 || bytes + batch.bytes().len() <= CALL_BYTES)
+                batches.next_if(|batch| bytes == 0 || bytes + batch.bytes().len() <= CALL_BYTES_MAX)
             {
                 bytes += batch.bytes().len();
-                some.batches.push(batch);
+                call.batches.push(batch);
             }
-            if some.batches.is_empty() {
+            if call.batches.is_empty() {
                 let message = "no batches: at least one is needed";
                 return Err(Error::new(ErrorKind::InvalidRequest, message));
             }
-            super::check_batch_size(&target.name, bytes, most)?;
-            let _place = self.admission.produce(bytes)?;
-            let ends = self.router.route(self, target, some, deadline).await?;
+            super::check_batch_size(&target.name, bytes, bytes_max)?;
+            let _permit = self.admission.produce(bytes)?;
+            let ends = self.router.route(self, target, call, deadline).await?;
             if batches.peek().is_none() {
                 return Ok(ends);
             }
@@ -143,15 +143,16 @@ impl Serve<CopyBatches> for Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
-        let refused = |refused| self.router.refused(target, refused);
-        if partition.leads_here() {
-            self.check_room(target)?;
+        let refused = |refused| self.router.read_error(target, refused);
+        if partition.is_leader() {
+            self.check_disk_space(target)?;
         }
         await_in_sync(target, &partition, topic.settings.in_sync_min(), deadline).await?;
-        let batches = checked_copies(&target.name, call.batches).await?;
+        let batches = validate_copies(&target.name, call.batches).await?;
         loop {
-            let ends = partition.tail(Freshness::Linearizable, deadline).await.map_err(refused)?;
-            let missing = missing(&target.name, ends, batches.clone())?;
+            let ends =
+                partition.log_ends(Freshness::Linearizable, deadline).await.map_err(refused)?;
+            let missing = missing_batches(&target.name, ends, batches.clone())?;
             if missing.is_empty() {
                 return Ok(ends);
             }
@@ -163,31 +164,31 @@ impl Serve<CopyBatches> for Replicas {
                 // A duplicate of this request, retried after a lost response, was appended first.
                 continue;
             }
-            self.router.appended(target, outcome)?;
-            self.traffic.produced(topic.id, records, bytes);
+            self.router.check_appended(target, outcome)?;
+            self.traffic.record_produced(topic.id, records, bytes);
         }
     }
 }
 
 /// Returns the batches that the log lacks, with filler batches for gaps in the offsets.
-fn missing(
+fn missing_batches(
     name: &str,
     ends: LogEnds,
     batches: Vec<RecordBatch>,
 ) -> Result<Vec<RecordBatch>, Error> {
     let mut end = ends.high_watermark;
     let mut missing = Vec::with_capacity(batches.len());
-    let mut before = 0;
+    let mut previous_end = 0;
     for batch in batches {
-        let [first, next] =
-            [batch.base_offset(), batch.next_offset()].map(|at| u64::try_from(at).unwrap_or(0));
-        if first < before {
+        let [first, next] = [batch.base_offset(), batch.next_offset()]
+            .map(|offset| u64::try_from(offset).unwrap_or(0));
+        if first < previous_end {
             let message = format!(
-                "{name}: a batch starts at offset {first}, but the previous batch ends at {before}"
+                "{name}: a batch starts at offset {first}, but the previous batch ends at {previous_end}"
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        before = next;
+        previous_end = next;
         if next <= end {
             continue;
         }
@@ -198,13 +199,13 @@ fn missing(
             let error = Error::new(ErrorKind::EndMoved, message);
             return Err(error.with_range(ends.log_start, end));
         }
-        if first - end > HOLES_MAX * u64::from(HOLE_MAX) {
+        if first - end > FILLERS_MAX * u64::from(FILLER_SPAN_MAX) {
             let message =
                 format!("{name} ends at offset {end}; the gap to offset {first} is too large");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         while end < first {
-            let span = u32::try_from(first - end).unwrap_or(HOLE_MAX).min(HOLE_MAX);
+            let span = u32::try_from(first - end).unwrap_or(FILLER_SPAN_MAX).min(FILLER_SPAN_MAX);
             missing.push(RecordBatch::hole(i64::try_from(end).unwrap_or(0), span));
             end += u64::from(span);
         }
@@ -232,7 +233,7 @@ mod tests {
         let ends =
             LogEnds { log_start: 0, high_watermark: end, leader: NodeId(1), leader_epoch: 1 };
         let batches = batches.iter().map(|(base, count)| batch(*base, *count)).collect();
-        let missing = missing("t-0", ends, batches).map_err(|error| error.kind)?;
+        let missing = missing_batches("t-0", ends, batches).map_err(|error| error.kind)?;
         Ok(missing.iter().map(|batch| (batch.record_count(), batch.span())).collect())
     }
 
@@ -241,10 +242,10 @@ mod tests {
         assert_eq!(missing_of(42, &[(30, 12)]), Ok(vec![]));
         assert_eq!(missing_of(42, &[(30, 12), (42, 8)]), Ok(vec![(8, 8)]));
         assert_eq!(missing_of(42, &[(42, 8), (60, 10)]), Ok(vec![(8, 8), (0, 10), (10, 10)]));
-        let far = 2 * u64::from(HOLE_MAX) + 5;
+        let far = 2 * u64::from(FILLER_SPAN_MAX) + 5;
         assert_eq!(
             missing_of(0, &[(far, 1)]),
-            Ok(vec![(0, HOLE_MAX), (0, HOLE_MAX), (0, 5), (1, 1)])
+            Ok(vec![(0, FILLER_SPAN_MAX), (0, FILLER_SPAN_MAX), (0, 5), (1, 1)])
         );
     }
 
@@ -260,8 +261,8 @@ mod tests {
         let call = CopyBatches { batches: vec![batch(3, 2), RecordBatch::hole(5, 7)] };
         let ((), batches) = call.clone().into_parts();
         let joined = batches.into_iter().map(RecordBatch::into_bytes).collect::<Vec<_>>().concat();
-        let read = CopyBatches::from_parts((), joined.clone().into()).unwrap();
-        assert_eq!((read.bytes(), &read.batches), (call.bytes(), &call.batches));
+        let decoded = CopyBatches::from_parts((), joined.clone().into()).unwrap();
+        assert_eq!((decoded.bytes(), &decoded.batches), (call.bytes(), &call.batches));
         assert!(CopyBatches::from_parts((), Bytes::from(joined).slice(1..)).is_err());
     }
 }

@@ -27,9 +27,9 @@ use storage::{DiskSpace, DiskState, planted};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// The interval between disk checks.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long another broker's disk report stays valid. The broker repeats it every second.
-const TOLD_FOR: Duration = Duration::from_secs(5);
+const REPORT_TTL: Duration = Duration::from_secs(5);
 /// The retry delay for a rejected producer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -38,33 +38,33 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Disks(Mutex<BTreeMap<NodeId, (DiskUsageReport, Instant)>>);
 
 impl Disks {
-    pub(super) fn note(&self, node: NodeId, disk: DiskUsageReport) {
-        let mut told = self.0.lock();
-        told.retain(|other, (_, at)| *other != node && at.elapsed() < TOLD_FOR);
+    pub(super) fn record(&self, node: NodeId, disk: DiskUsageReport) {
+        let mut reports = self.0.lock();
+        reports.retain(|other, (_, at)| *other != node && at.elapsed() < REPORT_TTL);
         if disk.state != DiskState::Ample {
-            told.insert(node, (disk, Instant::now()));
+            reports.insert(node, (disk, Instant::now()));
         }
     }
 
     /// Returns whether no other broker has reported a low or full disk.
-    fn are_ample(&self) -> bool {
+    fn all_ample(&self) -> bool {
         self.0.lock().is_empty()
     }
 
-    fn of(&self, node: NodeId) -> Option<DiskUsageReport> {
-        let told = self.0.lock();
-        told.get(&node).filter(|(_, at)| at.elapsed() < TOLD_FOR).map(|(note, _)| *note)
+    fn get(&self, node: NodeId) -> Option<DiskUsageReport> {
+        let reports = self.0.lock();
+        reports.get(&node).filter(|(_, at)| at.elapsed() < REPORT_TTL).map(|(report, _)| *report)
     }
 }
 
 impl Replicas {
     /// Watches this node's disk for as long as the broker runs.
     pub(in crate::broker) async fn watch_disk(self: Arc<Self>) {
-        let mut looks = interval(EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut told = DiskState::Ample;
+        let mut ticker = interval(CHECK_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut previous = DiskState::Ample;
         loop {
-            looks.tick().await;
+            ticker.tick().await;
             let store = self.store.clone();
             let space = match blocking(move || store.survey()).await {
                 Ok(Ok(space)) => space,
@@ -74,33 +74,34 @@ impl Replicas {
                 }
                 Err(_cancelled) => return,
             };
-            if space.state != told {
+            if space.state != previous {
                 log_change(space);
             }
-            if space.state != DiskState::Ample || told != DiskState::Ample {
-                self.tell_others(space.into()).await;
+            if space.state != DiskState::Ample || previous != DiskState::Ample {
+                self.broadcast_disk_usage(space.into()).await;
             }
-            told = space.state;
+            previous = space.state;
             self.reopen_stopped();
         }
     }
 
     /// Records another broker's disk report.
-    pub(in crate::broker) fn note_disk(
+    pub(in crate::broker) fn record_disk_report(
         &self,
         broker: NodeId,
-        ReportDiskUsage(note): ReportDiskUsage,
+        ReportDiskUsage(report): ReportDiskUsage,
     ) {
-        self.disks.note(broker, note);
+        self.disks.record(broker, report);
     }
 
-    async fn tell_others(&self, note: DiskUsageReport) {
-        let (image, deadline) = (self.router.image(), Instant::now() + EVERY);
+    async fn broadcast_disk_usage(&self, report: DiskUsageReport) {
+        let (image, deadline) = (self.router.image(), Instant::now() + CHECK_INTERVAL);
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
-        let told = others
-            .map(|broker| self.router.ask(broker, METADATA_GROUP, ReportDiskUsage(note), deadline));
+        let calls = others.map(|broker| {
+            self.router.call_broker(broker, METADATA_GROUP, ReportDiskUsage(report), deadline)
+        });
         // A broker that misses this report gets the next one a second later.
-        drop(join_all(told).await);
+        drop(join_all(calls).await);
     }
 
     /// Reopens replicas that stopped because of a shortage that has since cleared.
@@ -108,48 +109,50 @@ impl Replicas {
         if planted!(ShortageStays) {
             return;
         }
-        let has_room = self.store.space().state != DiskState::Full;
-        let passed = |fault| match fault {
-            Fault::NoSpace => has_room,
+        let has_space = self.store.space().state != DiskState::Full;
+        let has_cleared = |fault| match fault {
+            Fault::NoSpace => has_space,
             Fault::NoDescriptors => true,
             Fault::Damaged | Fault::Device => false,
         };
         let groups = self.router.node().faulty_groups().into_iter();
         let stopped = groups.filter(|group| group.id() != METADATA_GROUP);
-        let due = stopped.filter(|group| group.fault().is_some_and(passed));
+        let due = stopped.filter(|group| group.fault().is_some_and(has_cleared));
         self.reopen(&due.map(|group| group.id()).collect::<Vec<GroupId>>());
     }
 
     /// Returns a broker's disk usage if its disk is known to be low or full.
-    pub(in crate::broker) fn disk_of(&self, broker: NodeId) -> Option<DiskUsageReport> {
+    pub(in crate::broker) fn low_disk_usage(&self, broker: NodeId) -> Option<DiskUsageReport> {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
         } else {
-            self.disks.of(broker)
+            self.disks.get(broker)
         };
         disk.filter(|disk| disk.state != DiskState::Ample)
     }
 
     /// Returns whether a broker's disk is too full to accept records.
     pub(in crate::broker) fn is_disk_full(&self, broker: NodeId) -> bool {
-        self.disk_of(broker).is_some_and(|note| note.state == DiskState::Full)
+        self.low_disk_usage(broker).is_some_and(|report| report.state == DiskState::Full)
     }
 
     /// Rejects records for a partition whose replicas lack the disk space for them.
-    pub(super) fn check_room(&self, target: &Target) -> Result<(), Error> {
-        let is_ample = self.store.space().state == DiskState::Ample && self.disks.are_ample();
+    pub(super) fn check_disk_space(&self, target: &Target) -> Result<(), Error> {
+        let is_ample = self.store.space().state == DiskState::Ample && self.disks.all_ample();
         if is_ample || planted!(RoomUnchecked) {
             return Ok(());
         }
         let image = self.router.image();
-        let Some(placed) = image.placed(target.group) else { return Ok(()) };
+        let Some(placement) = image.placement(target.group) else { return Ok(()) };
         let full: Vec<NodeId> =
-            placed.replicas.iter().copied().filter(|node| self.is_disk_full(*node)).collect();
-        if !is_refused(self.router.id(), placed.replicas.len(), &full) {
+            placement.replicas.iter().copied().filter(|node| self.is_disk_full(*node)).collect();
+        if !rejects_writes(self.router.id(), placement.replicas.len(), &full) {
             return Ok(());
         }
-        let disks: Vec<String> =
-            full.iter().filter_map(|node| Some(describe(*node, self.disk_of(*node)?))).collect();
+        let disks: Vec<String> = full
+            .iter()
+            .filter_map(|node| Some(describe_disk(*node, self.low_disk_usage(*node)?)))
+            .collect();
         let message =
             format!("{}: {}; trim or delete topics to free space", target.name, disks.join(", "));
         Err(Error::new(ErrorKind::DiskFull, message).with_retry_after(RETRY_AFTER))
@@ -157,20 +160,20 @@ impl Replicas {
 }
 
 /// Returns whether the leader rejects records when the disks of the `full` replicas are full.
-fn is_refused(leader: NodeId, replicas: usize, full: &[NodeId]) -> bool {
+fn rejects_writes(leader: NodeId, replicas: usize, full: &[NodeId]) -> bool {
     full.contains(&leader) || (!full.is_empty() && replicas - full.len() <= replicas / 2)
 }
 
 /// Describes a broker's disk usage for errors and health reports.
-pub(in crate::broker) fn describe(node: NodeId, disk: DiskUsageReport) -> String {
-    let what = match disk.state {
+pub(in crate::broker) fn describe_disk(node: NodeId, disk: DiskUsageReport) -> String {
+    let condition = match disk.state {
         DiskState::Ample => "has enough free space",
         DiskState::Low => "is low on space",
         DiskState::Full => "is full",
     };
     let mib = |bytes: u64| bytes >> 20;
     format!(
-        "the disk of broker {node} {what}: {} of {} MiB are free",
+        "the disk of broker {node} {condition}: {} of {} MiB are free",
         mib(disk.free),
         mib(disk.total)
     )
@@ -194,7 +197,7 @@ mod tests {
     #[test]
     fn produce_is_rejected_when_the_leader_or_a_majority_has_a_full_disk() {
         let nodes = |ids: &[u64]| -> Vec<NodeId> { ids.iter().copied().map(NodeId).collect() };
-        for (replicas, full, refused) in [
+        for (replicas, full, expected) in [
             (1, vec![], false),
             (1, vec![1], true),
             (3, vec![], false),
@@ -204,14 +207,14 @@ mod tests {
             (5, vec![2, 3], false),
             (5, vec![2, 3, 4], true),
         ] {
-            assert_eq!(is_refused(NodeId(1), replicas, &nodes(&full)), refused, "{full:?}");
+            assert_eq!(rejects_writes(NodeId(1), replicas, &nodes(&full)), expected, "{full:?}");
         }
     }
 
     #[test]
     fn disk_full_message_names_the_broker_and_its_free_space() {
-        let note = DiskUsageReport { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
-        let said = describe(NodeId(3), note);
-        assert_eq!(said, "the disk of broker 3 is full: 7 of 48 MiB are free");
+        let report = DiskUsageReport { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
+        let message = describe_disk(NodeId(3), report);
+        assert_eq!(message, "the disk of broker 3 is full: 7 of 48 MiB are free");
     }
 }

@@ -1,6 +1,6 @@
 //! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source.
 
-use super::{READ_DEADLINE, Replicas};
+use super::{READ_TIMEOUT, Replicas};
 use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::compaction::Goal;
 use crate::error::Error;
@@ -18,8 +18,8 @@ impl Call for GetHistory {
     type Reply = PartitionHistory;
     const KIND: u8 = 8;
 
-    fn repeat(&self) -> RetrySafety {
-        RetrySafety::ChangesNothing
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
     }
 }
 
@@ -34,7 +34,7 @@ impl Replicas {
     ) -> Result<PartitionHistory, Error> {
         self.router.image().require_copies()?;
         let target = self.router.partition(topic, partition)?;
-        self.router.route(self, &target, GetHistory, Instant::now() + READ_DEADLINE).await
+        self.router.route(self, &target, GetHistory, Instant::now() + READ_TIMEOUT).await
     }
 }
 
@@ -46,14 +46,14 @@ impl Serve<GetHistory> for Replicas {
         deadline: Instant,
     ) -> Result<PartitionHistory, NotServed> {
         let (partition, topic) = self.partition(target)?;
-        let refused = |refused| self.router.refused(target, refused);
-        let ends = partition.tail(Freshness::Linearizable, deadline).await.map_err(refused)?;
+        let refused = |refused| self.router.read_error(target, refused);
+        let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(refused)?;
         let epochs = partition.epoch_starts(ends.high_watermark).await.map_err(refused)?;
-        let kept = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
-        let decided = kept.compactions.now().goal();
+        let state = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
+        let decided = state.compactions.snapshot().goal();
         // A topic that is no longer compacted makes no further progress towards its goal.
         let is_compacted = topic.settings.cleaning().is_some();
-        let applied = if is_compacted { kept.compactions.reached() } else { decided };
+        let applied = if is_compacted { state.compactions.reached() } else { decided };
         Ok(PartitionHistory {
             topic_id: topic.id,
             ends: PartitionEnds {
@@ -62,13 +62,13 @@ impl Serve<GetHistory> for Replicas {
                 leader_epoch: ends.leader_epoch,
             },
             epochs,
-            compaction_decided: mark(decided),
-            compaction_applied: mark(applied),
+            compaction_decided: to_mark(decided),
+            compaction_applied: to_mark(applied),
         })
     }
 }
 
-fn mark(goal: Goal) -> CompactionMark {
+fn to_mark(goal: Goal) -> CompactionMark {
     CompactionMark {
         compacted_below: goal.upto.get(),
         tombstones_removed_below: goal.tombstones_below.get(),

@@ -3,7 +3,7 @@
 use super::Replicas;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::identity::{self, Arrival};
-use crate::metadata::reconcile::{Held, Holdings};
+use crate::metadata::reconcile::{LocalReplicaState, LocalReplicas};
 use crate::metadata::{Image, METADATA_GROUP};
 use crate::partition::PartitionMachine;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The state of each replica that this node has or should have.
 pub(super) struct HostedReplicas {
-    held: watch::Sender<BTreeMap<GroupId, Held>>,
+    states: watch::Sender<BTreeMap<GroupId, LocalReplicaState>>,
     /// The incarnation and the metadata revision of each replica that a move placed on this node.
     arrivals: Mutex<BTreeMap<GroupId, Arrival>>,
     /// The metadata revision with which the replicas were last reconciled.
@@ -29,9 +29,9 @@ impl HostedReplicas {
     /// Loads the replicas that are on disk at startup. All begin as closed.
     pub(super) fn on_disk(store: &Store) -> io::Result<Self> {
         let groups = store.groups()?.into_iter().filter(|group| *group != METADATA_GROUP);
-        let held = groups.map(|group| (group, Held::Closed)).collect();
+        let states = groups.map(|group| (group, LocalReplicaState::Closed)).collect();
         Ok(Self {
-            held: watch::Sender::new(held),
+            states: watch::Sender::new(states),
             arrivals: Mutex::new(identity::arrivals(store.state())?),
             revision: watch::Sender::new(0),
             reopening: Notify::new(),
@@ -41,13 +41,17 @@ impl HostedReplicas {
 
 impl Replicas {
     /// Returns the state of each replica, for reconciliation with the metadata.
-    pub(in crate::broker) fn holdings(&self) -> Holdings {
-        let held = self.hosted.held.borrow().clone();
-        Holdings { held, arrivals: self.hosted.arrivals.lock().clone() }
+    pub(in crate::broker) fn holdings(&self) -> LocalReplicas {
+        let held = self.hosted.states.borrow().clone();
+        LocalReplicas { held, arrivals: self.hosted.arrivals.lock().clone() }
     }
 
     /// Persists that a move places a replica on this node. Must be called before the replica has any files.
-    pub(in crate::broker) fn expect(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
+    pub(in crate::broker) fn record_arrival(
+        &self,
+        spec: &GroupSpec,
+        revision: u64,
+    ) -> io::Result<()> {
         let (group, incarnation) = (spec.id, spec.incarnation);
         let mut arrivals = self.hosted.arrivals.lock();
         let known = arrivals.get(&group).map_or(0, |arrival| arrival.incarnation);
@@ -55,14 +59,14 @@ impl Replicas {
             return Ok(());
         }
         let arrival = Arrival { incarnation, revision };
-        identity::note_arrival(self.store.state(), group, arrival)?;
+        identity::save_arrival(self.store.state(), group, arrival)?;
         arrivals.insert(group, arrival);
         Ok(())
     }
 
     /// Records the state of a replica, or its removal if `held` is `None`.
-    pub(in crate::broker) fn note(&self, group: GroupId, held: Option<Held>) {
-        self.hosted.held.send_modify(|all| {
+    pub(in crate::broker) fn set_state(&self, group: GroupId, held: Option<LocalReplicaState>) {
+        self.hosted.states.send_modify(|all| {
             match held {
                 Some(held) => all.insert(group, held),
                 None => all.remove(&group),
@@ -71,7 +75,7 @@ impl Replicas {
     }
 
     /// Records that the replicas were reconciled with metadata `revision`, as far as possible.
-    pub(in crate::broker) fn follow(&self, revision: u64) {
+    pub(in crate::broker) fn mark_reconciled(&self, revision: u64) {
         self.hosted.revision.send_replace(revision);
     }
 
@@ -94,7 +98,7 @@ impl Replicas {
         self.router.node().close(group).await;
         // The reopened replica's state machine must start empty.
         self.all_replicated().remove(&group);
-        self.note(group, Some(Held::Closed));
+        self.set_state(group, Some(LocalReplicaState::Closed));
     }
 
     /// Removes a replica and its files.
@@ -102,9 +106,9 @@ impl Replicas {
         self.router.node().remove(group).await?;
         self.all_replicated().remove(&group);
         if self.hosted.arrivals.lock().remove(&group).is_some() {
-            identity::forget_arrival(self.store.state(), group)?;
+            identity::delete_arrival(self.store.state(), group)?;
         }
-        self.note(group, None);
+        self.set_state(group, None);
         Ok(())
     }
 
@@ -113,7 +117,7 @@ impl Replicas {
         for group in stopped {
             // The reopened replica's state machine must start empty.
             self.all_replicated().remove(group);
-            self.note(*group, Some(Held::Closed));
+            self.set_state(*group, Some(LocalReplicaState::Closed));
         }
         if !stopped.is_empty() {
             self.hosted.reopening.notify_one();
@@ -121,66 +125,81 @@ impl Replicas {
     }
 
     /// Waits until replicas are scheduled to be reopened.
-    pub(in crate::broker) async fn reopening(&self) {
+    pub(in crate::broker) async fn await_reopen_request(&self) {
         self.hosted.reopening.notified().await;
     }
 
     /// Describes how many of this node's replicas are open, or returns `None` if reconciliation has caught up with
     /// `image`.
-    pub(in crate::broker) fn behind(&self, image: &Image) -> Option<String> {
+    pub(in crate::broker) fn reconciliation_backlog(&self, image: &Image) -> Option<String> {
         if *self.hosted.revision.borrow() >= image.revision() {
             return None;
         }
         let id = self.router.id();
-        let all = image.hosted_by(id).count() + image.coordinators_on(id).count();
-        let held = self.hosted.held.borrow();
-        let open = held.values().filter(|held| matches!(held, Held::Open(_))).count();
-        Some(format!("{} of {all} replicas of this node are open", open.min(all)))
+        let total = image.hosted_by(id).count() + image.coordinators_on(id).count();
+        let held = self.hosted.states.borrow();
+        let open = held.values().filter(|held| matches!(held, LocalReplicaState::Open(_))).count();
+        Some(format!("{} of {total} replicas of this node are open", open.min(total)))
     }
 
     /// Waits until the local metadata reaches `revision` and each of `groups` matches it: open with a known leader if
     /// it has a replica on this node, and removed otherwise.
-    pub(in crate::broker) async fn settled(
+    pub(in crate::broker) async fn await_reconciled(
         &self,
         revision: u64,
         groups: &[GroupId],
         deadline: Instant,
     ) -> Result<(), Error> {
-        let late = |_elapsed| {
+        let timed_out = |_elapsed| {
             Error::new(
                 ErrorKind::ReadTimedOut,
                 format!("timed out applying metadata revision {revision}"),
             )
         };
-        let gone = || Error::new(ErrorKind::ShuttingDown, "this broker is shutting down");
+        let shutting_down = || Error::new(ErrorKind::ShuttingDown, "this broker is shutting down");
         let mut images = self.router.images();
-        let seen = images.wait_for(|image| image.revision() >= revision);
-        drop(timeout_at(deadline, seen).await.map_err(late)?.map_err(|_closed| gone())?);
+        let applied = images.wait_for(|image| image.revision() >= revision);
+        drop(
+            timeout_at(deadline, applied)
+                .await
+                .map_err(timed_out)?
+                .map_err(|_closed| shutting_down())?,
+        );
         let (node, id) = (self.router.node(), self.router.id());
         for group in groups {
-            let mut held = self.hosted.held.subscribe();
-            let settled = held.wait_for(|held| {
+            let mut held = self.hosted.states.subscribe();
+            let reconciled = held.wait_for(|held| {
                 if is_hosted(&self.router.image(), *group, id) {
                     node.group(*group).is_some()
                 } else {
                     !held.contains_key(group)
                 }
             });
-            drop(timeout_at(deadline, settled).await.map_err(late)?.map_err(|_closed| gone())?);
-            let Some(open) = node.group(*group) else { continue };
-            let mut roles = open.watch_role();
-            let led = roles.wait_for(|role| match role {
+            drop(
+                timeout_at(deadline, reconciled)
+                    .await
+                    .map_err(timed_out)?
+                    .map_err(|_closed| shutting_down())?,
+            );
+            let Some(replica) = node.group(*group) else { continue };
+            let mut roles = replica.watch_role();
+            let has_leader = roles.wait_for(|role| match role {
                 Role::Leading { .. } | Role::Following { leader: Some(_), .. } => true,
                 Role::Following { leader: None, .. }
                 | Role::Electing { .. }
                 | Role::Taking { .. } => false,
             });
-            drop(timeout_at(deadline, led).await.map_err(late)?.map_err(|_closed| gone())?);
+            drop(
+                timeout_at(deadline, has_leader)
+                    .await
+                    .map_err(timed_out)?
+                    .map_err(|_closed| shutting_down())?,
+            );
         }
         Ok(())
     }
 }
 
 fn is_hosted(image: &Image, group: GroupId, node: NodeId) -> bool {
-    image.placed(group).is_some_and(|placed| placed.is_on(node))
+    image.placement(group).is_some_and(|placement| placement.is_on(node))
 }

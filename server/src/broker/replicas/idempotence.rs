@@ -25,7 +25,7 @@ pub enum Idempotence {
 
 impl Idempotence {
     /// Returns the producer ID, the epoch and the base sequence number for the batch header.
-    fn stamp(&self) -> Option<(i64, i16, i32)> {
+    fn producer_fields(&self) -> Option<(i64, i16, i32)> {
         match self {
             Self::None => None,
             Self::Producer { id, epoch, seq } => Some((id.get(), *epoch, *seq)),
@@ -35,7 +35,7 @@ impl Idempotence {
 
     /// Sets the producer fields of a batch that is about to be finished.
     pub(super) fn stamp_open(&self, open: BatchBuilder) -> BatchBuilder {
-        match self.stamp() {
+        match self.producer_fields() {
             Some((id, epoch, seq)) => open.producer(id, epoch, seq),
             None => open,
         }
@@ -50,19 +50,21 @@ impl Idempotence {
                 let message = format!(
                     "batch {number} already has producer ID {id}, so the request must not also specify a producer or a key"
                 );
-                return Err(refuse(message));
+                return Err(invalid_request(message));
             }
             if !id.is_allocated() {
                 let message = format!(
                     "batch {number} has producer ID {id}: IDs are allocated by the cluster, and those from 2^62 up are \
                     reserved for producer names and idempotency keys"
                 );
-                return Err(refuse(message));
+                return Err(invalid_request(message));
             }
         }
-        let Some((id, epoch, mut seq)) = self.stamp() else { return Ok(batches) };
+        let Some((id, epoch, mut seq)) = self.producer_fields() else { return Ok(batches) };
         if matches!(self, Self::Key(_)) && batches.len() > 1 {
-            return Err(refuse("a request with an Idempotency-Key must contain only one batch"));
+            return Err(invalid_request(
+                "a request with an Idempotency-Key must contain only one batch",
+            ));
         }
         let stamped = batches.into_iter().map(|batch| {
             let batch = batch.with_producer(id, epoch, seq);
@@ -73,7 +75,7 @@ impl Idempotence {
     }
 }
 
-fn refuse(message: impl Into<String>) -> Error {
+fn invalid_request(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }
 
@@ -119,7 +121,7 @@ mod tests {
         assert!(key.stamp_all(vec![own()]).is_err());
         assert!(key.stamp_all(vec![batch(1), batch(1)]).is_err());
         assert!(key.stamp_all(vec![batch(1)]).is_ok());
-        let made_up = batch(1).with_producer(ProducerId::named(b"p").get(), 0, 0);
-        assert!(Idempotence::None.stamp_all(vec![made_up]).is_err());
+        let forged = batch(1).with_producer(ProducerId::named(b"p").get(), 0, 0);
+        assert!(Idempotence::None.stamp_all(vec![forged]).is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Requests for partitions that this node leads, for clients that locate leaders themselves. A request for another
 //! node's partition is not forwarded, but fails with an error that names the leader.
 
-use super::normalize::checked;
-use super::{AppendBatch, FetchBatches, Fetched, GetTail, Produced, READ_DEADLINE, Replicas};
-use crate::broker::routing::{Leaders, NotServed, Serve, Target, WantedLeader};
+use super::normalize::validate_batch;
+use super::{AppendBatch, FetchBatches, Fetched, GetTail, Produced, READ_TIMEOUT, Replicas};
+use crate::broker::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use crate::error::Error;
 use crate::metadata::{Placement, Topic};
 use crate::partition::{EpochEnd, FetchFrom, Freshness, LogEnds, Partition};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A partition that was resolved in the metadata.
 #[derive(Debug, Clone)]
-pub struct PartitionHere {
+pub struct LocalPartition {
     target: Target,
     topic: Arc<Topic>,
     partition: PartitionId,
@@ -28,7 +28,7 @@ pub struct PartitionHere {
 
 /// A produce request for a partition that this node leads.
 #[derive(Clone)]
-pub struct ProduceHere {
+pub struct LocalProduce {
     /// One record batch, not validated yet.
     pub records: Bytes,
     /// The acknowledgement level to wait for.
@@ -41,7 +41,7 @@ pub struct ProduceHere {
 
 /// The result of a produce request to a partition that this node leads.
 #[derive(Debug, Clone)]
-pub struct AppendedHere {
+pub struct LocalAppendResult {
     /// The offsets and the durability of the appended batch.
     pub produced: Produced,
     /// The timestamp that the leader assigned, in milliseconds since the Unix epoch, if the topic uses log append time.
@@ -50,9 +50,9 @@ pub struct AppendedHere {
 
 /// A read of one partition that this node leads.
 #[derive(Debug, Clone)]
-pub struct ReadHere {
+pub struct LocalRead {
     /// The partition that the records are read from.
-    pub at: PartitionHere,
+    pub at: LocalPartition,
     /// The first offset to read.
     pub offset: u64,
     /// A soft size limit: batches are added until it is reached.
@@ -72,74 +72,74 @@ pub struct ReadLimits {
 
 impl Replicas {
     /// Resolves a partition, or fails if the topic or the partition is unknown.
-    pub fn partition_here(
+    pub fn resolve_partition(
         &self,
         name: &TopicName,
         partition: PartitionId,
-    ) -> Result<PartitionHere, Error> {
+    ) -> Result<LocalPartition, Error> {
         let image = self.router.image();
-        let (topic, placed) = image.partition(name, partition)?;
-        let target = Target::placed(format!("{name}-{partition}"), placed);
-        Ok(PartitionHere { target, topic: Arc::clone(topic), partition })
+        let (topic, placement) = image.partition(name, partition)?;
+        let target = Target::from_placement(format!("{name}-{partition}"), placement);
+        Ok(LocalPartition { target, topic: Arc::clone(topic), partition })
     }
 
     /// Appends records to a partition that this node leads.
-    pub async fn produce_here(
+    pub async fn produce_local(
         &self,
-        at: &PartitionHere,
-        produce: ProduceHere,
-    ) -> Result<AppendedHere, NotServed> {
-        let ProduceHere { records, acks, deadline, observer } = produce;
-        let (target, settings) = (&at.target, &at.topic.settings);
+        partition: &LocalPartition,
+        produce: LocalProduce,
+    ) -> Result<LocalAppendResult, NotServed> {
+        let LocalProduce { records, acks, deadline, observer } = produce;
+        let (target, settings) = (&partition.target, &partition.topic.settings);
         super::check_batch_size(&target.name, records.len(), settings.batch_bytes_max())?;
-        let _place = self.admission.produce(records.len())?;
-        let batch = checked(&target.name, records).await?;
+        let _permit = self.admission.produce(records.len())?;
+        let batch = validate_batch(&target.name, records).await?;
         super::check_acks(&batch, acks)?;
         let append = AppendBatch { batch, acks, expected_end: None };
-        self.append_here(target, append, observer, deadline).await
+        self.append_local(target, append, observer, deadline).await
     }
 
     /// Reads partitions that this node leads, without spawning a task for each. The results are in the order of
     /// `reads`.
-    pub async fn fetch_here(
+    pub async fn fetch_local(
         &self,
-        reads: &[ReadHere],
+        reads: &[LocalRead],
         limits: ReadLimits,
     ) -> Result<Vec<Result<Fetched, NotServed>>, Error> {
-        let _place = self.admission.fetch()?;
-        let until = Instant::now() + limits.wait;
+        let _permit = self.admission.fetch()?;
+        let wait_deadline = Instant::now() + limits.wait;
         loop {
-            let found = self.read_here(reads, limits.bytes_max).await;
-            let batches = found.iter().flatten().flat_map(|found| &found.batches);
+            let results = self.read_local(reads, limits.bytes_max).await;
+            let batches = results.iter().flatten().flat_map(|results| &results.batches);
             let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
-            let is_done = bytes >= limits.bytes_min || found.iter().any(Result::is_err);
-            if is_done || reads.is_empty() || Instant::now() >= until {
-                return Ok(found);
+            let is_done = bytes >= limits.bytes_min || results.iter().any(Result::is_err);
+            if is_done || reads.is_empty() || Instant::now() >= wait_deadline {
+                return Ok(results);
             }
-            let grows = |(read, found): (&ReadHere, &Result<Fetched, NotServed>)| {
-                let end = found.as_ref().map_or(0, |found| found.tail.high_watermark);
-                Some(self.replica(&read.at)?.grows(end))
+            let await_growth = |(read, results): (&LocalRead, &Result<Fetched, NotServed>)| {
+                let end = results.as_ref().map_or(0, |results| results.tail.high_watermark);
+                Some(self.replica(&read.at)?.wait_for_records(end))
             };
-            let mut more: FuturesUnordered<_> =
-                reads.iter().zip(&found).filter_map(grows).collect();
-            let _waits = stages::begin(Stage::Wait, None);
+            let mut growth: FuturesUnordered<_> =
+                reads.iter().zip(&results).filter_map(await_growth).collect();
+            let _stage = stages::begin(Stage::Wait, None);
             // Read again after a change or after the timeout.
-            drop(timeout_at(until, more.next()).await);
+            drop(timeout_at(wait_deadline, growth.next()).await);
         }
     }
 
-    async fn read_here(
+    async fn read_local(
         &self,
-        reads: &[ReadHere],
+        reads: &[LocalRead],
         mut bytes_left: usize,
     ) -> Vec<Result<Fetched, NotServed>> {
-        let mut found = Vec::with_capacity(reads.len());
+        let mut results = Vec::with_capacity(reads.len());
         let mut has_batch = false;
         // Run these concurrently, because each may wait for a round of heartbeats.
-        let early = join_all(reads.iter().map(|read| self.answer_without_reading(read))).await;
-        for (ReadHere { at, offset, bytes_max }, early) in reads.iter().zip(early) {
-            if let Some(answer) = early {
-                found.push(answer);
+        let early = join_all(reads.iter().map(|read| self.try_empty_fetch(read))).await;
+        for (LocalRead { at, offset, bytes_max }, early) in reads.iter().zip(early) {
+            if let Some(result) = early {
+                results.push(result);
                 continue;
             }
             let call = FetchBatches {
@@ -149,7 +149,7 @@ impl Replicas {
                 wait: Duration::ZERO,
                 freshness: Freshness::Leader,
             };
-            let deadline = Instant::now() + READ_DEADLINE;
+            let deadline = Instant::now() + READ_TIMEOUT;
             let mut read = Box::pin(self.serve(&at.target, call, deadline)).await;
             if let Ok(read) = &mut read {
                 if bytes_left == 0 && has_batch {
@@ -160,33 +160,33 @@ impl Replicas {
                 let bytes = read.batches.iter().map(|batch| batch.bytes().len()).sum();
                 bytes_left = bytes_left.saturating_sub(bytes);
             }
-            found.push(read);
+            results.push(read);
         }
-        found
+        results
     }
 
     /// Returns the result without reading the log if the leader has no new records or has lost its quorum.
-    async fn answer_without_reading(&self, read: &ReadHere) -> Option<Result<Fetched, NotServed>> {
+    async fn try_empty_fetch(&self, read: &LocalRead) -> Option<Result<Fetched, NotServed>> {
         let group = self.router.node().group(read.at.target.group)?;
         let Role::Leading { .. } = group.role() else { return None };
         let replica = Partition::new(group, self.router.id());
-        match replica.has_nothing_at(read.offset, Instant::now() + READ_DEADLINE).await {
+        match replica.ends_if_caught_up(read.offset, Instant::now() + READ_TIMEOUT).await {
             Ok(ends) => Some(Ok(Fetched { from: read.offset, batches: Vec::new(), tail: ends? })),
-            Err(refused) => Some(Err(self.router.refused(&read.at.target, refused))),
+            Err(refused) => Some(Err(self.router.read_error(&read.at.target, refused))),
         }
     }
 
     /// Returns the log start offset and the high watermark of a partition that this node leads.
-    pub async fn ends_here(&self, at: &PartitionHere) -> Result<LogEnds, NotServed> {
+    pub async fn local_log_ends(&self, partition: &LocalPartition) -> Result<LogEnds, NotServed> {
         let call = GetTail { freshness: Freshness::Linearizable };
-        self.serve(&at.target, call, Instant::now() + READ_DEADLINE).await
+        self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
     }
 
     /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a partition that this node
     /// leads. Returns its offset and its batch, or no batch if there is no such record.
-    pub async fn find_here(
+    pub async fn find_by_timestamp(
         &self,
-        at: &PartitionHere,
+        partition: &LocalPartition,
         timestamp: i64,
     ) -> Result<Fetched, NotServed> {
         let call = FetchBatches {
@@ -196,51 +196,61 @@ impl Replicas {
             wait: Duration::ZERO,
             freshness: Freshness::Linearizable,
         };
-        self.serve(&at.target, call, Instant::now() + READ_DEADLINE).await
+        self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
     }
 
     /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is empty.
-    pub async fn latest_time_here(&self, at: &PartitionHere) -> Result<Option<i64>, NotServed> {
-        let replica = self.replica(at).ok_or_else(NotServed::no_leader)?;
+    pub async fn local_max_timestamp(
+        &self,
+        partition: &LocalPartition,
+    ) -> Result<Option<i64>, NotServed> {
+        let replica = self.replica(partition).ok_or_else(NotServed::no_leader)?;
         let latest = replica.latest_time().await;
-        latest.map_err(|refused| self.router.refused(&at.target, refused))
+        latest.map_err(|refused| self.router.read_error(&partition.target, refused))
     }
 
     /// Returns the end offset of a leader epoch in a partition that this node leads.
-    pub async fn epoch_end_here(
+    pub async fn local_epoch_end(
         &self,
-        at: &PartitionHere,
+        partition: &LocalPartition,
         epoch: u64,
     ) -> Result<Option<EpochEnd>, NotServed> {
-        let replica = self.replica(at).ok_or_else(NotServed::no_leader)?;
-        let end = replica.end_of_epoch(epoch, Instant::now() + READ_DEADLINE).await;
-        end.map_err(|refused| self.router.refused(&at.target, refused))
+        let replica = self.replica(partition).ok_or_else(NotServed::no_leader)?;
+        let end = replica.end_of_epoch(epoch, Instant::now() + READ_TIMEOUT).await;
+        end.map_err(|refused| self.router.read_error(&partition.target, refused))
     }
 
     /// Returns the log start offset of a partition's local replica, if there is one.
-    pub fn log_start(&self, at: &PartitionHere) -> Option<u64> {
-        let group = self.router.node().group(at.target.group)?;
+    pub fn log_start(&self, partition: &LocalPartition) -> Option<u64> {
+        let group = self.router.node().group(partition.target.group)?;
         Some(group.watermark().log_start.get())
     }
 
     /// Returns the known leaders of partitions and their terms. Waits briefly for elections in progress.
-    pub async fn leaders(&self, placed: &[&Placement], wanted: WantedLeader) -> Leaders {
-        self.router.leaders(placed, wanted).await
+    pub async fn leaders(
+        &self,
+        placements: &[&Placement],
+        requirement: LeaderRequirement,
+    ) -> Leaders {
+        self.router.leaders(placements, requirement).await
     }
 
     /// Returns a partition's leader and its term, according to the local replica.
-    pub fn leader_of(&self, at: &PartitionHere) -> Option<(raft::NodeId, u64)> {
-        self.router.leader_of(at.target.group)
+    pub fn leader_of(&self, partition: &LocalPartition) -> Option<(raft::NodeId, u64)> {
+        self.router.leader_of(partition.target.group)
     }
 
     /// Returns the idempotent producers that a partition's local replica tracks.
-    pub fn producers_here(&self, at: &PartitionHere) -> Vec<crate::producers::Known> {
-        self.replicated(at.target.group).map_or_else(Vec::new, |it| it.producers.known())
+    pub fn local_producers(
+        &self,
+        partition: &LocalPartition,
+    ) -> Vec<crate::producers::ProducerSummary> {
+        self.replicated(partition.target.group).map_or_else(Vec::new, |it| it.producers.producers())
     }
 
     /// Returns the size on disk of a partition's local replica, if there is one.
-    pub fn bytes_here(&self, at: &PartitionHere) -> Option<u64> {
-        let group = self.router.node().group(at.target.group)?;
+    pub fn local_log_bytes(&self, partition: &LocalPartition) -> Option<u64> {
+        let group = self.router.node().group(partition.target.group)?;
         group.log().disk_bytes().ok()
     }
 
@@ -249,13 +259,88 @@ impl Replicas {
         self.store.space()
     }
 
-    fn replica(&self, at: &PartitionHere) -> Option<Partition> {
-        let group = self.router.node().group(at.target.group)?;
+    fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
+        let group = self.router.node().group(partition.target.group)?;
         Some(Partition::new(group, self.router.id()))
     }
 }
 
-impl PartitionHere {
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Replicas {
+    #[deprecated(note = "renamed to `resolve_partition`")]
+    pub fn partition_here(
+        &self,
+        name: &TopicName,
+        partition: PartitionId,
+    ) -> Result<LocalPartition, Error> {
+        self.resolve_partition(name, partition)
+    }
+
+    #[deprecated(note = "renamed to `produce_local`")]
+    pub async fn produce_here(
+        &self,
+        partition: &LocalPartition,
+        produce: LocalProduce,
+    ) -> Result<LocalAppendResult, NotServed> {
+        self.produce_local(partition, produce).await
+    }
+
+    #[deprecated(note = "renamed to `fetch_local`")]
+    pub async fn fetch_here(
+        &self,
+        reads: &[LocalRead],
+        limits: ReadLimits,
+    ) -> Result<Vec<Result<Fetched, NotServed>>, Error> {
+        self.fetch_local(reads, limits).await
+    }
+
+    #[deprecated(note = "renamed to `local_log_ends`")]
+    pub async fn ends_here(&self, partition: &LocalPartition) -> Result<LogEnds, NotServed> {
+        self.local_log_ends(partition).await
+    }
+
+    #[deprecated(note = "renamed to `find_by_timestamp`")]
+    pub async fn find_here(
+        &self,
+        partition: &LocalPartition,
+        timestamp: i64,
+    ) -> Result<Fetched, NotServed> {
+        self.find_by_timestamp(partition, timestamp).await
+    }
+
+    #[deprecated(note = "renamed to `local_max_timestamp`")]
+    pub async fn latest_time_here(
+        &self,
+        partition: &LocalPartition,
+    ) -> Result<Option<i64>, NotServed> {
+        self.local_max_timestamp(partition).await
+    }
+
+    #[deprecated(note = "renamed to `local_epoch_end`")]
+    pub async fn epoch_end_here(
+        &self,
+        partition: &LocalPartition,
+        epoch: u64,
+    ) -> Result<Option<EpochEnd>, NotServed> {
+        self.local_epoch_end(partition, epoch).await
+    }
+
+    #[deprecated(note = "renamed to `local_producers`")]
+    pub fn producers_here(
+        &self,
+        partition: &LocalPartition,
+    ) -> Vec<crate::producers::ProducerSummary> {
+        self.local_producers(partition)
+    }
+
+    #[deprecated(note = "renamed to `local_log_bytes`")]
+    pub fn bytes_here(&self, partition: &LocalPartition) -> Option<u64> {
+        self.local_log_bytes(partition)
+    }
+}
+
+impl LocalPartition {
     /// Returns the topic that this partition belongs to.
     pub fn topic(&self) -> &Topic {
         &self.topic

@@ -7,7 +7,7 @@
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
-//!     ├── here ── leader-only requests, for clients that locate leaders themselves
+//!     ├── leader_local ── leader-only requests, for clients that locate leaders themselves
 //!     ├── traffic ── produced and fetched totals per topic on this node
 //!     ├── normalize ── validates and converts batches according to the topic's settings
 //!     ├── admission, disks ── concurrency limits and disk space checks
@@ -30,13 +30,13 @@ mod sticky_partitioner;
 mod traffic;
 
 pub(super) use admission::Admission;
-pub use append::{Append, AppendResult, AppendTerms, NewRecord, RecordResult};
+pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
 pub(super) use calls::{AppendBatch, FetchBatches, GetTail, ReportDiskUsage, TrimLog};
 pub(super) use copy::CopyBatches;
-pub(super) use disks::describe;
+pub(super) use disks::describe_disk;
 pub(super) use history::GetHistory;
 pub use idempotence::Idempotence;
-pub use leader_local::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
+pub use leader_local::{LocalAppendResult, LocalPartition, LocalProduce, LocalRead, ReadLimits};
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use traffic::TopicTraffic;
 
@@ -44,7 +44,7 @@ use super::copies::Copies;
 use super::routing::{Router, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
-use crate::partition::{Freshness, LogEnds, Replicated};
+use crate::partition::{Freshness, LogEnds, ReplicatedState};
 use disks::Disks;
 use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
@@ -62,7 +62,7 @@ use traffic::Traffic;
 use uuid::Uuid;
 
 /// How long a read may take to find a leader, in addition to its requested wait.
-pub(super) const READ_DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of the batches in a fetch response, which must fit into one inter-broker message together with
 /// their lengths.
 const FETCH_BYTES_MAX: usize = raft::transport::MESSAGE_BYTES_MAX / 16 * 15;
@@ -77,9 +77,9 @@ pub struct Replicas {
     disks: Disks,
     hosted: HostedReplicas,
     /// The replicated state of each partition that is open on this node.
-    replicated: Mutex<BTreeMap<GroupId, Replicated>>,
+    replicated: Mutex<BTreeMap<GroupId, ReplicatedState>>,
     /// The sticky partitioner for records without a key.
-    turns: RoundRobinSlots,
+    round_robin: RoundRobinSlots,
     traffic: Traffic,
 }
 
@@ -99,7 +99,7 @@ impl Replicas {
             copies,
             disks: Disks::default(),
             replicated: Mutex::default(),
-            turns: RoundRobinSlots::default(),
+            round_robin: RoundRobinSlots::default(),
             traffic: Traffic::default(),
         })
     }
@@ -120,10 +120,10 @@ impl Replicas {
     pub async fn produce(&self, produce: Produce) -> Result<Produced, Error> {
         let Produce { topic, partition, batch, acks, expected_end, deadline } = produce;
         let image = self.router.image();
-        let (topic_now, placed) = image.partition(&topic, partition)?;
-        let target = Target::placed(format!("{topic}-{partition}"), placed);
+        let (metadata, placement) = image.partition(&topic, partition)?;
+        let target = Target::from_placement(format!("{topic}-{partition}"), placement);
         let append = AppendBatch { batch, acks, expected_end };
-        self.append_batch(topic_now, &target, append, deadline).await
+        self.append_batch(metadata, &target, append, deadline).await
     }
 
     /// Appends one batch to an already resolved partition through its leader.
@@ -137,7 +137,7 @@ impl Replicas {
         check_acks(&append.batch, append.acks)?;
         let bytes = append.batch.bytes().len();
         check_batch_size(&target.name, bytes, topic.settings.batch_bytes_max())?;
-        let _place = self.admission.produce(bytes)?;
+        let _permit = self.admission.produce(bytes)?;
         self.router.route(self, target, append, deadline).await
     }
 
@@ -160,14 +160,14 @@ impl Replicas {
             wait,
             freshness,
         };
-        let _place = self.admission.fetch()?;
-        let deadline = Instant::now() + wait + READ_DEADLINE + transfer_time;
+        let _permit = self.admission.fetch()?;
+        let deadline = Instant::now() + wait + READ_TIMEOUT + transfer_time;
         self.router.route(self, &target, call, deadline).await
     }
 
     /// Counts a shared fetch result as traffic of one more reader.
-    pub fn count_further_reader(&self, topic: Uuid, fetched: &Fetched) {
-        self.traffic.fetched(topic, &fetched.batches);
+    pub fn record_shared_fetch(&self, topic: Uuid, fetched: &Fetched) {
+        self.traffic.record_fetched(topic, &fetched.batches);
     }
 
     /// Returns the log start offset and the high watermark of a partition.
@@ -177,11 +177,11 @@ impl Replicas {
         partition: PartitionId,
         freshness: Freshness,
     ) -> Result<LogEnds, Error> {
-        self.tail_by(topic, partition, freshness, Instant::now() + READ_DEADLINE).await
+        self.tail_with_deadline(topic, partition, freshness, Instant::now() + READ_TIMEOUT).await
     }
 
     /// Returns the log start offset and the high watermark of a partition, or fails at `deadline`.
-    pub(super) async fn tail_by(
+    pub(super) async fn tail_with_deadline(
         &self,
         topic: &TopicName,
         partition: PartitionId,
@@ -205,12 +205,12 @@ impl Replicas {
     }
 
     /// Returns the replicated state of a partition, if its replica is open on this node.
-    pub(super) fn replicated(&self, group: GroupId) -> Option<Replicated> {
+    pub(super) fn replicated(&self, group: GroupId) -> Option<ReplicatedState> {
         self.all_replicated().get(&group).cloned()
     }
 
     /// Locks and returns the replicated state of all open partitions.
-    pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, Replicated>> {
+    pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, ReplicatedState>> {
         self.replicated.lock()
     }
 
@@ -242,6 +242,15 @@ impl Replicas {
     /// Returns the memory used by in-flight produce batches.
     pub(super) fn memory(&self) -> MemoryPart {
         self.admission.memory()
+    }
+}
+
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Replicas {
+    #[deprecated(note = "renamed to `record_shared_fetch`")]
+    pub fn count_further_reader(&self, topic: Uuid, fetched: &Fetched) {
+        self.record_shared_fetch(topic, fetched);
     }
 }
 

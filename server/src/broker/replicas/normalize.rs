@@ -11,7 +11,7 @@
 //! timestamp is checked. It is in the batch header, and retention uses it too.
 
 use super::Replicas;
-use crate::config::INFLATED_BATCH_BYTES_MAX;
+use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Settings;
 use crate::metadata::settings::{TimestampBounds, TimestampType};
@@ -22,12 +22,12 @@ use raft::GroupId;
 use tokio::sync::Semaphore;
 
 /// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
-const WALK_BYTES_MAX: usize = 256 << 10;
+const INLINE_DECODE_BYTES_MAX: usize = 256 << 10;
 
 /// The maximum number of batches that are decompressed for validation concurrently. Each may grow to
-/// [`INFLATED_BATCH_BYTES_MAX`].
-const CHECKS_MAX: usize = 4;
-static CHECKS: Semaphore = Semaphore::const_new(CHECKS_MAX);
+/// [`DECOMPRESSED_BATCH_BYTES_MAX`].
+const DECOMPRESSIONS_MAX: usize = 4;
+static DECOMPRESSION_PERMITS: Semaphore = Semaphore::const_new(DECOMPRESSIONS_MAX);
 
 /// The maximum number of invalid records that a response reports for one batch.
 const INVALID_RECORDS_MAX: usize = 1000;
@@ -35,97 +35,99 @@ const INVALID_RECORDS_MAX: usize = 1000;
 /// The requirements that a topic's settings place on a batch.
 #[derive(Debug, Clone, Copy)]
 struct BatchRequirements {
-    keys: bool,
+    requires_keys: bool,
     codec: Compression,
     /// The timestamp bounds and the current time. Every record is checked only if there is a lower bound.
-    times: Option<(TimestampBounds, i64)>,
+    timestamp_bounds: Option<(TimestampBounds, i64)>,
 }
 
 impl BatchRequirements {
-    fn of(settings: &Settings, codec: Compression, now_ms: i64) -> Self {
+    fn new(settings: &Settings, codec: Compression, now_ms: i64) -> Self {
         Self {
-            keys: settings.cleaning().is_some(),
+            requires_keys: settings.cleaning().is_some(),
             codec: settings.compression().unwrap_or(codec),
-            times: match settings.timestamp_type() {
+            timestamp_bounds: match settings.timestamp_type() {
                 TimestampType::CreateTime => Some((settings.timestamp_bounds(), now_ms)),
                 TimestampType::LogAppendTime => None,
             },
         }
     }
 
-    /// Checks the record at index `number` of a batch for the partition `name`.
-    fn check(&self, name: &str, number: usize, record: &RecordRef<'_>) -> Result<(), Error> {
-        if self.keys && record.key.is_none() {
-            return Err(without_key(name, number));
+    /// Checks the record at `index` in a batch for the partition `name`.
+    fn check(&self, name: &str, index: usize, record: &RecordRef<'_>) -> Result<(), Error> {
+        if self.requires_keys && record.key.is_none() {
+            return Err(missing_key(name, index));
         }
-        match self.times.filter(|(bounds, now)| !bounds.allow(record.timestamp, *now)) {
-            Some((bounds, _)) => Err(out_of_time(name, record.timestamp, bounds)),
+        match self.timestamp_bounds.filter(|(bounds, now)| !bounds.allow(record.timestamp, *now)) {
+            Some((bounds, _)) => Err(timestamp_out_of_range(name, record.timestamp, bounds)),
             None => Ok(()),
         }
     }
 
-    fn each_time(&self) -> bool {
-        self.times.is_some_and(|(bounds, _)| bounds.before < TimestampBounds::ANY_BEFORE)
+    fn checks_each_timestamp(&self) -> bool {
+        self.timestamp_bounds.is_some_and(|(bounds, _)| bounds.before < TimestampBounds::ANY_BEFORE)
     }
 }
 
 /// Validates a batch from a client or another broker, including each of its records.
-pub(super) async fn checked(name: &str, bytes: Bytes) -> Result<RecordBatch, Error> {
-    if bytes.len() <= WALK_BYTES_MAX {
-        let batch = RecordBatch::check(bytes.clone()).map_err(|error| unreadable(name, &error))?;
+pub(super) async fn validate_batch(name: &str, bytes: Bytes) -> Result<RecordBatch, Error> {
+    if bytes.len() <= INLINE_DECODE_BYTES_MAX {
+        let batch =
+            RecordBatch::check(bytes.clone()).map_err(|error| invalid_batch(name, &error))?;
         if batch.compression() == Compression::None {
             return Ok(batch);
         }
     }
 
-    let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
+    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
-    let checked = blocking(move || {
+    let validation = blocking(move || {
         let batch = RecordBatch::check(bytes).and_then(|batch| match batch.compression() {
             Compression::None => Ok(batch),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                batch.validated(INFLATED_BATCH_BYTES_MAX)
+                batch.validated(DECOMPRESSED_BATCH_BYTES_MAX)
             }
         });
-        batch.map_err(|error| unreadable(&name, &error))
+        batch.map_err(|error| invalid_batch(&name, &error))
     });
-    checked.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    validation.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
 /// Validates batches of another log, including each of their records, and strips their producer IDs.
-pub(super) async fn checked_copies(
+pub(super) async fn validate_copies(
     name: &str,
     batches: Vec<RecordBatch>,
 ) -> Result<Vec<RecordBatch>, Error> {
-    let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
+    let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
-    let checked = blocking(move || {
-        let checked = batches.into_iter().map(|it| it.check_copied(INFLATED_BATCH_BYTES_MAX));
-        checked.collect::<Result<_, _>>().map_err(|error| unreadable(&name, &error))
+    let validated = blocking(move || {
+        let validated = batches.into_iter().map(|it| it.check_copied(DECOMPRESSED_BATCH_BYTES_MAX));
+        validated.collect::<Result<_, _>>().map_err(|error| invalid_batch(&name, &error))
     });
-    checked.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
+    validated.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
 /// Checks a batch against the topic's settings, and returns it as it will be appended to partition `name`.
-pub(super) async fn normalized(
+pub(super) async fn normalize_batch(
     name: &str,
     batch: RecordBatch,
     settings: &Settings,
     now_ms: i64,
 ) -> Result<RecordBatch, Error> {
     let codec = batch.compression();
-    let asked = BatchRequirements::of(settings, codec, now_ms);
-    if let Some((bounds, _)) = asked.times.filter(|(b, now)| !b.allow(batch.max_timestamp(), *now))
+    let required = BatchRequirements::new(settings, codec, now_ms);
+    if let Some((bounds, _)) =
+        required.timestamp_bounds.filter(|(b, now)| !b.allow(batch.max_timestamp(), *now))
     {
-        return Err(out_of_time(name, batch.max_timestamp(), bounds));
+        return Err(timestamp_out_of_range(name, batch.max_timestamp(), bounds));
     }
-    let is_plain = codec == Compression::None && batch.bytes().len() <= WALK_BYTES_MAX;
-    let walks = asked.keys || asked.each_time();
-    let batch = if asked.codec == codec && (!walks || is_plain) {
-        conform(name, batch, asked)?
+    let is_plain = codec == Compression::None && batch.bytes().len() <= INLINE_DECODE_BYTES_MAX;
+    let needs_records = required.requires_keys || required.checks_each_timestamp();
+    let batch = if required.codec == codec && (!needs_records || is_plain) {
+        conform(name, batch, required)?
     } else {
         let name = name.to_owned();
-        let conforming = blocking(move || conform(&name, batch, asked));
+        let conforming = blocking(move || conform(&name, batch, required));
         conforming.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))??
     };
     Ok(match settings.timestamp_type() {
@@ -150,15 +152,15 @@ impl Replicas {
             return Vec::new();
         }
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
-        let asked = BatchRequirements::of(settings, batch.compression(), self.now_ms());
+        let required = BatchRequirements::new(settings, batch.compression(), self.now_ms());
         let name = self.router.name_of(group);
-        let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
+        let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
-            let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return Vec::new() };
+            let Ok(records) = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX) else { return Vec::new() };
             let numbered = records.iter().map_while(Result::ok).enumerate();
             numbered
-                .filter_map(|(number, record)| {
-                    Some((number, asked.check(&name, number, &record).err()?))
+                .filter_map(|(index, record)| {
+                    Some((index, required.check(&name, index, &record).err()?))
                 })
                 .take(INVALID_RECORDS_MAX)
                 .collect()
@@ -167,22 +169,26 @@ impl Replicas {
     }
 }
 
-fn unreadable(name: &str, error: &BatchError) -> Error {
+fn invalid_batch(name: &str, error: &BatchError) -> Error {
     Error::new(error.into(), format!("{name}: {error}"))
 }
 
-fn conform(name: &str, batch: RecordBatch, asked: BatchRequirements) -> Result<RecordBatch, Error> {
-    let unreadable = |error: BatchError| unreadable(name, &error);
-    if asked.keys || asked.each_time() {
-        let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(unreadable)?;
-        for (number, record) in records.iter().enumerate() {
-            asked.check(name, number, &record.map_err(unreadable)?)?;
+fn conform(
+    name: &str,
+    batch: RecordBatch,
+    required: BatchRequirements,
+) -> Result<RecordBatch, Error> {
+    let to_error = |error: BatchError| invalid_batch(name, &error);
+    if required.requires_keys || required.checks_each_timestamp() {
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)?;
+        for (index, record) in records.iter().enumerate() {
+            required.check(name, index, &record.map_err(to_error)?)?;
         }
     }
-    batch.recompress(asked.codec, INFLATED_BATCH_BYTES_MAX).map_err(unreadable)
+    batch.recompress(required.codec, DECOMPRESSED_BATCH_BYTES_MAX).map_err(to_error)
 }
 
-fn out_of_time(name: &str, timestamp: i64, bounds: TimestampBounds) -> Error {
+fn timestamp_out_of_range(name: &str, timestamp: i64, bounds: TimestampBounds) -> Error {
     let TimestampBounds { before, after } = bounds;
     let message = format!(
         "{name}: timestamp {timestamp} ms is too far from the broker's clock: at most {after} ms later \
@@ -192,8 +198,8 @@ fn out_of_time(name: &str, timestamp: i64, bounds: TimestampBounds) -> Error {
 }
 
 /// Returns the error for a record without a key in a compacted topic. Compaction could never remove such a record.
-pub(super) fn without_key(name: &str, number: usize) -> Error {
-    let message = format!("{name} is compacted: record {number} has no key");
+pub(super) fn missing_key(name: &str, index: usize) -> Error {
+    let message = format!("{name} is compacted: record {index} has no key");
     Error::new(ErrorKind::InvalidRecord, message)
 }
 
@@ -218,16 +224,16 @@ mod tests {
         Settings::of(BTreeMap::from([(name.to_owned(), value.to_owned())]))
     }
 
-    async fn normalized_now(batch: RecordBatch, settings: &Settings) -> Result<RecordBatch, Error> {
-        normalized("t-0", batch, settings, Timestamp::now().as_millisecond()).await
+    async fn normalize_now(batch: RecordBatch, settings: &Settings) -> Result<RecordBatch, Error> {
+        normalize_batch("t-0", batch, settings, Timestamp::now().as_millisecond()).await
     }
 
     #[tokio::test]
     async fn batch_is_unchanged_under_default_settings() {
         for codec in Compression::ALL {
             let batch = batch(&[None], codec);
-            let taken = normalized_now(batch.clone(), &Settings::default()).await.unwrap();
-            assert_eq!(taken, batch);
+            let output = normalize_now(batch.clone(), &Settings::default()).await.unwrap();
+            assert_eq!(output, batch);
         }
     }
 
@@ -238,9 +244,9 @@ mod tests {
         {
             let settings = settings("cleanup.policy", policy);
             let keyed = batch(&[Some("a"), Some("")], codec);
-            assert_eq!(normalized_now(keyed.clone(), &settings).await, Ok(keyed));
+            assert_eq!(normalize_now(keyed.clone(), &settings).await, Ok(keyed));
             let unkeyed = batch(&[Some("a"), None], codec);
-            let error = normalized_now(unkeyed, &settings).await.unwrap_err();
+            let error = normalize_now(unkeyed, &settings).await.unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidRecord);
             assert!(error.message.contains("record 1") && error.message.contains("t-0"), "{error}");
         }
@@ -248,14 +254,14 @@ mod tests {
 
     #[tokio::test]
     async fn batch_is_recompressed_with_the_topic_codec() {
-        for (name, wanted) in [("uncompressed", Compression::None), ("zstd", Compression::Zstd)] {
+        for (name, expected) in [("uncompressed", Compression::None), ("zstd", Compression::Zstd)] {
             for codec in Compression::ALL {
                 let batch = batch(&[Some("a"), None], codec);
                 let settings = settings("compression.type", name);
-                let taken = normalized_now(batch.clone(), &settings).await.unwrap();
-                assert_eq!(taken.compression(), wanted);
-                assert_eq!(taken.records(1 << 20), batch.records(1 << 20));
-                assert_eq!(RecordBatch::check(taken.bytes().clone()), Ok(taken));
+                let output = normalize_now(batch.clone(), &settings).await.unwrap();
+                assert_eq!(output.compression(), expected);
+                assert_eq!(output.records(1 << 20), batch.records(1 << 20));
+                assert_eq!(RecordBatch::check(output.bytes().clone()), Ok(output));
             }
         }
     }
@@ -265,34 +271,37 @@ mod tests {
         let before = Timestamp::now().as_millisecond();
         let settings = settings("message.timestamp.type", "LogAppendTime");
         for codec in Compression::ALL {
-            let taken = normalized_now(batch(&[Some("a"), None], codec), &settings).await.unwrap();
-            let records = taken.records(1 << 20).unwrap();
-            let time = taken.max_timestamp();
+            let output = normalize_now(batch(&[Some("a"), None], codec), &settings).await.unwrap();
+            let records = output.records(1 << 20).unwrap();
+            let time = output.max_timestamp();
             assert!(time >= before, "{time} is not before {before}");
             assert!(records.iter().all(|record| record.timestamp == time), "{codec}");
-            assert_eq!(RecordBatch::split_stored(taken.bytes().clone()), Ok(vec![taken]));
+            assert_eq!(RecordBatch::split_stored(output.bytes().clone()), Ok(vec![output]));
         }
     }
 
     #[tokio::test]
     async fn record_with_an_out_of_range_timestamp_is_rejected() {
         let now = Timestamp::now().as_millisecond();
-        let of = |times: &[i64], codec| {
+        let batch_with = |times: &[i64], codec| {
             let record = |timestamp: &i64| Record { timestamp: *timestamp, ..Record::default() };
             RecordBatch::build(&times.iter().map(record).collect::<Vec<_>>(), codec)
         };
         let strict = settings("message.timestamp.before.max.ms", "60000");
         for codec in Compression::ALL {
-            let old = of(&[now, now - 90_000, now], codec);
-            assert!(normalized_now(old.clone(), &Settings::default()).await.is_ok(), "{codec}");
-            let ahead = of(&[now, now * 1000], codec);
+            let old = batch_with(&[now, now - 90_000, now], codec);
+            assert!(normalize_now(old.clone(), &Settings::default()).await.is_ok(), "{codec}");
+            let ahead = batch_with(&[now, now * 1000], codec);
             for (batch, settings) in [(old, &strict), (ahead, &Settings::default())] {
-                let error = normalized_now(batch, settings).await.unwrap_err();
+                let error = normalize_now(batch, settings).await.unwrap_err();
                 assert_eq!(error.kind, ErrorKind::InvalidTimestamp, "{codec}");
                 assert!(error.message.contains("message.timestamp.after.max.ms"), "{error}");
             }
             let stamped = settings("message.timestamp.type", "LogAppendTime");
-            assert!(normalized_now(of(&[now * 1000], codec), &stamped).await.is_ok(), "{codec}");
+            assert!(
+                normalize_now(batch_with(&[now * 1000], codec), &stamped).await.is_ok(),
+                "{codec}"
+            );
         }
     }
 }

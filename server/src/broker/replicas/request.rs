@@ -75,4 +75,4 @@ pub struct Fetch {
 }
 
 /// The batches that a fetch found.
-pub use crate::partition::Found as Fetched;
+pub use crate::partition::PartitionFetchResult as Fetched;

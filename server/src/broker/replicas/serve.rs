@@ -1,16 +1,17 @@
 //! The handlers of partition calls on the leader, which serves them from its own log.
 
-use super::leader_local::AppendedHere;
-use super::normalize::{checked, normalized};
+use super::leader_local::LocalAppendResult;
+use super::normalize::{normalize_batch, validate_batch};
 use super::{AppendBatch, Durability, FetchBatches, Fetched, GetTail, Produced, Replicas, TrimLog};
-use crate::broker::routing::{NotServed, Serve, Target, outcome_unknown, stopped};
-use crate::error::{Due, Error, ErrorKind};
+use crate::broker::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
+use crate::error::{Error, ErrorKind, ExpectedProducerState};
 use crate::metadata::settings::TimestampType;
 use crate::metadata::{METADATA_GROUP, Topic};
 use crate::partition::{
-    BatchAppend, Freshness, LogEnds, Partition, Reading, Receipt, Refused, is_durable,
+    BatchAppend, Freshness, LogEnds, Partition, PartitionFetchParams, PartitionReadError, Receipt,
+    is_durable,
 };
-use crate::producers::{Ledger, Refusal};
+use crate::producers::{ProducerStateManager, SequenceRejection};
 use crate::stages::{self, Stage};
 use protocol::batch::Sequenced;
 use raft::{Acks, FlushPolicy, GroupId, Offset, ProposalObserver, Term};
@@ -21,9 +22,9 @@ use tokio::time::{Instant, sleep};
 
 /// How long a write waits for enough in-sync replicas. A new leader needs a moment to receive responses from its
 /// followers.
-const IN_SYNC_PATIENCE: Duration = Duration::from_millis(500);
+const IN_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 /// The polling interval while a write waits for in-sync replicas.
-const IN_SYNC_LOOK: Duration = Duration::from_millis(20);
+const IN_SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Serve<AppendBatch> for Replicas {
     async fn serve(
@@ -32,29 +33,29 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        Ok(self.append_here(target, call, None, deadline).await?.produced)
+        Ok(self.append_local(target, call, None, deadline).await?.produced)
     }
 }
 
 impl Replicas {
     /// Appends a batch to a partition that this node leads. `observer` is notified when the batch is in the log.
-    pub(super) async fn append_here(
+    pub(super) async fn append_local(
         &self,
         target: &Target,
         call: AppendBatch,
         observer: Option<Arc<dyn ProposalObserver>>,
         deadline: Instant,
-    ) -> Result<AppendedHere, NotServed> {
+    ) -> Result<LocalAppendResult, NotServed> {
         let AppendBatch { batch, acks, expected_end } = call;
         let (partition, topic) = self.partition(target)?;
         let settings = &topic.settings;
-        if partition.leads_here() {
-            self.check_room(target)?;
+        if partition.is_leader() {
+            self.check_disk_space(target)?;
         }
         if acks == Acks::Quorum {
             await_in_sync(target, &partition, settings.in_sync_min(), deadline).await?;
         }
-        let batch = normalized(&target.name, batch, settings, self.now_ms()).await?;
+        let batch = normalize_batch(&target.name, batch, settings, self.now_ms()).await?;
         let batch_bytes_max = settings.batch_bytes_max();
         super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
         self.copies.admit_writer(&target.name, topic.id, deadline).await?;
@@ -78,14 +79,14 @@ impl Replicas {
         };
         let (base_offset, term, duplicate) = match receipt {
             Receipt::Outcome(outcome) => {
-                let appended = self.router.appended(target, outcome)?;
+                let appended = self.router.check_appended(target, outcome)?;
                 (appended.base_offset, appended.position.term, false)
             }
             Receipt::Duplicate { base_offset, term } => (base_offset, term, true),
-            Receipt::Refused(why) => return Err(out_of_sequence(target, why).into()),
+            Receipt::Refused(refusal) => return Err(out_of_sequence(target, refusal).into()),
         };
         if !duplicate {
-            self.traffic.produced(topic.id, records, bytes);
+            self.traffic.record_produced(topic.id, records, bytes);
         }
         let produced = Produced {
             base_offset: match acks {
@@ -100,14 +101,14 @@ impl Replicas {
             durability: durability(acks, settings.flush()),
             duplicate,
         };
-        Ok(AppendedHere { produced, append_time_ms })
+        Ok(LocalAppendResult { produced, append_time_ms })
     }
 
     /// Rejects a batch with a retriable error if the first batch of its producer may still be in flight to the previous leader.
     fn check_first_batch(
         &self,
         target: &Target,
-        producers: &Ledger,
+        producers: &ProducerStateManager,
         batch: &Sequenced,
     ) -> Result<(), Error> {
         if batch.first != 0
@@ -134,7 +135,7 @@ impl Serve<FetchBatches> for Replicas {
     ) -> Result<Fetched, NotServed> {
         let wait_until = (Instant::now() + call.wait).min(deadline);
         let (partition, topic) = self.partition(target)?;
-        let reading = Reading {
+        let request = PartitionFetchParams {
             from: call.from,
             bytes_max: usize::try_from(call.bytes_max).unwrap_or(usize::MAX),
             bytes_min: usize::try_from(call.bytes_min).unwrap_or(usize::MAX),
@@ -143,13 +144,15 @@ impl Serve<FetchBatches> for Replicas {
             deadline,
             skips_removed: topic.settings.is_compacted_only(),
         };
-        match partition.fetch(reading).await {
+        match partition.fetch(request).await {
             Ok(found) => {
-                self.traffic.fetched(topic.id, &found.batches);
+                self.traffic.record_fetched(topic.id, &found.batches);
                 Ok(found)
             }
-            Err(Refused::Damaged(why)) => Err(self.damaged_here(target, &why).await),
-            Err(refused) => Err(self.router.refused(target, refused)),
+            Err(PartitionReadError::Damaged(reason)) => {
+                Err(self.handle_damaged_read(target, &reason).await)
+            }
+            Err(refused) => Err(self.router.read_error(target, refused)),
         }
     }
 }
@@ -162,8 +165,8 @@ impl Serve<GetTail> for Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
         let (partition, _) = self.partition(target)?;
-        let tail = partition.tail(call.freshness, deadline).await;
-        tail.map_err(|refused| self.router.refused(target, refused))
+        let tail = partition.log_ends(call.freshness, deadline).await;
+        tail.map_err(|refused| self.router.read_error(target, refused))
     }
 }
 
@@ -182,12 +185,12 @@ impl Serve<TrimLog> for Replicas {
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message).into());
         }
-        let refused = |refused| self.router.refused(target, refused);
+        let refused = |refused| self.router.read_error(target, refused);
         let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(refused)?;
-        self.router.appended(target, outcome)?;
-        let tail = partition.tail(Freshness::Leader, deadline).await;
+        self.router.check_appended(target, outcome)?;
+        let tail = partition.log_ends(Freshness::Leader, deadline).await;
         // The trim succeeded. If leadership moved in the meantime, only the new leader knows the log's ends.
-        tail.map_err(|refused| match self.router.refused(target, refused) {
+        tail.map_err(|refused| match self.router.read_error(target, refused) {
             NotServed::NotLeader { .. } => outcome_unknown(target, "leadership was lost").into(),
             failed @ (NotServed::Failed(_) | NotServed::Removed(_)) => failed,
         })
@@ -197,19 +200,19 @@ impl Serve<TrimLog> for Replicas {
 impl Replicas {
     /// Validates a batch from another broker in the same way as one from a client, because its records are not checked
     /// again before they are read.
-    pub(in crate::broker) async fn checked(
+    pub(in crate::broker) async fn validate_append(
         &self,
         target: &Target,
         call: AppendBatch,
     ) -> Result<AppendBatch, Error> {
-        let batch = checked(&target.name, call.batch.into_bytes()).await?;
+        let batch = validate_batch(&target.name, call.batch.into_bytes()).await?;
         Ok(AppendBatch { batch, ..call })
     }
 
     /// Returns the local replica of a partition, and its topic.
     pub(super) fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
         let image = self.router.image();
-        let Some((_, _, topic, placed)) = image.group(target.group) else {
+        let Some((_, _, topic, placement)) = image.group(target.group) else {
             return Err(if image.is_deleted(target.group) {
                 Error::new(ErrorKind::UnknownTopic, format!("{} was deleted", target.name)).into()
             } else {
@@ -219,8 +222,8 @@ impl Replicas {
         let id = self.router.id();
         match self.router.node().group(target.group) {
             Some(group) => Ok((Partition::new(group, id), Arc::clone(topic))),
-            None if placed.replicas == [id] && self.is_broken(target.group) => {
-                Err(stopped(target, "its only replica cannot be opened").into())
+            None if placement.replicas == [id] && self.is_broken(target.group) => {
+                Err(stopped_error(target, "its only replica cannot be opened").into())
             }
             None => Err(NotServed::no_leader()),
         }
@@ -228,13 +231,14 @@ impl Replicas {
 
     /// Handles a read that failed because the local log is damaged. Another replica takes over if the group can do
     /// without this one. Otherwise this replica keeps serving the rest of its log.
-    async fn damaged_here(&self, target: &Target, why: &str) -> NotServed {
-        if self.router.node().retire(target.group, why).await {
+    async fn handle_damaged_read(&self, target: &Target, reason: &str) -> NotServed {
+        if self.router.node().retire(target.group, reason).await {
             return NotServed::no_leader();
         }
         let image = self.router.image();
-        let others = image.placed(target.group).is_some_and(|placed| placed.replicas.len() > 1);
-        let (kind, so) = if others {
+        let has_other_replicas =
+            image.placement(target.group).is_some_and(|placement| placement.replicas.len() > 1);
+        let (kind, detail) = if has_other_replicas {
             (
                 ErrorKind::NotEnoughReplicas,
                 " on this broker, and too few other replicas are in sync to take over",
@@ -242,7 +246,8 @@ impl Replicas {
         } else {
             (ErrorKind::PartitionBroken, "")
         };
-        let message = format!("{}: the requested records cannot be read{so}: {why}", target.name);
+        let message =
+            format!("{}: the requested records cannot be read{detail}: {reason}", target.name);
         Error::new(kind, message).into()
     }
 
@@ -252,32 +257,32 @@ impl Replicas {
     }
 }
 
-/// Waits briefly for at least `least` in-sync replicas, and otherwise rejects the quorum write before it is proposed.
+/// Waits briefly for `in_sync_min` in-sync replicas, and otherwise rejects the quorum write before it is proposed.
 pub(super) async fn await_in_sync(
     target: &Target,
     partition: &Partition,
-    least: usize,
+    in_sync_min: usize,
     deadline: Instant,
 ) -> Result<(), Error> {
-    if least <= 1 {
+    if in_sync_min <= 1 {
         return Ok(());
     }
-    let until = deadline.min(Instant::now() + IN_SYNC_PATIENCE);
+    let wait_deadline = deadline.min(Instant::now() + IN_SYNC_TIMEOUT);
     loop {
         // If this replica is not the leader, the append reports that.
         let Some(in_sync) = partition.in_sync() else { return Ok(()) };
-        if in_sync >= least {
+        if in_sync >= in_sync_min {
             return Ok(());
         }
-        if Instant::now() >= until {
+        if Instant::now() >= wait_deadline {
             let message = format!(
-                "{}: {in_sync} replicas are in sync; min.insync.replicas is {least}",
+                "{}: {in_sync} replicas are in sync; min.insync.replicas is {in_sync_min}",
                 target.name
             );
             return Err(Error::new(ErrorKind::NotEnoughReplicas, message));
         }
-        let _waits = stages::begin(Stage::Replicate, Some(target.group));
-        sleep(IN_SYNC_LOOK).await;
+        let _stage = stages::begin(Stage::Replicate, Some(target.group));
+        sleep(IN_SYNC_POLL_INTERVAL).await;
     }
 }
 
@@ -291,15 +296,15 @@ fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
     }
 }
 
-fn out_of_sequence(target: &Target, why: Refusal) -> Error {
-    let message = format!("{}: {why}", target.name);
-    match why {
-        Refusal::Fenced { epoch } => {
-            Error::new(ErrorKind::ProducerFenced, message).with_due(Due::Epoch(epoch))
+fn out_of_sequence(target: &Target, refusal: SequenceRejection) -> Error {
+    let message = format!("{}: {refusal}", target.name);
+    match refusal {
+        SequenceRejection::Fenced { epoch } => Error::new(ErrorKind::ProducerFenced, message)
+            .with_expected(ExpectedProducerState::Epoch(epoch)),
+        SequenceRejection::Gap { due } | SequenceRejection::Stale { due } => {
+            Error::new(ErrorKind::OutOfOrderSequence, message)
+                .with_expected(ExpectedProducerState::Sequence(due))
         }
-        Refusal::Gap { due } | Refusal::Stale { due } => {
-            Error::new(ErrorKind::OutOfOrderSequence, message).with_due(Due::Sequence(due))
-        }
-        Refusal::OtherRequest { .. } => Error::new(ErrorKind::KeyReused, message),
+        SequenceRejection::OtherRequest { .. } => Error::new(ErrorKind::KeyReused, message),
     }
 }

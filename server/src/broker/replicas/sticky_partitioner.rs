@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use uuid::Uuid;
 
 /// The size at which a slot stops accepting requests. It equals the default of Kafka's `batch.size`.
-const TURN_BYTES_MAX: usize = 16 << 10;
+const SLOT_BYTES_MAX: usize = 16 << 10;
 
 /// The latest round-robin slot of each topic, by topic ID.
 #[derive(Debug, Default)]
@@ -38,21 +38,21 @@ pub(super) struct RoundRobinSlot {
 impl RoundRobinSlots {
     /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they outnumber the
     /// existing topics.
-    pub(super) fn take(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
-        let mut turns = self.0.lock();
-        if turns.len() > 2 * image.topic_count() {
+    pub(super) fn acquire(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
+        let mut slots = self.0.lock();
+        if slots.len() > 2 * image.topic_count() {
             let ids: Vec<Uuid> = image.topics().map(|(_, topic)| topic.id).collect();
-            turns.retain(|id, _| ids.contains(id));
+            slots.retain(|id, _| ids.contains(id));
         }
-        turns.entry(topic).or_default().take()
+        slots.entry(topic).or_default().acquire()
     }
 }
 
 impl LatestRoundRobinSlot {
-    fn take(&mut self) -> RoundRobinSlot {
+    fn acquire(&mut self) -> RoundRobinSlot {
         // A slot with zero bytes is not shared, because its request is still being read and may be large.
         let bytes = self.bytes.upgrade().map_or(0, |bytes| bytes.load(Ordering::Relaxed));
-        let open = (!(1..TURN_BYTES_MAX).contains(&bytes)).then(Arc::default);
+        let open = (!(1..SLOT_BYTES_MAX).contains(&bytes)).then(Arc::default);
         if let Some(open) = &open {
             *self = Self { count: self.count.wrapping_add(1), bytes: Arc::downgrade(open) };
         }
@@ -66,9 +66,9 @@ impl LatestRoundRobinSlot {
 
 impl RoundRobinSlot {
     /// Adds the request's bytes to the slot.
-    pub(super) fn count(&self, more: usize) {
+    pub(super) fn add_bytes(&self, added: usize) {
         if let Some(bytes) = self.bytes.upgrade() {
-            bytes.fetch_add(more, Ordering::Relaxed);
+            bytes.fetch_add(added, Ordering::Relaxed);
         }
     }
 }
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
 
     fn request(last: &mut LatestRoundRobinSlot, bytes: usize) -> RoundRobinSlot {
-        let turn = last.take();
-        turn.count(bytes);
-        turn
+        let slot = last.acquire();
+        slot.add_bytes(bytes);
+        slot
     }
 
     #[test]
@@ -90,14 +90,14 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_requests_share_a_turn_number_up_to_the_byte_limit() {
+    fn concurrent_requests_share_a_slot_up_to_the_byte_limit() {
         let mut last = LatestRoundRobinSlot::default();
-        let turns = [(); 5].map(|()| request(&mut last, TURN_BYTES_MAX / 2));
-        assert_eq!(turns.map(|turn| turn.number), [0, 0, 1, 1, 2]);
+        let slots = [(); 5].map(|()| request(&mut last, SLOT_BYTES_MAX / 2));
+        assert_eq!(slots.map(|slot| slot.number), [0, 0, 1, 1, 2]);
     }
 
     #[test]
-    fn a_new_turn_starts_when_the_first_request_of_a_turn_is_dropped() {
+    fn a_new_slot_starts_when_the_first_request_of_a_slot_is_dropped() {
         let mut last = LatestRoundRobinSlot::default();
         let [first, second] = [(); 2].map(|()| request(&mut last, 100));
         drop(first);

@@ -11,10 +11,10 @@ use uuid::Uuid;
 
 /// The counters of every topic, by topic ID. Those of deleted topics are dropped.
 #[derive(Debug, Default)]
-pub(super) struct Traffic(Mutex<HashMap<Uuid, Arc<Counts>>>);
+pub(super) struct Traffic(Mutex<HashMap<Uuid, Arc<TopicCounters>>>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct TopicCounters {
     produced: RecordByteCounts,
     fetched: RecordByteCounts,
 }
@@ -47,28 +47,28 @@ impl RecordByteCounts {
 }
 
 impl Traffic {
-    fn of(&self, topic: Uuid) -> Arc<Counts> {
+    fn counters(&self, topic: Uuid) -> Arc<TopicCounters> {
         Arc::clone(self.0.lock().entry(topic).or_default())
     }
 
-    pub(super) fn produced(&self, topic: Uuid, records: u32, bytes: usize) {
-        self.of(topic).produced.add(records.into(), bytes);
+    pub(super) fn record_produced(&self, topic: Uuid, records: u32, bytes: usize) {
+        self.counters(topic).produced.add(records.into(), bytes);
     }
 
-    pub(super) fn fetched(&self, topic: Uuid, batches: &[RecordBatch]) {
+    pub(super) fn record_fetched(&self, topic: Uuid, batches: &[RecordBatch]) {
         if batches.is_empty() {
             return;
         }
         let records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
         let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
-        self.of(topic).fetched.add(records, bytes);
+        self.counters(topic).fetched.add(records, bytes);
     }
 
     /// Returns the counters of all existing topics, and drops those of deleted ones.
     pub(super) fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
         let mut topics = self.0.lock();
         topics.retain(|topic, _| image.topic_of(*topic).is_some());
-        let read = |counts: &Counts| TopicTraffic {
+        let read = |counts: &TopicCounters| TopicTraffic {
             produced: counts.produced.read(),
             fetched: counts.fetched.read(),
         };

@@ -1,11 +1,11 @@
 //! Typed calls between brokers. Each request type specifies its reply type.
 //!
 //! ```text
-//!   request  kind u8 (in the transport header) │ len u32 LE │ (control, terms) │ record batches, as stored
+//!   request  kind u8 (in the transport header) │ len u32 LE │ (control, context) │ record batches, as stored
 //!   reply    len u32 LE │ stages, if any │       len u32 LE │ control or `NotServed` │ record batches, as stored
 //! ```
 //!
-//! The control part is encoded with `storage::codec`, and `len` is its length. The terms carry the caller's timeout,
+//! The control part is encoded with `storage::codec`, and `len` is its length. The context has the caller's timeout,
 //! and the stages are the serving broker's timing breakdown. Record batches follow exactly as they are stored in the
 //! log.
 //!
@@ -33,7 +33,7 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
     const KIND: u8;
 
     /// Returns whether the call is safe to retry after a lost response.
-    fn repeat(&self) -> RetrySafety;
+    fn retry_safety(&self) -> RetrySafety;
 
     /// Returns how long the serving broker may hold the call while it waits for an event.
     fn wait(&self) -> Duration {
@@ -46,18 +46,18 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
     }
 
     /// Returns whether the serving broker cancels the call once the caller stops waiting for it.
-    fn is_abandoned(&self) -> bool {
+    fn is_cancellable(&self) -> bool {
         !self.wait().is_zero()
     }
 
     /// Returns a successful reply if the error only shows that an earlier attempt, whose response was lost, had
     /// succeeded.
-    fn done_before(&self, _error: &Error) -> Option<Self::Reply> {
+    fn already_applied(&self, _error: &Error) -> Option<Self::Reply> {
         None
     }
 
     /// Returns whether an error also proves that earlier attempts, whose responses were lost, had no effect.
-    fn settles_earlier_copies(&self, _error: &Error) -> bool {
+    fn rules_out_earlier_attempts(&self, _error: &Error) -> bool {
         true
     }
 }
@@ -66,11 +66,11 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::broker) enum RetrySafety {
     /// A retry would apply the call twice. It is never retried, and its outcome is unknown.
-    Harms,
+    NonIdempotent,
     /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is unknown.
-    DoesOnce,
+    Idempotent,
     /// The call has no lasting effect, so it is retried freely.
-    ChangesNothing,
+    Safe,
 }
 
 /// Why a broker did not serve a call.
@@ -125,7 +125,7 @@ macro_rules! plain_messages {
             }
 
             fn from_parts(control: Self, batches: bytes::Bytes) -> std::io::Result<Self> {
-                $crate::broker::routing::no_batches(&batches).map(|()| control)
+                $crate::broker::routing::reject_trailing_bytes(&batches).map(|()| control)
             }
         }
     )* };
@@ -135,7 +135,7 @@ pub(in crate::broker) use plain_messages;
 plain_messages!((), bool);
 
 /// Rejects trailing bytes after a message that has no record batches.
-pub(in crate::broker) fn no_batches(rest: &Bytes) -> io::Result<()> {
+pub(in crate::broker) fn reject_trailing_bytes(rest: &Bytes) -> io::Result<()> {
     if rest.is_empty() { Ok(()) } else { Err(invalid(format!("{} bytes too many", rest.len()))) }
 }
 
@@ -149,73 +149,73 @@ pub(in crate::broker) struct CallContext {
 }
 
 /// Encodes a request as a list of buffers.
-pub(super) fn encode_request<C: Call>(call: C, terms: CallContext) -> Vec<Bytes> {
+pub(super) fn encode_request<C: Call>(call: C, context: CallContext) -> Vec<Bytes> {
     let (control, batches) = call.into_parts();
-    pieces(&(control, terms), batches)
+    encode_parts(&(control, context), batches)
 }
 
-/// Decodes a request and its terms.
+/// Decodes a request and its context.
 pub(in crate::broker) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, CallContext)> {
-    let ((control, terms), batches) = split(body)?;
-    Ok((C::from_parts(control, batches)?, terms))
+    let ((control, context), batches) = decode_control(body)?;
+    Ok((C::from_parts(control, batches)?, context))
 }
 
 /// Prepends the timing breakdown to an encoded reply.
 pub(in crate::broker) fn with_stages(stages: &Stages, mut reply: Vec<Bytes>) -> Vec<Bytes> {
-    let elsewhere = RemoteStages::from(stages);
-    let head = if elsewhere.is_empty() {
+    let remote = RemoteStages::from(stages);
+    let header = if remote.is_empty() {
         Bytes::from_static(&[0; LENGTH_BYTES])
     } else {
-        measured(&storage::codec::encode(&elsewhere))
+        length_prefixed(&storage::codec::encode(&remote))
     };
-    reply.insert(0, head);
+    reply.insert(0, header);
     reply
 }
 
 /// Encodes a successful reply as a list of buffers.
 pub(in crate::broker) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
     let (control, batches) = reply.into_parts();
-    pieces(&Ok::<_, NotServed>(control), batches)
+    encode_parts(&Ok::<_, NotServed>(control), batches)
 }
 
 /// Encodes an error reply as a list of buffers.
-pub(in crate::broker) fn encode_not_served(why: &NotServed) -> Vec<Bytes> {
-    pieces(&Err::<(), _>(why), Vec::new())
+pub(in crate::broker) fn encode_not_served(error: &NotServed) -> Vec<Bytes> {
+    encode_parts(&Err::<(), _>(error), Vec::new())
 }
 
 /// Decodes the timing breakdown, and the reply or its error.
 pub(super) fn decode_reply<R: Message>(
     body: Bytes,
 ) -> io::Result<(RemoteStages, Result<R, NotServed>)> {
-    let (stages, body) = cut(body)?;
+    let (stages, body) = split_field(body)?;
     let stages =
         if stages.is_empty() { RemoteStages::default() } else { storage::codec::decode(&stages)? };
-    let (reply, batches): (Result<R::Control, NotServed>, Bytes) = split(body)?;
+    let (reply, batches): (Result<R::Control, NotServed>, Bytes) = decode_control(body)?;
     let reply = match reply {
         Ok(control) => Ok(R::from_parts(control, batches)?),
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     };
     Ok((stages, reply))
 }
 
-fn pieces(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
-    let control = measured(&storage::codec::encode(control));
+fn encode_parts(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
+    let control = length_prefixed(&storage::codec::encode(control));
     std::iter::once(control).chain(batches.into_iter().map(RecordBatch::into_bytes)).collect()
 }
 
 /// Prepends a length prefix to `bytes`.
-fn measured(bytes: &[u8]) -> Bytes {
+fn length_prefixed(bytes: &[u8]) -> Bytes {
     let length = u32::try_from(bytes.len()).expect("control parts are far below 4 GiB");
     [&length.to_le_bytes(), bytes].concat().into()
 }
 
-fn split<T: DeserializeOwned>(body: Bytes) -> io::Result<(T, Bytes)> {
-    let (control, rest) = cut(body)?;
+fn decode_control<T: DeserializeOwned>(body: Bytes) -> io::Result<(T, Bytes)> {
+    let (control, rest) = split_field(body)?;
     Ok((storage::codec::decode(&control)?, rest))
 }
 
 /// Splits `body` into its first length-prefixed field and the remainder.
-fn cut(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
+fn split_field(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
     let Some((length, _)) = body.split_first_chunk::<LENGTH_BYTES>() else {
         return Err(invalid(format!("a message of {} bytes is too short", body.len())));
     };
@@ -225,32 +225,32 @@ fn cut(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
     if length > rest.len() {
         return Err(invalid(format!("{length} bytes of control, {} left", rest.len())));
     }
-    let cut = rest.split_to(length);
-    Ok((cut, rest))
+    let field = rest.split_to(length);
+    Ok((field, rest))
 }
 
-fn invalid(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Decodes a request and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
-pub(in crate::broker) fn reread_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
-    let (call, terms) = decode_request::<C>(body)?;
-    Ok(encode_request(call, terms).concat())
+pub(in crate::broker) fn reencode_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
+    let (call, context) = decode_request::<C>(body)?;
+    Ok(encode_request(call, context).concat())
 }
 
 /// Decodes a reply and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
-pub(in crate::broker) fn reread_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
+pub(in crate::broker) fn reencode_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let (_, reply) = decode_reply::<C::Reply>(body)?;
-    let pieces = reply.map_or_else(|why| encode_not_served(&why), encode_reply);
-    Ok([&[0; LENGTH_BYTES][..], &pieces.concat()].concat())
+    let buffers = reply.map_or_else(|error| encode_not_served(&error), encode_reply);
+    Ok([&[0; LENGTH_BYTES][..], &buffers.concat()].concat())
 }
 
 /// Returns the error for a request that cannot be decoded.
-pub(in crate::broker) fn unreadable(from: NodeId, why: &impl std::fmt::Display) -> NotServed {
-    Error::new(ErrorKind::InvalidRequest, format!("cannot decode a call from node {from}: {why}"))
+pub(in crate::broker) fn undecodable(from: NodeId, error: &impl std::fmt::Display) -> NotServed {
+    Error::new(ErrorKind::InvalidRequest, format!("cannot decode a call from node {from}: {error}"))
         .into()
 }
 
@@ -270,38 +270,38 @@ mod tests {
         type Reply = bool;
         const KIND: u8 = 0;
 
-        fn repeat(&self) -> RetrySafety {
-            RetrySafety::ChangesNothing
+        fn retry_safety(&self) -> RetrySafety {
+            RetrySafety::Safe
         }
     }
 
-    fn joined(pieces: &[Bytes]) -> Bytes {
-        pieces.concat().into()
+    fn joined(buffers: &[Bytes]) -> Bytes {
+        buffers.concat().into()
     }
 
     #[test]
     fn requests_round_trip_with_their_timeout_and_replies_are_typed() {
-        let terms = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
-        let body = joined(&encode_request(Ping(7), terms));
-        assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), terms));
+        let context = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
+        let body = joined(&encode_request(Ping(7), context));
+        assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), context));
         let longer = joined(&[body, Bytes::from_static(b"x")]);
         assert!(decode_request::<Ping>(longer).is_err());
         let stages = Stages::since(Instant::now());
         let quick = joined(&with_stages(&stages, encode_reply(true)));
         assert_eq!(decode_reply::<bool>(quick).unwrap(), (RemoteStages::default(), Ok(true)));
-        let began = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
-        stages.note(Stage::Log, (began, Instant::now()));
+        let started_at = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
+        stages.record(Stage::Log, (started_at, Instant::now()));
         let slow = joined(&with_stages(&stages, encode_reply(true)));
-        let (elsewhere, reply) = decode_reply::<bool>(slow).unwrap();
-        assert!(!elsewhere.is_empty() && reply == Ok(true), "{elsewhere:?}");
+        let (remote, reply) = decode_reply::<bool>(slow).unwrap();
+        assert!(!remote.is_empty() && reply == Ok(true), "{remote:?}");
     }
 
     #[test]
     fn a_not_served_reason_round_trips() {
-        let why = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
+        let error = NotServed::NotLeader { leader: Some(NodeId(3)), address: Some("h:1".into()) };
         let stages = Stages::since(Instant::now());
-        let body = joined(&with_stages(&stages, encode_not_served(&why)));
-        assert_eq!(decode_reply::<bool>(body).unwrap().1, Err(why));
+        let body = joined(&with_stages(&stages, encode_not_served(&error)));
+        assert_eq!(decode_reply::<bool>(body).unwrap().1, Err(error));
     }
 
     proptest! {

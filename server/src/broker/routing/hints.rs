@@ -16,7 +16,7 @@ impl LeaderHints {
         self.leaders().get(&group).copied()
     }
 
-    pub(super) fn note(&self, group: GroupId, leader: NodeId) {
+    pub(super) fn insert(&self, group: GroupId, leader: NodeId) {
         let mut leaders = self.leaders();
         if leaders.len() >= HINTS_MAX && !leaders.contains_key(&group) {
             leaders.clear();
@@ -24,7 +24,7 @@ impl LeaderHints {
         leaders.insert(group, leader);
     }
 
-    pub(super) fn forget(&self, group: GroupId) {
+    pub(super) fn remove(&self, group: GroupId) {
         self.leaders().remove(&group);
     }
 
@@ -42,7 +42,7 @@ mod tests {
         let hints = LeaderHints::default();
         let last = GroupId::new(u64::try_from(HINTS_MAX).unwrap());
         for group in 0..=last.get() {
-            hints.note(GroupId::new(group), NodeId(1));
+            hints.insert(GroupId::new(group), NodeId(1));
         }
         assert!(hints.leaders().len() <= HINTS_MAX);
         assert_eq!(hints.get(last), Some(NodeId(1)));

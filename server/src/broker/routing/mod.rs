@@ -30,14 +30,14 @@ mod peers;
 
 pub use call::NotServed;
 pub(in crate::broker) use call::{
-    Call, Message, RetrySafety, decode_request, encode_not_served, encode_reply, no_batches,
-    plain_messages, unreadable, with_stages,
+    Call, Message, RetrySafety, decode_request, encode_not_served, encode_reply, plain_messages,
+    reject_trailing_bytes, undecodable, with_stages,
 };
 #[cfg(fuzzing)]
-pub(in crate::broker) use call::{reread_reply, reread_request};
+pub(in crate::broker) use call::{reencode_reply, reencode_request};
 pub(in crate::broker) use leaders::GetLeaders;
-pub use leaders::{Leaders, WantedLeader};
-pub(in crate::broker) use outcomes::{outcome_unknown, stopped};
+pub use leaders::{LeaderRequirement, Leaders};
+pub(in crate::broker) use outcomes::{outcome_unknown, stopped_error};
 pub(in crate::broker) use peers::Peers;
 
 use crate::error::{Error, ErrorKind};
@@ -48,7 +48,7 @@ use hints::LeaderHints;
 use leader_search::{AttemptFailure, LeaderSearch};
 use leaders::FailedLeaderLookups;
 use protocol::{PartitionId, TopicName};
-use raft::{CallError, Group, GroupId, Lane, Node, NodeId, Role};
+use raft::{CallError, ConnectionClass, Group, GroupId, Node, NodeId, Role};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,17 +58,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The timeout of one attempt of a retriable call, in addition to the call's own wait. Another broker is tried
 /// afterwards.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a replaced leader may still take to respond to a retriable call. After a clean transfer it responds
 /// immediately.
-const SUCCEEDED_PATIENCE: Duration = Duration::from_millis(20);
+const FAILOVER_GRACE: Duration = Duration::from_millis(20);
 /// How long a replaced leader may still take to respond to a non-retriable call. The outcome is unknown afterwards.
-const SUCCEEDED_PATIENCE_IF_REPEAT_HARMS: Duration = Duration::from_millis(500);
+const FAILOVER_GRACE_NO_RETRY: Duration = Duration::from_millis(500);
 /// The maximum number of this node's calls that long-poll other brokers for records. Each occupies one of the 1,024
 /// call slots between two nodes, which produce requests also need. A cancelled call frees its slot.
-const WAITING_ELSEWHERE_MAX: usize = 512;
+const LONG_POLLS_MAX: usize = 512;
 /// The longest that a call waits locally when too many are long-polling. It then returns whatever is available.
-const WAIT_HERE_MAX: Duration = Duration::from_secs(1);
+const LOCAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A component that serves calls from this node's local state.
 pub(in crate::broker) trait Serve<C: Call>: Sync {
@@ -98,8 +98,8 @@ pub(in crate::broker) struct Router {
     images: watch::Receiver<Arc<Image>>,
     peers: Arc<Peers>,
     hints: LeaderHints,
-    missed: FailedLeaderLookups,
-    waiting_elsewhere: Semaphore,
+    failed_lookups: FailedLeaderLookups,
+    long_polls: Semaphore,
 }
 
 impl Target {
@@ -109,8 +109,8 @@ impl Target {
     }
 
     /// Returns the target for a group with the given placement.
-    pub(in crate::broker) fn placed(name: String, placed: &Placement) -> Self {
-        Self { group: placed.group, name, candidates: placed.candidates() }
+    pub(in crate::broker) fn from_placement(name: String, placement: &Placement) -> Self {
+        Self { group: placement.group, name, candidates: placement.candidates() }
     }
 }
 
@@ -120,9 +120,9 @@ impl Router {
         images: watch::Receiver<Arc<Image>>,
         peers: Arc<Peers>,
     ) -> Self {
-        let waiting_elsewhere = Semaphore::new(WAITING_ELSEWHERE_MAX);
-        let (hints, missed) = (LeaderHints::default(), FailedLeaderLookups::default());
-        Self { node, images, peers, hints, missed, waiting_elsewhere }
+        let long_polls = Semaphore::new(LONG_POLLS_MAX);
+        let (hints, failed_lookups) = (LeaderHints::default(), FailedLeaderLookups::default());
+        Self { node, images, peers, hints, failed_lookups, long_polls }
     }
 
     /// Returns this node's Raft groups and connections.
@@ -162,54 +162,54 @@ impl Router {
         partition: PartitionId,
     ) -> Result<Target, Error> {
         let image = self.image();
-        let (_, placed) = image.partition(topic, partition)?;
-        Ok(Target::placed(format!("{topic}-{partition}"), placed))
+        let (_, placement) = image.partition(topic, partition)?;
+        Ok(Target::from_placement(format!("{topic}-{partition}"), placement))
     }
 
-    /// Sends a call to the leader of the group, and retries where that is safe. `here` serves the call if this node is
+    /// Sends a call to the leader of the group, and retries where that is safe. `local` serves the call if this node is
     /// the leader.
     pub(in crate::broker) async fn route<C: Call>(
         &self,
-        here: &impl Serve<C>,
+        local: &impl Serve<C>,
         target: &Target,
         call: C,
         deadline: Instant,
     ) -> Result<C::Reply, Error> {
-        let repeat = repeat(&call);
+        let safety = retry_safety(&call);
         let mut search = LeaderSearch::default();
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
             if let Some(broker) = search.next(&likely, &target.candidates) {
-                match self.attempt(here, target, &call, broker, deadline).await {
+                match self.attempt(local, target, &call, broker, deadline).await {
                     Ok(Ok(reply)) => {
-                        self.hints.note(target.group, broker);
+                        self.hints.insert(target.group, broker);
                         return Ok(reply);
                     }
                     Ok(Err(error)) => {
                         if search.is_in_doubt()
-                            && let Some(reply) = call.done_before(&error)
+                            && let Some(reply) = call.already_applied(&error)
                         {
                             return Ok(reply);
                         }
-                        let is_settled = call.settles_earlier_copies(&error);
-                        if let Some(error) = search.settle(&target.name, error, is_settled) {
+                        let is_settled = call.rules_out_earlier_attempts(&error);
+                        if let Some(error) = search.final_error(&target.name, error, is_settled) {
                             return Err(error);
                         }
                     }
                     Err((failure, leader)) => {
-                        search.note(failure, leader, repeat);
-                        self.hints.forget(target.group);
+                        search.record_failure(failure, leader, safety);
+                        self.hints.remove(target.group);
                     }
                 }
             } else {
-                let until = Instant::now() + search.end_round();
-                if until >= deadline {
-                    return Err(search.failure(target));
+                let retry_at = Instant::now() + search.end_round();
+                if retry_at >= deadline {
+                    return Err(search.into_error(target));
                 }
-                self.pause(target.group, until).await;
+                self.back_off(target.group, retry_at).await;
             }
             if Instant::now() >= deadline {
-                return Err(search.failure(target));
+                return Err(search.into_error(target));
             }
         }
     }
@@ -218,130 +218,135 @@ impl Router {
     /// broker named one.
     async fn attempt<C: Call>(
         &self,
-        here: &impl Serve<C>,
+        local: &impl Serve<C>,
         target: &Target,
         call: &C,
         broker: NodeId,
         deadline: Instant,
     ) -> Result<Result<C::Reply, Error>, (AttemptFailure, Option<NodeId>)> {
-        let repeat = repeat(call);
-        let answer = if broker == self.id() {
+        let safety = retry_safety(call);
+        let response = if broker == self.id() {
             // An isolated leader must not use up the whole deadline.
-            let deadline = match repeat {
-                RetrySafety::DoesOnce => deadline.min(Instant::now() + ANSWER_PATIENCE),
-                RetrySafety::Harms | RetrySafety::ChangesNothing => deadline,
+            let deadline = match safety {
+                RetrySafety::Idempotent => deadline.min(Instant::now() + ATTEMPT_TIMEOUT),
+                RetrySafety::NonIdempotent | RetrySafety::Safe => deadline,
             };
             // Boxed, because every caller's future would otherwise embed the handler's future.
-            Ok(Box::pin(here.serve(target, call.clone(), deadline)).await)
+            Ok(Box::pin(local.serve(target, call.clone(), deadline)).await)
         } else if target.group != METADATA_GROUP && self.node.is_silent(broker) {
             // The metadata group is exempt: a new or removed node receives no heartbeats, but must still call it.
             Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
-            self.ask(broker, target.group, call.clone(), deadline).await
+            self.call_broker(broker, target.group, call.clone(), deadline).await
         };
-        match answer {
+        match response {
             Ok(Ok(reply)) => Ok(Ok(reply)),
             Ok(Err(NotServed::Failed(error)))
-                if error.kind == ErrorKind::OutcomeUnknown && repeat == RetrySafety::DoesOnce =>
+                if error.kind == ErrorKind::OutcomeUnknown && safety == RetrySafety::Idempotent =>
             {
-                Err((AttemptFailure::Unanswered(error.message), None))
+                Err((AttemptFailure::NoResponse(error.message), None))
             }
             Ok(Err(NotServed::Failed(error) | NotServed::Removed(error))) => Ok(Err(error)),
             Ok(Err(NotServed::NotLeader { leader, address })) => {
-                self.note_address(leader, address.as_deref());
+                self.record_leader_address(leader, address.as_deref());
                 Err((AttemptFailure::NotLeader, leader))
             }
-            Err(CallError::NotSent { to, why }) => {
-                let why = format!("broker {to} cannot be reached: {why}");
-                Err((AttemptFailure::NotSent(why), None))
+            Err(CallError::NotSent { to, why: reason }) => {
+                let reason = format!("broker {to} cannot be reached: {reason}");
+                Err((AttemptFailure::NotSent(reason), None))
             }
-            Err(CallError::Unanswered { to, why }) if repeat == RetrySafety::Harms => {
-                let message = format!("{}: broker {to} did not respond: {why}", target.name);
+            Err(CallError::Unanswered { to, why: reason })
+                if safety == RetrySafety::NonIdempotent =>
+            {
+                let message = format!("{}: broker {to} did not respond: {reason}", target.name);
                 Ok(Err(Error::new(ErrorKind::OutcomeUnknown, message)))
             }
-            Err(CallError::Unanswered { to, why }) => {
-                let why = format!("broker {to} did not respond: {why}");
-                Err((AttemptFailure::Unanswered(why), None))
+            Err(CallError::Unanswered { to, why: reason }) => {
+                let reason = format!("broker {to} did not respond: {reason}");
+                Err((AttemptFailure::NoResponse(reason), None))
             }
         }
     }
 
     /// Sends a call to a specific broker, without retries.
-    pub(in crate::broker) async fn ask<C: Call>(
+    pub(in crate::broker) async fn call_broker<C: Call>(
         &self,
         to: NodeId,
         group: GroupId,
         mut call: C,
         deadline: Instant,
     ) -> Result<Result<C::Reply, NotServed>, CallError> {
-        let mut place = None;
+        let mut permit = None;
         if !call.wait().is_zero()
-            && let Some(at_once) = call.without_wait()
+            && let Some(immediate) = call.without_wait()
         {
-            place = self.waiting_elsewhere.try_acquire().ok();
-            if place.is_none() {
+            permit = self.long_polls.try_acquire().ok();
+            if permit.is_none() {
                 // Wait locally, which does not occupy an inter-broker call slot.
-                let until = Instant::now() + WAIT_HERE_MAX.min(call.wait());
-                let _waits = stages::begin(Stage::Wait, Some(group));
-                sleep_until(until.min(deadline)).await;
-                call = at_once;
+                let wake_at = Instant::now() + LOCAL_WAIT_MAX.min(call.wait());
+                let _stage = stages::begin(Stage::Wait, Some(group));
+                sleep_until(wake_at.min(deadline)).await;
+                call = immediate;
             }
         }
         let now = Instant::now();
-        let (deadline, patience) = match repeat(&call) {
-            RetrySafety::Harms => (deadline, SUCCEEDED_PATIENCE_IF_REPEAT_HARMS),
-            RetrySafety::DoesOnce | RetrySafety::ChangesNothing => {
+        let (deadline, grace) = match retry_safety(&call) {
+            RetrySafety::NonIdempotent => (deadline, FAILOVER_GRACE_NO_RETRY),
+            RetrySafety::Idempotent | RetrySafety::Safe => {
                 let image = self.image();
                 let transfer_time =
                     image.group(group).map(|(_, _, topic, _)| topic.settings.transfer_time());
-                let timeout = call.wait() + ANSWER_PATIENCE + transfer_time.unwrap_or_default();
-                (deadline.min(now + timeout), SUCCEEDED_PATIENCE)
+                let timeout = call.wait() + ATTEMPT_TIMEOUT + transfer_time.unwrap_or_default();
+                (deadline.min(now + timeout), FAILOVER_GRACE)
             }
         };
-        let lane = if call.is_abandoned() { Lane::Read } else { Lane::Call };
-        let (budget, waits) = (deadline.saturating_duration_since(now), !call.wait().is_zero());
-        let terms = CallContext { budget, trace: stages::recorded_trace() };
-        let body = call::encode_request(call, terms);
+        let class =
+            if call.is_cancellable() { ConnectionClass::Read } else { ConnectionClass::Call };
+        let (budget, is_long_poll) =
+            (deadline.saturating_duration_since(now), !call.wait().is_zero());
+        let context = CallContext { budget, trace: stages::sampled_trace_id() };
+        let body = call::encode_request(call, context);
         // If the caller cancels a long poll, its time counts as waiting for records rather than as forwarding.
-        let stage = if waits { Stage::Wait } else { Stage::Forward };
-        let asks = stages::begin(stage, Some(group)).for_node(to);
+        let stage = if is_long_poll { Stage::Wait } else { Stage::Forward };
+        let timer = stages::begin(stage, Some(group)).for_node(to);
         let reply = tokio::select! {
-            reply = self.node.call(to, lane, C::KIND, group, body, deadline) => reply?,
-            () = self.succeeded(to, group, patience) => {
-                let why = "another broker has become the leader".to_owned();
-                return Err(CallError::Unanswered { to, why });
+            reply = self.node.call(to, class, C::KIND, group, body, deadline) => reply?,
+            () = self.await_failover(to, group, grace) => {
+                let reason = "another broker has become the leader".to_owned();
+                return Err(CallError::Unanswered { to, why: reason });
             }
         };
-        asks.turned_out(Stage::Forward);
-        drop(place);
-        let (elsewhere, reply) = call::decode_reply(reply).map_err(|error| {
+        timer.finish_as(Stage::Forward);
+        drop(permit);
+        let (remote_stages, reply) = call::decode_reply(reply).map_err(|error| {
             CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
         })?;
-        stages::note_elsewhere(to, group, now.into_std(), &elsewhere);
+        stages::merge_remote(to, group, now.into_std(), &remote_stages);
         Ok(reply)
     }
 
-    /// Completes once `patience` has passed since another broker replaced `leader` as the leader of `group`.
-    async fn succeeded(&self, leader: NodeId, group: GroupId, patience: Duration) {
-        let led_by = |role: &Role| match role {
+    /// Completes once `grace` has passed since another broker replaced `leader` as the leader of `group`.
+    async fn await_failover(&self, leader: NodeId, group: GroupId, grace: Duration) {
+        let leader_in = |role: &Role| match role {
             Role::Following { leader, .. } => *leader,
             Role::Electing { .. } => None,
             Role::Taking { .. } | Role::Leading { .. } => Some(self.id()),
         };
-        let has_another = |role: &Role| led_by(role).is_some_and(|now| now != leader);
+        let is_replaced = |role: &Role| leader_in(role).is_some_and(|current| current != leader);
         let roles = self.node.group(group).map(|group| group.watch_role());
-        let is_seen_here = match roles.filter(|roles| led_by(&roles.borrow()) == Some(leader)) {
-            Some(mut roles) => roles.wait_for(has_another).await.is_ok(),
+        let is_seen_locally = match roles.filter(|roles| leader_in(&roles.borrow()) == Some(leader))
+        {
+            Some(mut roles) => roles.wait_for(is_replaced).await.is_ok(),
             None => false,
         };
-        if !is_seen_here {
-            self.until_replaced(leader, group).await;
+        if !is_seen_locally {
+            self.await_replacement(leader, group).await;
         }
-        sleep(patience).await;
+        sleep(grace).await;
     }
 
     /// Returns the not-leader error that names `leader`, with its address for callers that do not know it.
-    pub(in crate::broker) fn led_by(&self, leader: Option<NodeId>) -> NotServed {
+    pub(in crate::broker) fn not_leader(&self, leader: Option<NodeId>) -> NotServed {
         let leader = leader.filter(|leader| *leader != self.id());
         let image = self.image();
         let address = leader.and_then(|leader| image.broker(leader)).map(|b| b.peer.clone());
@@ -349,14 +354,14 @@ impl Router {
     }
 
     /// Records the address of a leader that another broker named.
-    fn note_address(&self, leader: Option<NodeId>, address: Option<&str>) {
+    fn record_leader_address(&self, leader: Option<NodeId>, address: Option<&str>) {
         let (Some(leader), Some(address)) = (leader, address) else { return };
         if leader == self.id() {
             return;
         }
         // A node registers its own address. An address reported by another node is only a hint.
-        if self.peers.knows(leader) {
-            self.node.also_at(leader, address);
+        if self.peers.contains(leader) {
+            self.node.add_fallback_address(leader, address);
         } else {
             self.node.set_peer(leader, address);
         }
@@ -377,8 +382,8 @@ impl Router {
     }
 
     /// Waits until the local replica changes its role, or until `until`.
-    async fn pause(&self, group: GroupId, until: Instant) {
-        let _searches = stages::begin(Stage::Leader, Some(group));
+    async fn back_off(&self, group: GroupId, until: Instant) {
+        let _stage = stages::begin(Stage::Leader, Some(group));
         match self.node.group(group) {
             Some(group) => {
                 let mut roles = group.watch_role();
@@ -391,11 +396,11 @@ impl Router {
 }
 
 /// Returns whether the call is safe to retry.
-fn repeat(call: &impl Call) -> RetrySafety {
-    let repeat = call.repeat();
-    if repeat == RetrySafety::Harms && planted!(RetryUnknown) {
-        RetrySafety::DoesOnce
+fn retry_safety(call: &impl Call) -> RetrySafety {
+    let safety = call.retry_safety();
+    if safety == RetrySafety::NonIdempotent && planted!(RetryUnknown) {
+        RetrySafety::Idempotent
     } else {
-        repeat
+        safety
     }
 }

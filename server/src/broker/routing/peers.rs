@@ -15,7 +15,7 @@
 //!
 //! The disk IDs are persisted, so that these rules apply after a restart before the metadata is loaded.
 
-use crate::metadata::image::wiped_disk;
+use crate::metadata::image::wiped_disk_message;
 use crate::metadata::{Identity, Registration};
 use parking_lot::{Mutex, MutexGuard};
 use raft::NodeId;
@@ -30,64 +30,64 @@ pub(in crate::broker) struct Peers(Mutex<PeerRegistrations>);
 
 #[derive(Debug)]
 struct PeerRegistrations {
-    me: Identity,
+    identity: Identity,
     peers: BTreeMap<NodeId, Registration>,
 }
 
 impl Peers {
     pub(in crate::broker) fn new(
-        me: Identity,
+        identity: Identity,
         peers: impl IntoIterator<Item = Registration>,
     ) -> Self {
         let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        Self(Mutex::new(PeerRegistrations { me, peers }))
+        Self(Mutex::new(PeerRegistrations { identity, peers }))
     }
 
     /// Records a peer's registration, and returns whether it changed.
-    pub(in crate::broker) fn note(&self, peer: &Registration) -> bool {
-        let mut known = self.known();
-        let news = known.peers.get(&peer.id) != Some(peer);
-        if news {
-            known.peers.insert(peer.id, peer.clone());
+    pub(in crate::broker) fn record(&self, peer: &Registration) -> bool {
+        let mut state = self.state();
+        let has_changed = state.peers.get(&peer.id) != Some(peer);
+        if has_changed {
+            state.peers.insert(peer.id, peer.clone());
         }
-        news
+        has_changed
     }
 
     /// Removes a peer that left the cluster. It is then treated as if it had never registered.
-    pub(in crate::broker) fn forget(&self, peer: NodeId) {
-        self.known().peers.remove(&peer);
+    pub(in crate::broker) fn remove(&self, peer: NodeId) {
+        self.state().peers.remove(&peer);
     }
 
     /// Records the cluster ID, and returns the identity to persist if the ID changed.
     pub(in crate::broker) fn join(&self, cluster: Uuid) -> Option<Identity> {
-        let mut known = self.known();
-        if cluster.is_nil() || known.me.cluster == cluster {
+        let mut state = self.state();
+        if cluster.is_nil() || state.identity.cluster == cluster {
             return None;
         }
-        known.me.cluster = cluster;
-        Some(known.me.clone())
+        state.identity.cluster = cluster;
+        Some(state.identity.clone())
     }
 
     /// Returns the ID of this node's cluster, which is nil until it is known.
     pub(in crate::broker) fn cluster(&self) -> Uuid {
-        self.known().me.cluster
+        self.state().identity.cluster
     }
 
     /// Returns whether `node` is known to have registered.
-    pub(in crate::broker) fn knows(&self, node: NodeId) -> bool {
-        self.known().peers.contains_key(&node)
+    pub(in crate::broker) fn contains(&self, node: NodeId) -> bool {
+        self.state().peers.contains_key(&node)
     }
 
     /// Returns the IDs of all known peers.
     pub(in crate::broker) fn ids(&self) -> Vec<NodeId> {
-        self.known().peers.keys().copied().collect()
+        self.state().peers.keys().copied().collect()
     }
 
     /// Checks whether a peer may connect to this node.
     pub(in crate::broker) fn admit(&self, hello: &Hello) -> Result<(), String> {
-        match self.known().peers.get(&hello.from) {
+        match self.state().peers.get(&hello.from) {
             Some(peer) if peer.disk != hello.disk && !planted!(ReuseWipedId) => {
-                Err(wiped_disk(hello.from, peer.disk, hello.disk))
+                Err(wiped_disk_message(hello.from, peer.disk, hello.disk))
             }
             None if !hello.proved => Err(format!(
                 "node {} has not registered, and did not authenticate with the cluster secret",
@@ -97,7 +97,7 @@ impl Peers {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, PeerRegistrations> {
+    fn state(&self) -> MutexGuard<'_, PeerRegistrations> {
         self.0.lock()
     }
 }
@@ -122,8 +122,8 @@ mod tests {
         }
     }
 
-    fn known() -> Peers {
-        let me = Identity {
+    fn peers_fixture() -> Peers {
+        let identity = Identity {
             node: NodeId(1),
             disk: Uuid::from_u128(1),
             cluster: Uuid::nil(),
@@ -136,29 +136,29 @@ mod tests {
             rack: None,
             disk: Uuid::from_u128(2),
         };
-        Peers::new(me, [peer])
+        Peers::new(identity, [peer])
     }
 
     #[test]
     fn a_wiped_disk_under_a_used_id_is_refused_naming_both_disks() {
-        let why = known().admit(&hello(2, 99)).unwrap_err();
-        assert!(why.contains("node 2"), "{why}");
-        assert!(why.contains(&Uuid::from_u128(2).to_string()), "{why}");
-        assert!(why.contains(&Uuid::from_u128(99).to_string()), "{why}");
+        let reason = peers_fixture().admit(&hello(2, 99)).unwrap_err();
+        assert!(reason.contains("node 2"), "{reason}");
+        assert!(reason.contains(&Uuid::from_u128(2).to_string()), "{reason}");
+        assert!(reason.contains(&Uuid::from_u128(99).to_string()), "{reason}");
     }
 
     #[test]
     fn a_peer_with_a_matching_disk_id_and_an_unknown_node_are_admitted() {
-        assert_eq!(known().admit(&hello(2, 2)), Ok(()));
-        assert_eq!(known().admit(&hello(3, 3)), Ok(()));
+        assert_eq!(peers_fixture().admit(&hello(2, 2)), Ok(()));
+        assert_eq!(peers_fixture().admit(&hello(3, 3)), Ok(()));
         // A peer whose version cannot authenticate with the secret.
-        assert_eq!(known().admit(&Hello { proved: false, ..hello(2, 2) }), Ok(()));
-        assert!(known().admit(&Hello { proved: false, ..hello(3, 3) }).is_err());
+        assert_eq!(peers_fixture().admit(&Hello { proved: false, ..hello(2, 2) }), Ok(()));
+        assert!(peers_fixture().admit(&Hello { proved: false, ..hello(3, 3) }).is_err());
     }
 
     #[test]
     fn a_cluster_is_joined_once() {
-        let peers = known();
+        let peers = peers_fixture();
         assert_eq!(peers.join(Uuid::nil()), None);
         assert_eq!(peers.join(Uuid::from_u128(7)).unwrap().cluster, Uuid::from_u128(7));
         assert_eq!(peers.join(Uuid::from_u128(7)), None);

@@ -30,7 +30,7 @@ pub type Assignment = BTreeMap<MemberId, Partitions>;
 
 /// The input of an assignor.
 #[derive(Debug, Clone, Copy)]
-pub struct Demand<'a> {
+pub struct AssignorInput<'a> {
     /// The subscribed topics of each member.
     pub members: &'a BTreeMap<MemberId, BTreeSet<TopicName>>,
     /// The partitions to assign for each topic, in ascending order. A subscribed topic that is missing here does not
@@ -41,7 +41,7 @@ pub struct Demand<'a> {
 }
 
 /// Returns the assignor with the most votes, or the default assignor if there are no votes.
-pub fn elected(votes: impl Iterator<Item = Assignor>) -> Assignor {
+pub fn elect_assignor(votes: impl Iterator<Item = Assignor>) -> Assignor {
     let mut counts: BTreeMap<Assignor, usize> = BTreeMap::new();
     for vote in votes {
         *counts.entry(vote).or_default() += 1;
@@ -51,15 +51,15 @@ pub fn elected(votes: impl Iterator<Item = Assignor>) -> Assignor {
 }
 
 /// Assigns the partitions of all subscribed topics. The result has an entry for every member, which may be empty.
-pub fn assign(assignor: Assignor, demand: Demand<'_>) -> Assignment {
+pub fn assign(assignor: Assignor, input: AssignorInput<'_>) -> Assignment {
     let mut assignment: Assignment =
-        demand.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
-    let shares = match assignor {
-        Assignor::Sticky => sticky::share(demand),
-        Assignor::RoundRobin => round_robin::share(demand),
-        Assignor::Range => range::share(demand),
+        input.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+    let owners = match assignor {
+        Assignor::Sticky => sticky::assign(input),
+        Assignor::RoundRobin => round_robin::assign(input),
+        Assignor::Range => range::assign(input),
     };
-    for (member, topic, partition) in shares {
+    for (member, topic, partition) in owners {
         if let Some(set) = assignment.get_mut(member) {
             set.insert(TopicPartition::new(topic.clone(), partition));
         }
@@ -70,7 +70,7 @@ pub fn assign(assignor: Assignor, demand: Demand<'_>) -> Assignment {
 /// The assignment of one partition to one member.
 type PartitionOwnership<'a> = (&'a MemberId, &'a TopicName, PartitionId);
 
-impl<'a> Demand<'a> {
+impl<'a> AssignorInput<'a> {
     /// Returns the subscribers of each existing topic, ordered by id. Topics without subscribers are omitted.
     fn subscribers(self) -> BTreeMap<&'a TopicName, Vec<&'a MemberId>> {
         let mut subscribers: BTreeMap<&TopicName, Vec<&MemberId>> = BTreeMap::new();
@@ -91,3 +91,7 @@ impl<'a> Demand<'a> {
 
 #[cfg(test)]
 mod tests;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{AssignorInput as Demand, elect_assignor as elected};

@@ -9,7 +9,7 @@
 //! number of moves. With several classes, a move in one class can enable a move in another, so step 3 repeats over all
 //! classes until nothing moves. It terminates because each move lowers the sum of the squared partition counts.
 
-use super::{Demand, PartitionOwnership};
+use super::{AssignorInput, PartitionOwnership};
 use crate::coordinator::name::MemberId;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,17 +23,17 @@ type MemberIndex = usize;
 /// A member's partitions within one class. The most recently assigned partition is the first to move.
 #[derive(Default)]
 struct MemberPartitions<'a> {
-    kept: Vec<AssignablePartition<'a>>,
-    given: Vec<AssignablePartition<'a>>,
+    retained: Vec<AssignablePartition<'a>>,
+    added: Vec<AssignablePartition<'a>>,
 }
 
 impl<'a> MemberPartitions<'a> {
     fn pop(&mut self) -> Option<AssignablePartition<'a>> {
-        self.given.pop().or_else(|| self.kept.pop())
+        self.added.pop().or_else(|| self.retained.pop())
     }
 
     fn is_empty(&self) -> bool {
-        self.kept.is_empty() && self.given.is_empty()
+        self.retained.is_empty() && self.added.is_empty()
     }
 }
 
@@ -43,15 +43,15 @@ struct SubscriptionClass<'a> {
     /// The subscribers of these topics.
     members: Vec<MemberIndex>,
     /// The partitions without an owner.
-    open: Vec<AssignablePartition<'a>>,
-    hands: BTreeMap<MemberIndex, MemberPartitions<'a>>,
+    unowned: Vec<AssignablePartition<'a>>,
+    owned: BTreeMap<MemberIndex, MemberPartitions<'a>>,
 }
 
 /// The number of partitions that each member has across all classes.
 struct Loads(Vec<usize>);
 
 impl Loads {
-    fn of(&self, member: MemberIndex) -> usize {
+    fn get(&self, member: MemberIndex) -> usize {
         self.0.get(member).copied().unwrap_or(0)
     }
 
@@ -62,48 +62,48 @@ impl Loads {
     }
 }
 
-pub(super) fn share(demand: Demand<'_>) -> Vec<PartitionOwnership<'_>> {
-    let ids: Vec<&MemberId> = demand.members.keys().collect();
+pub(super) fn assign(input: AssignorInput<'_>) -> Vec<PartitionOwnership<'_>> {
+    let ids: Vec<&MemberId> = input.members.keys().collect();
     let mut loads = Loads(vec![0; ids.len()]);
-    let mut classes = classes(demand, &ids, &mut loads);
+    let mut classes = classes(input, &ids, &mut loads);
     // Classes with fewer subscribers have fewer options, so they are assigned first.
     classes.sort_by_key(|class| class.members.len());
     for class in &mut classes {
-        class.fill(&mut loads);
+        class.assign_unowned(&mut loads);
     }
-    while classes.iter_mut().fold(false, |moved, class| class.even(&mut loads) | moved) {}
+    while classes.iter_mut().fold(false, |moved, class| class.rebalance(&mut loads) | moved) {}
 
-    let mut shares = Vec::new();
-    for (place, hand) in classes.into_iter().flat_map(|class| class.hands) {
-        let Some(id) = ids.get(place) else { continue };
-        let pieces = hand.kept.into_iter().chain(hand.given);
-        shares.extend(pieces.map(|(topic, partition)| (*id, topic, partition)));
+    let mut owners = Vec::new();
+    for (index, owned) in classes.into_iter().flat_map(|class| class.owned) {
+        let Some(id) = ids.get(index) else { continue };
+        let partitions = owned.retained.into_iter().chain(owned.added);
+        owners.extend(partitions.map(|(topic, partition)| (*id, topic, partition)));
     }
-    shares
+    owners
 }
 
 /// Groups the topics into classes and records which current partitions each member may keep.
 fn classes<'a>(
-    demand: Demand<'a>,
+    input: AssignorInput<'a>,
     ids: &[&'a MemberId],
     loads: &mut Loads,
 ) -> Vec<SubscriptionClass<'a>> {
-    let places: BTreeMap<&MemberId, MemberIndex> = ids.iter().copied().zip(0..).collect();
+    let member_indexes: BTreeMap<&MemberId, MemberIndex> = ids.iter().copied().zip(0..).collect();
     let mut by_members: BTreeMap<Vec<MemberIndex>, SubscriptionClass<'_>> = BTreeMap::new();
-    for (topic, members) in demand.subscribers() {
+    for (topic, members) in input.subscribers() {
         let members: Vec<MemberIndex> =
-            members.into_iter().filter_map(|id| places.get(id).copied()).collect();
+            members.into_iter().filter_map(|id| member_indexes.get(id).copied()).collect();
         let class = by_members.entry(members.clone()).or_default();
         class.members = members;
-        for partition in demand.partitions(topic) {
+        for partition in input.partitions(topic) {
             let key = TopicPartition::new(topic.clone(), *partition);
-            let prior = demand.prior.get(&key).and_then(|id| places.get(id).copied());
-            match prior.filter(|place| class.members.binary_search(place).is_ok()) {
-                Some(place) => {
-                    class.hands.entry(place).or_default().kept.push((topic, *partition));
-                    loads.set(place, loads.of(place) + 1);
+            let prior = input.prior.get(&key).and_then(|id| member_indexes.get(id).copied());
+            match prior.filter(|index| class.members.binary_search(index).is_ok()) {
+                Some(index) => {
+                    class.owned.entry(index).or_default().retained.push((topic, *partition));
+                    loads.set(index, loads.get(index) + 1);
                 }
-                None => class.open.push((topic, *partition)),
+                None => class.unowned.push((topic, *partition)),
             }
         }
     }
@@ -112,55 +112,59 @@ fn classes<'a>(
 
 impl SubscriptionClass<'_> {
     /// Assigns the unowned partitions to the least loaded members.
-    fn fill(&mut self, loads: &mut Loads) {
+    fn assign_unowned(&mut self, loads: &mut Loads) {
         let mut by_load = self.by_load(loads);
-        for piece in std::mem::take(&mut self.open) {
-            let Some((load, place)) = by_load.pop_first() else { return };
-            self.hands.entry(place).or_default().given.push(piece);
-            by_load.insert((load + 1, place));
-            loads.set(place, load + 1);
+        for partition in std::mem::take(&mut self.unowned) {
+            let Some((load, index)) = by_load.pop_first() else { return };
+            self.owned.entry(index).or_default().added.push(partition);
+            by_load.insert((load + 1, index));
+            loads.set(index, load + 1);
         }
     }
 
     /// Moves partitions from the most loaded to the least loaded members while their counts differ by two or more.
     /// Returns whether any partition moved.
-    fn even(&mut self, loads: &mut Loads) -> bool {
-        let mut takers = self.by_load(loads);
-        let mut givers: BTreeSet<(usize, MemberIndex)> = self
-            .hands
+    fn rebalance(&mut self, loads: &mut Loads) -> bool {
+        let mut recipients = self.by_load(loads);
+        let mut donors: BTreeSet<(usize, MemberIndex)> = self
+            .owned
             .iter()
-            .filter(|(_, hand)| !hand.is_empty())
-            .map(|(place, _)| (loads.of(*place), *place))
+            .filter(|(_, owned)| !owned.is_empty())
+            .map(|(index, _)| (loads.get(*index), *index))
             .collect();
         let mut has_moved = false;
-        while let (Some(most), Some(least)) = (givers.last().copied(), takers.first().copied()) {
-            if most.0 < least.0 + 2 {
+        while let (Some(heaviest), Some(lightest)) =
+            (donors.last().copied(), recipients.first().copied())
+        {
+            if heaviest.0 < lightest.0 + 2 {
                 break;
             }
-            let Some(piece) = self.hands.get_mut(&most.1).and_then(MemberPartitions::pop) else {
+            let Some(partition) = self.owned.get_mut(&heaviest.1).and_then(MemberPartitions::pop)
+            else {
                 break;
             };
-            let hand = self.hands.entry(least.1).or_default();
-            hand.given.push(piece);
+            let owned = self.owned.entry(lightest.1).or_default();
+            owned.added.push(partition);
             has_moved = true;
 
-            let (less, more) = ((most.0 - 1, most.1), (least.0 + 1, least.1));
-            loads.set(less.1, less.0);
-            loads.set(more.1, more.0);
-            takers.remove(&most);
-            takers.remove(&least);
-            takers.extend([less, more]);
-            givers.remove(&most);
-            givers.remove(&least);
-            givers.insert(more);
-            if self.hands.get(&less.1).is_some_and(|hand| !hand.is_empty()) {
-                givers.insert(less);
+            let (donor_after, recipient_after) =
+                ((heaviest.0 - 1, heaviest.1), (lightest.0 + 1, lightest.1));
+            loads.set(donor_after.1, donor_after.0);
+            loads.set(recipient_after.1, recipient_after.0);
+            recipients.remove(&heaviest);
+            recipients.remove(&lightest);
+            recipients.extend([donor_after, recipient_after]);
+            donors.remove(&heaviest);
+            donors.remove(&lightest);
+            donors.insert(recipient_after);
+            if self.owned.get(&donor_after.1).is_some_and(|owned| !owned.is_empty()) {
+                donors.insert(donor_after);
             }
         }
         has_moved
     }
 
     fn by_load(&self, loads: &Loads) -> BTreeSet<(usize, MemberIndex)> {
-        self.members.iter().map(|place| (loads.of(*place), *place)).collect()
+        self.members.iter().map(|index| (loads.get(*index), *index)).collect()
     }
 }

@@ -28,7 +28,7 @@ impl ClassicGroup {
     pub(super) fn can_inherit(&self, id: &str, successor: &ClassicMember) -> bool {
         let Some(member) = self.members.get(id) else { return false };
         self.protocol_type != CONSUMER
-            || (self.topics_of(member) == self.topics_of(successor) && !self.owes_rejoin(member))
+            || (self.topics_of(member) == self.topics_of(successor) && !self.needs_rejoin(member))
     }
 
     fn topics_of(&self, member: &ClassicMember) -> Option<BTreeSet<String>> {
@@ -39,7 +39,7 @@ impl ClassicGroup {
     /// Returns whether the member was asked to revoke partitions that have no next owner yet.
     ///
     /// A cooperative member triggers the rebalance that assigns them (KIP-429). Its restarted process would not.
-    fn owes_rejoin(&self, member: &ClassicMember) -> bool {
+    fn needs_rejoin(&self, member: &ClassicMember) -> bool {
         let mut orphaned = owned(member.metadata(&self.protocol)).unwrap_or_default();
         for (topic, numbers) in self.members.values().flat_map(assigned) {
             if let Some(orphaned) = orphaned.get_mut(&topic) {

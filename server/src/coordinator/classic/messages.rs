@@ -8,7 +8,7 @@ pub type Protocols = Vec<(String, Vec<u8>)>;
 
 /// The reason why a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refused {
+pub enum ClassicRejection {
     /// The group has no such member.
     UnknownMember,
     /// Another process has taken over this instance id.
@@ -44,9 +44,9 @@ pub struct JoinRequest {
 
 /// The result of a `JoinGroup` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Joining {
+pub enum JoinOutcome {
     /// The response is ready.
-    Answer(JoinAnswer),
+    Answer(JoinResponse),
     /// The member has to join again with this id.
     IdRequired(String),
     /// The member with this id waits for the rebalance; see [`Rebalancer::joined`](super::Rebalancer::joined).
@@ -55,7 +55,7 @@ pub enum Joining {
 
 /// A successful `JoinGroup` response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinAnswer {
+pub struct JoinResponse {
     /// The member's id within its group.
     pub member_id: String,
     /// The new generation.
@@ -87,16 +87,16 @@ pub struct SyncRequest {
 
 /// The result of a `SyncGroup` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Syncing {
+pub enum SyncOutcome {
     /// The response is ready.
-    Answer(SyncAnswer),
+    Answer(SyncResponse),
     /// The member waits for the leader's assignment; see [`Rebalancer::synced`](super::Rebalancer::synced).
     Waits,
 }
 
 /// A successful `SyncGroup` response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SyncAnswer {
+pub struct SyncResponse {
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: String,
     /// The selected protocol.

@@ -24,8 +24,8 @@ mod rebalancer;
 mod tests;
 
 pub use messages::{
-    ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Protocols, Refused, SyncAnswer,
-    SyncRequest, Syncing,
+    ClassicRejection, ClassicState, JoinOutcome, JoinRequest, JoinResponse, LeaveRequest,
+    Protocols, SyncOutcome, SyncRequest, SyncResponse,
 };
 pub use rebalancer::Rebalancer;
 
@@ -118,3 +118,10 @@ pub struct ToStore {
     /// The state of the group to replicate.
     pub classic: ClassicGroup,
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClassicRejection as Refused, JoinOutcome as Joining, JoinResponse as JoinAnswer,
+    SyncOutcome as Syncing, SyncResponse as SyncAnswer,
+};

@@ -1,11 +1,11 @@
 //! The state machine of a classic group on the coordinator's leader. The caller passes in the current time. A waiting
-//! request polls again after each change, and no later than [`Rebalancer::next`].
+//! request polls again after each change, and no later than [`Rebalancer::next_deadline`].
 //!
 //! The rules follow Kafka's `GroupCoordinator`. Comments point out the rules that clients are known to depend on.
 
 use super::messages::{
-    ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest,
-    Syncing,
+    ClassicRejection, ClassicState, JoinOutcome, JoinRequest, JoinResponse, LeaveRequest,
+    SyncOutcome, SyncRequest, SyncResponse,
 };
 use super::{ClassicGroup, ClassicMember};
 use crate::coordinator::limits::{JOINING_BYTES_MAX, MEMBERS_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The maximum time for which an unused member id is kept. It expires sooner if the session timeout is shorter.
-const PENDING_MAX: Duration = Duration::from_secs(45);
+const PENDING_ID_TTL_MAX: Duration = Duration::from_secs(45);
 
 /// The rebalance phase of a group, with its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,11 +21,11 @@ enum State {
     Empty,
     /// The group waits for members to join, until the deadline.
     Joining {
-        until: Instant,
+        deadline: Instant,
     },
     /// The group waits for the leader's assignment, until the deadline.
     Syncing {
-        until: Instant,
+        deadline: Instant,
     },
     Stable,
 }
@@ -34,7 +34,7 @@ enum State {
 #[derive(Debug)]
 struct MemberRuntimeState {
     /// The start of the current session timeout, normally the time of the member's last request.
-    heard: Instant,
+    last_seen: Instant,
     step: MemberRebalanceStep,
 }
 
@@ -44,9 +44,9 @@ enum MemberRebalanceStep {
     /// The member has sent no request in the current phase.
     Absent,
     /// The member's `JoinGroup` request waits for the other members.
-    Joins,
+    AwaitingJoin,
     /// The member's `SyncGroup` request waits for the assignments to be stored.
-    Syncs,
+    AwaitingSync,
     /// The member has received its assignment.
     Synced,
 }
@@ -55,7 +55,7 @@ impl MemberRebalanceStep {
     /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session cannot
     /// expire.
     fn is_waiting(self) -> bool {
-        matches!(self, Self::Joins | Self::Syncs)
+        matches!(self, Self::AwaitingJoin | Self::AwaitingSync)
     }
 }
 
@@ -64,34 +64,34 @@ impl MemberRebalanceStep {
 pub struct Rebalancer {
     group: ClassicGroup,
     state: State,
-    presence: BTreeMap<String, MemberRuntimeState>,
+    sessions: BTreeMap<String, MemberRuntimeState>,
     /// Member ids that were issued but have not been used to join yet, with their expiry times.
     pending: BTreeMap<String, Instant>,
     /// False while the group has a change that must be replicated.
     is_stored: bool,
     /// The last generation whose state the coordinator refused to store, and the reason.
-    rejected: Option<(i32, Refused)>,
+    rejected: Option<(i32, ClassicRejection)>,
     /// The number of member removals and replacements. Each one ends the waiting requests of the affected member.
     departures: u64,
     /// How long a new group waits for more members.
-    first_delay: Duration,
+    initial_delay: Duration,
 }
 
 impl Rebalancer {
     /// Restores a group from its replicated state. Every member starts with a full session timeout.
-    pub fn restore(group: ClassicGroup, first_delay: Duration, now: Instant) -> Self {
-        let presence =
+    pub fn restore(group: ClassicGroup, initial_delay: Duration, now: Instant) -> Self {
+        let sessions =
             group.members.keys().map(|id| (id.clone(), MemberRuntimeState::new(now))).collect();
         let state = if group.members.is_empty() { State::Empty } else { State::Stable };
         Self {
             group,
             state,
-            presence,
+            sessions,
             pending: BTreeMap::new(),
             is_stored: true,
             rejected: None,
             departures: 0,
-            first_delay,
+            initial_delay,
         }
     }
 
@@ -108,7 +108,7 @@ impl Rebalancer {
 
     /// Returns whether the group is idle, so that it can be dropped from memory and restored from the replicated state
     /// without loss.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.state == State::Empty && self.is_stored && self.pending.is_empty()
     }
 
@@ -128,18 +128,22 @@ impl Rebalancer {
     }
 
     /// Handles a `JoinGroup` request.
-    pub fn join(&mut self, join: JoinRequest, now: Instant) -> Result<Joining, Refused> {
+    pub fn join(
+        &mut self,
+        join: JoinRequest,
+        now: Instant,
+    ) -> Result<JoinOutcome, ClassicRejection> {
         self.tick(now);
         let JoinRequest { member, protocol_type, .. } = &join;
         let timeouts = TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX;
         if !timeouts.contains(&member.session_timeout_ms) {
-            return Err(Refused::SessionTimeout);
+            return Err(ClassicRejection::SessionTimeout);
         }
-        if !self.fits(&join.member_id, member, protocol_type) {
-            return Err(Refused::Protocol);
+        if !self.is_compatible(&join.member_id, member, protocol_type) {
+            return Err(ClassicRejection::Protocol);
         }
         if self.group.encoded_bytes_max() + member.encoded_bytes_max() > JOINING_BYTES_MAX {
-            return Err(Refused::Full);
+            return Err(ClassicRejection::Full);
         }
         if join.member_id.is_empty() {
             return self.join_new(join, now);
@@ -149,8 +153,8 @@ impl Rebalancer {
             return Ok(self.add(join.member_id.clone(), join, now));
         }
         let id = join.member_id.clone();
-        let known = self.group.members.get(&id).ok_or(Refused::UnknownMember)?;
-        let is_same = known.protocols == member.protocols;
+        let existing = self.group.members.get(&id).ok_or(ClassicRejection::UnknownMember)?;
+        let is_same = existing.protocols == member.protocols;
         let rejoins = match self.state {
             State::Joining { .. } | State::Empty => true,
             // A request with unchanged metadata is a retry after a lost response.
@@ -158,77 +162,81 @@ impl Rebalancer {
             // The group leader rejoins to trigger a new assignment.
             State::Stable => !is_same || self.group.leader == id,
         };
-        self.hear(&id, now);
+        self.renew_session(&id, now);
         if !rejoins {
-            return Ok(Joining::Answer(self.answer(&id, false)));
+            return Ok(JoinOutcome::Answer(self.join_response(&id, false)));
         }
         self.update(&id, join);
         self.rebalance(now);
-        Ok(self.wait(id, now))
+        Ok(self.await_join(id, now))
     }
 
-    fn join_new(&mut self, join: JoinRequest, now: Instant) -> Result<Joining, Refused> {
+    fn join_new(
+        &mut self,
+        join: JoinRequest,
+        now: Instant,
+    ) -> Result<JoinOutcome, ClassicRejection> {
         let instance = join.member.instance.clone();
-        if let Some(old) = instance.and_then(|instance| self.of_instance(&instance)) {
-            return Ok(self.replace(&old, join, now));
+        if let Some(old) = instance.and_then(|instance| self.static_member_id(&instance)) {
+            return Ok(self.replace_static(&old, join, now));
         }
         if self.group.members.len() + self.pending.len() >= MEMBERS_MAX {
-            return Err(Refused::Full);
+            return Err(ClassicRejection::Full);
         }
         let id = join.new_id.clone();
         if join.needs_id && join.member.instance.is_none() {
             let session = Duration::from_millis(join.member.session_timeout_ms.into());
-            self.pending.insert(id.clone(), now + session.min(PENDING_MAX));
-            return Ok(Joining::IdRequired(id));
+            self.pending.insert(id.clone(), now + session.min(PENDING_ID_TTL_MAX));
+            return Ok(JoinOutcome::IdRequired(id));
         }
         Ok(self.add(id, join, now))
     }
 
-    fn add(&mut self, id: String, join: JoinRequest, now: Instant) -> Joining {
+    fn add(&mut self, id: String, join: JoinRequest, now: Instant) -> JoinOutcome {
         if self.group.members.is_empty() {
             self.group.protocol_type.clone_from(&join.protocol_type);
         }
-        self.presence.insert(id.clone(), MemberRuntimeState::new(now));
+        self.sessions.insert(id.clone(), MemberRuntimeState::new(now));
         self.group.members.insert(id.clone(), join.member);
         self.rebalance(now);
-        self.wait(id, now)
+        self.await_join(id, now)
     }
 
     /// Replaces a static member with its restarted process, without a rebalance if its assignment still fits (KIP-345).
     ///
     /// The metadata bytes cannot be compared: they hold the generation and the partitions of the process that sent them.
-    fn replace(&mut self, old: &str, join: JoinRequest, now: Instant) -> Joining {
+    fn replace_static(&mut self, old_id: &str, join: JoinRequest, now: Instant) -> JoinOutcome {
         let id = join.new_id.clone();
         let keeps_assignment = self.group.protocol_type == join.protocol_type
-            && self.group.can_inherit(old, &join.member);
+            && self.group.can_inherit(old_id, &join.member);
         self.group.protocol_type.clone_from(&join.protocol_type);
-        let before = self.group.members.remove(old).unwrap_or_default();
-        self.presence.remove(old);
+        let previous = self.group.members.remove(old_id).unwrap_or_default();
+        self.sessions.remove(old_id);
         self.departures += 1;
-        let (leads, may_skip) = (self.group.leader == old, join.may_skip);
-        if leads {
+        let (is_leader, may_skip) = (self.group.leader == old_id, join.may_skip);
+        if is_leader {
             self.group.leader.clone_from(&id);
         }
-        let member = ClassicMember { assignment: before.assignment, ..join.member };
+        let member = ClassicMember { assignment: previous.assignment, ..join.member };
         self.group.members.insert(id.clone(), member);
-        self.presence.insert(id.clone(), MemberRuntimeState::new(now));
+        self.sessions.insert(id.clone(), MemberRuntimeState::new(now));
         self.is_stored = false;
         if self.state != State::Stable || !keeps_assignment || !self.keeps_protocol() {
             self.rebalance(now);
-            return self.wait(id, now);
+            return self.await_join(id, now);
         }
-        let mut answer = self.answer(&id, leads && may_skip);
-        if leads && !may_skip {
+        let mut response = self.join_response(&id, is_leader && may_skip);
+        if is_leader && !may_skip {
             // A client that cannot skip the assignment would compute a new one, so hide that it is the leader.
-            old.clone_into(&mut answer.leader);
-            answer.members.clear();
+            old_id.clone_into(&mut response.leader);
+            response.members.clear();
         }
-        Joining::Answer(answer)
+        JoinOutcome::Answer(response)
     }
 
     /// Returns whether the members would choose the group's protocol again.
     fn keeps_protocol(&self) -> bool {
-        self.chosen() == self.group.protocol
+        self.select_protocol() == self.group.protocol
     }
 
     fn update(&mut self, id: &str, join: JoinRequest) {
@@ -238,39 +246,43 @@ impl Rebalancer {
         }
     }
 
-    fn wait(&mut self, id: String, now: Instant) -> Joining {
-        if let Some(presence) = self.presence.get_mut(&id) {
-            presence.step = MemberRebalanceStep::Joins;
+    fn await_join(&mut self, id: String, now: Instant) -> JoinOutcome {
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.step = MemberRebalanceStep::AwaitingJoin;
         }
         self.complete_join(now);
-        self.joined(&id).map_or(Joining::Waits(id), Joining::Answer)
+        self.joined(&id).map_or(JoinOutcome::Waits(id), JoinOutcome::Answer)
     }
 
     /// Returns the response to a waiting `JoinGroup` request once it is ready. Fails if the member was removed.
-    pub fn join_result(&mut self, id: &str, now: Instant) -> Result<Option<JoinAnswer>, Refused> {
+    pub fn join_result(
+        &mut self,
+        id: &str,
+        now: Instant,
+    ) -> Result<Option<JoinResponse>, ClassicRejection> {
         self.tick(now);
         if self.group.members.contains_key(id) {
             return Ok(self.joined(id));
         }
-        Err(Refused::UnknownMember)
+        Err(ClassicRejection::UnknownMember)
     }
 
     /// Returns the `JoinGroup` response for a member, or `None` if the member is unknown or still waiting.
-    pub fn joined(&self, id: &str) -> Option<JoinAnswer> {
-        let waits = self
-            .presence
+    pub fn joined(&self, id: &str) -> Option<JoinResponse> {
+        let is_waiting = self
+            .sessions
             .get(id)
-            .is_none_or(|presence| presence.step == MemberRebalanceStep::Joins);
-        (!waits).then(|| self.answer(id, false))
+            .is_none_or(|session| session.step == MemberRebalanceStep::AwaitingJoin);
+        (!is_waiting).then(|| self.join_response(id, false))
     }
 
-    fn answer(&self, id: &str, skip_assignment: bool) -> JoinAnswer {
+    fn join_response(&self, id: &str, skip_assignment: bool) -> JoinResponse {
         let ClassicGroup { generation, protocol, leader, members, .. } = &self.group;
         let row = |(id, member): (&String, &ClassicMember)| {
             (id.clone(), member.instance.clone(), member.metadata(protocol).to_vec())
         };
         let members = if leader == id { members.iter().map(row).collect() } else { Vec::new() };
-        JoinAnswer {
+        JoinResponse {
             member_id: id.to_owned(),
             generation: *generation,
             protocol: protocol.clone(),
@@ -281,19 +293,25 @@ impl Rebalancer {
     }
 
     /// Handles a `SyncGroup` request. The group leader's request carries the assignments of all members.
-    pub fn sync(&mut self, sync: SyncRequest, now: Instant) -> Result<Syncing, Refused> {
+    pub fn sync(
+        &mut self,
+        sync: SyncRequest,
+        now: Instant,
+    ) -> Result<SyncOutcome, ClassicRejection> {
         self.tick(now);
-        self.check(&sync.member_id, sync.instance.as_deref(), sync.generation)?;
-        let differs = |said: &Option<String>, is: &String| said.as_ref().is_some_and(|it| it != is);
+        self.check_member(&sync.member_id, sync.instance.as_deref(), sync.generation)?;
+        let differs = |requested: &Option<String>, actual: &String| {
+            requested.as_ref().is_some_and(|it| it != actual)
+        };
         let (kind, protocol) = &sync.protocol;
         if differs(kind, &self.group.protocol_type) || differs(protocol, &self.group.protocol) {
-            return Err(Refused::Protocol);
+            return Err(ClassicRejection::Protocol);
         }
-        self.hear(&sync.member_id, now);
+        self.renew_session(&sync.member_id, now);
         self.check_rejected(sync.generation)?;
         match self.state {
-            State::Empty => return Err(Refused::UnknownMember),
-            State::Joining { .. } => return Err(Refused::Rebalancing),
+            State::Empty => return Err(ClassicRejection::UnknownMember),
+            State::Joining { .. } => return Err(ClassicRejection::Rebalancing),
             State::Syncing { .. } if self.group.leader == sync.member_id => {
                 let mut assignments: BTreeMap<String, Vec<u8>> =
                     sync.assignments.into_iter().collect();
@@ -304,14 +322,14 @@ impl Rebalancer {
             }
             State::Syncing { .. } | State::Stable => {}
         }
-        if let Some(presence) = self.presence.get_mut(&sync.member_id) {
-            presence.step = if self.state == State::Stable {
+        if let Some(session) = self.sessions.get_mut(&sync.member_id) {
+            session.step = if self.state == State::Stable {
                 MemberRebalanceStep::Synced
             } else {
-                MemberRebalanceStep::Syncs
+                MemberRebalanceStep::AwaitingSync
             };
         }
-        Ok(self.synced(&sync.member_id).map_or(Syncing::Waits, Syncing::Answer))
+        Ok(self.synced(&sync.member_id).map_or(SyncOutcome::Waits, SyncOutcome::Answer))
     }
 
     /// Returns the response to a waiting `SyncGroup` request once it is ready. Fails if another rebalance has started.
@@ -320,22 +338,22 @@ impl Rebalancer {
         id: &str,
         generation: i32,
         now: Instant,
-    ) -> Result<Option<SyncAnswer>, Refused> {
+    ) -> Result<Option<SyncResponse>, ClassicRejection> {
         self.tick(now);
         if !self.group.members.contains_key(id) {
-            return Err(Refused::UnknownMember);
+            return Err(ClassicRejection::UnknownMember);
         }
         self.check_rejected(generation)?;
         if self.group.generation != generation || matches!(self.state, State::Joining { .. }) {
-            return Err(Refused::Rebalancing);
+            return Err(ClassicRejection::Rebalancing);
         }
         Ok(self.synced(id))
     }
 
     /// Returns a member's assignment once the group is stable.
-    pub fn synced(&self, id: &str) -> Option<SyncAnswer> {
+    pub fn synced(&self, id: &str) -> Option<SyncResponse> {
         let member = self.group.members.get(id).filter(|_| self.state == State::Stable)?;
-        Some(SyncAnswer {
+        Some(SyncResponse {
             protocol_type: self.group.protocol_type.clone(),
             protocol: self.group.protocol.clone(),
             assignment: member.assignment.clone(),
@@ -349,25 +367,29 @@ impl Rebalancer {
         instance: Option<&str>,
         generation: i32,
         now: Instant,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ClassicRejection> {
         self.tick(now);
-        self.check(id, instance, generation)?;
-        self.hear(id, now);
+        self.check_member(id, instance, generation)?;
+        self.renew_session(id, now);
         match self.state {
-            State::Empty => Err(Refused::UnknownMember),
-            State::Joining { .. } => Err(Refused::Rebalancing),
+            State::Empty => Err(ClassicRejection::UnknownMember),
+            State::Joining { .. } => Err(ClassicRejection::Rebalancing),
             State::Syncing { .. } | State::Stable => Ok(()),
         }
     }
 
     /// Removes one member of a `LeaveGroup` request and returns its id.
-    pub fn leave(&mut self, leave: &LeaveRequest, now: Instant) -> Result<String, Refused> {
+    pub fn leave(
+        &mut self,
+        leave: &LeaveRequest,
+        now: Instant,
+    ) -> Result<String, ClassicRejection> {
         self.tick(now);
         let id = match &leave.instance {
             Some(instance) => {
-                let id = self.of_instance(instance).ok_or(Refused::UnknownMember)?;
+                let id = self.static_member_id(instance).ok_or(ClassicRejection::UnknownMember)?;
                 if !leave.member_id.is_empty() && leave.member_id != id {
-                    return Err(Refused::Fenced);
+                    return Err(ClassicRejection::Fenced);
                 }
                 id
             }
@@ -378,7 +400,7 @@ impl Rebalancer {
             None => leave.member_id.clone(),
         };
         if !self.group.members.contains_key(&id) {
-            return Err(Refused::UnknownMember);
+            return Err(ClassicRejection::UnknownMember);
         }
         self.remove([id.clone()], now);
         Ok(id)
@@ -391,15 +413,15 @@ impl Rebalancer {
         instance: Option<&str>,
         generation: i32,
         now: Instant,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ClassicRejection> {
         self.tick(now);
         if generation < 0 && self.group.members.is_empty() {
             return Ok(());
         }
-        self.check(id, instance, generation)?;
-        self.hear(id, now);
+        self.check_member(id, instance, generation)?;
+        self.renew_session(id, now);
         match self.state {
-            State::Syncing { .. } => Err(Refused::Rebalancing),
+            State::Syncing { .. } => Err(ClassicRejection::Rebalancing),
             // A member may commit what it consumed before the rebalance while the group is rejoining.
             State::Empty | State::Joining { .. } | State::Stable => Ok(()),
         }
@@ -433,7 +455,7 @@ impl Rebalancer {
     /// Records that the coordinator refused to store `state` and would refuse it again.
     ///
     /// Every `SyncGroup` request of that generation fails with `reason`, and the group rebalances.
-    pub fn reject(&mut self, state: &ClassicGroup, reason: Refused, now: Instant) {
+    pub fn reject(&mut self, state: &ClassicGroup, reason: ClassicRejection, now: Instant) {
         if self.group.generation != state.generation {
             return;
         }
@@ -446,22 +468,22 @@ impl Rebalancer {
         }
     }
 
-    fn check_rejected(&self, generation: i32) -> Result<(), Refused> {
+    fn check_rejected(&self, generation: i32) -> Result<(), ClassicRejection> {
         let rejected = self.rejected.filter(|(rejected, _)| *rejected == generation);
         rejected.map_or(Ok(()), |(_, reason)| Err(reason))
     }
 
     /// Returns the earliest pending timeout. The sync timeout does not apply while the leader's assignments are being
     /// replicated.
-    pub fn next(&self) -> Option<Instant> {
-        let until = match self.state {
-            State::Joining { until } => Some(until),
-            State::Syncing { until } => self.is_stored.then_some(until),
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let deadline = match self.state {
+            State::Joining { deadline } => Some(deadline),
+            State::Syncing { deadline } => self.is_stored.then_some(deadline),
             State::Empty | State::Stable => None,
         };
-        let sessions = self.presence.iter().filter(|(_, presence)| !presence.step.is_waiting());
-        let sessions = sessions.map(|(id, presence)| presence.heard + self.session(id));
-        until.into_iter().chain(sessions).chain(self.pending.values().copied()).min()
+        let sessions = self.sessions.iter().filter(|(_, session)| !session.step.is_waiting());
+        let sessions = sessions.map(|(id, session)| session.last_seen + self.session_timeout(id));
+        deadline.into_iter().chain(sessions).chain(self.pending.values().copied()).min()
     }
 
     /// Applies the timeouts that have elapsed: removes expired members and unused ids, and ends overdue rebalance
@@ -470,25 +492,26 @@ impl Rebalancer {
         if self.state == State::Stable {
             self.end_syncs(now);
         }
-        let pending = self.pending.len();
-        self.pending.retain(|_, until| *until > now);
-        let silent = |(id, presence): &(&String, &MemberRuntimeState)| {
-            !presence.step.is_waiting() && presence.heard + self.session(id) <= now
+        let pending_before = self.pending.len();
+        self.pending.retain(|_, deadline| *deadline > now);
+        let is_expired = |(id, session): &(&String, &MemberRuntimeState)| {
+            !session.step.is_waiting() && session.last_seen + self.session_timeout(id) <= now
         };
-        let gone: Vec<_> = self.presence.iter().filter(silent).map(|(id, _)| id.clone()).collect();
-        if !gone.is_empty() {
-            self.remove(gone, now);
-        } else if self.pending.len() < pending {
+        let expired: Vec<_> =
+            self.sessions.iter().filter(is_expired).map(|(id, _)| id.clone()).collect();
+        if !expired.is_empty() {
+            self.remove(expired, now);
+        } else if self.pending.len() < pending_before {
             self.complete_join(now);
         }
         match self.state {
-            State::Joining { until } if until <= now => self.complete_join(now),
-            State::Syncing { until } if until <= now && self.is_stored => {
+            State::Joining { deadline } if deadline <= now => self.complete_join(now),
+            State::Syncing { deadline } if deadline <= now && self.is_stored => {
                 // Remove the members that did not send `SyncGroup` in time.
                 let late = self
-                    .presence
+                    .sessions
                     .iter()
-                    .filter(|(_, presence)| presence.step != MemberRebalanceStep::Syncs);
+                    .filter(|(_, session)| session.step != MemberRebalanceStep::AwaitingSync);
                 let late: Vec<String> = late.map(|(id, _)| id.clone()).collect();
                 self.remove(late, now);
             }
@@ -498,24 +521,24 @@ impl Rebalancer {
 
     /// Starts a full session for each member whose `SyncGroup` request has stopped waiting.
     fn end_syncs(&mut self, now: Instant) {
-        for presence in self
-            .presence
+        for session in self
+            .sessions
             .values_mut()
-            .filter(|presence| presence.step == MemberRebalanceStep::Syncs)
+            .filter(|session| session.step == MemberRebalanceStep::AwaitingSync)
         {
-            *presence = MemberRuntimeState { heard: now, step: MemberRebalanceStep::Synced };
+            *session = MemberRuntimeState { last_seen: now, step: MemberRebalanceStep::Synced };
         }
     }
 
     fn remove(&mut self, ids: impl IntoIterator<Item = String>, now: Instant) {
         for id in ids {
             self.group.members.remove(&id);
-            self.presence.remove(&id);
+            self.sessions.remove(&id);
             self.departures += 1;
         }
         if self.group.members.is_empty() {
             if self.state != State::Empty {
-                self.empty();
+                self.become_empty();
             }
         } else if matches!(self.state, State::Joining { .. }) {
             self.complete_join(now);
@@ -524,7 +547,7 @@ impl Rebalancer {
         }
     }
 
-    fn empty(&mut self) {
+    fn become_empty(&mut self) {
         self.state = State::Empty;
         self.group.generation += 1;
         self.group.leader.clear();
@@ -534,19 +557,19 @@ impl Rebalancer {
 
     /// Starts a rebalance, unless the group is already in the join phase.
     fn rebalance(&mut self, now: Instant) {
-        let until = match self.state {
+        let deadline = match self.state {
             State::Joining { .. } => return,
-            State::Empty => now + self.first_delay,
-            State::Syncing { .. } | State::Stable => now + self.longest_rebalance(),
+            State::Empty => now + self.initial_delay,
+            State::Syncing { .. } | State::Stable => now + self.rebalance_timeout(),
         };
-        self.state = State::Joining { until };
+        self.state = State::Joining { deadline };
         self.end_syncs(now);
-        for presence in self.presence.values_mut() {
-            presence.step = MemberRebalanceStep::Absent;
+        for session in self.sessions.values_mut() {
+            session.step = MemberRebalanceStep::Absent;
         }
     }
 
-    fn longest_rebalance(&self) -> Duration {
+    fn rebalance_timeout(&self) -> Duration {
         let longest = self.group.members.values().map(|member| member.rebalance_timeout_ms).max();
         Duration::from_millis(longest.unwrap_or_default().into())
     }
@@ -554,54 +577,54 @@ impl Rebalancer {
     /// Ends the join phase once all members have joined or the deadline has passed. Members that did not rejoin are
     /// removed, except static members, which stay until their session expires.
     fn complete_join(&mut self, now: Instant) {
-        let State::Joining { until } = self.state else { return };
-        let all =
-            self.presence.values().all(|presence| presence.step == MemberRebalanceStep::Joins);
+        let State::Joining { deadline } = self.state else { return };
+        let all_joined =
+            self.sessions.values().all(|session| session.step == MemberRebalanceStep::AwaitingJoin);
         let is_first = self.group.leader.is_empty();
-        let is_complete = all && self.pending.is_empty() && !is_first;
-        if !is_complete && now < until {
+        let is_complete = all_joined && self.pending.is_empty() && !is_first;
+        if !is_complete && now < deadline {
             return;
         }
         let absent: BTreeSet<String> = self
-            .presence
+            .sessions
             .iter()
-            .filter(|(_, presence)| presence.step != MemberRebalanceStep::Joins)
+            .filter(|(_, session)| session.step != MemberRebalanceStep::AwaitingJoin)
             .map(|(id, _)| id.clone())
             .filter(|id| self.group.members.get(id).is_none_or(|it| it.instance.is_none()))
             .collect();
         for id in &absent {
             self.group.members.remove(id);
-            self.presence.remove(id);
+            self.sessions.remove(id);
         }
         if self.group.members.is_empty() {
-            self.empty();
+            self.become_empty();
             return;
         }
         self.group.generation += 1;
-        self.group.protocol = self.chosen();
-        let leads = self
-            .presence
+        self.group.protocol = self.select_protocol();
+        let leader_rejoined = self
+            .sessions
             .get(&self.group.leader)
-            .is_some_and(|presence| presence.step == MemberRebalanceStep::Joins);
-        if !leads {
+            .is_some_and(|session| session.step == MemberRebalanceStep::AwaitingJoin);
+        if !leader_rejoined {
             let first = self
-                .presence
+                .sessions
                 .iter()
-                .find(|(_, presence)| presence.step == MemberRebalanceStep::Joins);
-            let first = first.or_else(|| self.presence.iter().next());
+                .find(|(_, session)| session.step == MemberRebalanceStep::AwaitingJoin);
+            let first = first.or_else(|| self.sessions.iter().next());
             self.group.leader = first.map(|(id, _)| id.clone()).unwrap_or_default();
         }
-        self.state = State::Syncing { until: now + self.longest_rebalance() };
+        self.state = State::Syncing { deadline: now + self.rebalance_timeout() };
         self.is_stored = true;
-        for presence in self.presence.values_mut() {
-            presence.step = MemberRebalanceStep::Absent;
-            presence.heard = now;
+        for session in self.sessions.values_mut() {
+            session.step = MemberRebalanceStep::Absent;
+            session.last_seen = now;
         }
     }
 
     /// Returns the protocol that the most members prefer among those that all members support.
-    fn chosen(&self) -> String {
-        let common = self.common(None);
+    fn select_protocol(&self) -> String {
+        let common = self.common_protocols(None);
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.group.members.values() {
             let vote = member.protocols.iter().find(|(name, _)| common.contains(name.as_str()));
@@ -613,30 +636,30 @@ impl Rebalancer {
         chosen.map(|(name, _)| name.to_owned()).unwrap_or_default()
     }
 
-    /// Returns the protocols that all members support, ignoring the member `but`.
-    fn common(&self, but: Option<&str>) -> BTreeSet<&str> {
-        let others = self.group.members.iter().filter(|(id, _)| Some(id.as_str()) != but);
-        let known = others.map(|(_, member)| {
+    /// Returns the protocols that all members support, ignoring the member `excluded`.
+    fn common_protocols(&self, excluded: Option<&str>) -> BTreeSet<&str> {
+        let others = self.group.members.iter().filter(|(id, _)| Some(id.as_str()) != excluded);
+        let supported = others.map(|(_, member)| {
             member.protocols.iter().map(|(name, _)| name.as_str()).collect::<BTreeSet<_>>()
         });
-        known.reduce(|common, known| &common & &known).unwrap_or_default()
+        supported.reduce(|common, supported| &common & &supported).unwrap_or_default()
     }
 
     /// Returns whether a member's protocol type and protocols are compatible with those of the other members.
-    fn fits(&self, id: &str, member: &ClassicMember, protocol_type: &str) -> bool {
+    fn is_compatible(&self, id: &str, member: &ClassicMember, protocol_type: &str) -> bool {
         if protocol_type.is_empty() || member.protocols.is_empty() {
             return false;
         }
-        let instance = member.instance.as_deref().and_then(|name| self.of_instance(name));
-        let but = instance.as_deref().unwrap_or(id);
-        let alone = self.group.members.keys().all(|other| other == but);
-        let common = self.common(Some(but));
-        alone
+        let instance = member.instance.as_deref().and_then(|name| self.static_member_id(name));
+        let excluded = instance.as_deref().unwrap_or(id);
+        let is_alone = self.group.members.keys().all(|other| other == excluded);
+        let common = self.common_protocols(Some(excluded));
+        is_alone
             || (self.group.protocol_type == protocol_type
                 && member.protocols.iter().any(|(name, _)| common.contains(name.as_str())))
     }
 
-    fn of_instance(&self, instance: &str) -> Option<String> {
+    fn static_member_id(&self, instance: &str) -> Option<String> {
         let mut members = self.group.members.iter();
         let found = members.find(|(_, member)| member.instance.as_deref() == Some(instance));
         found.map(|(id, _)| id.clone())
@@ -644,40 +667,59 @@ impl Rebalancer {
 
     /// Checks that the instance id belongs to the member `id`. A different member id indicates a replaced process,
     /// which is fenced.
-    pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), Refused> {
+    pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), ClassicRejection> {
         let Some(instance) = instance else { return Ok(()) };
-        match self.of_instance(instance) {
-            Some(owner) if owner != id => Err(Refused::Fenced),
+        match self.static_member_id(instance) {
+            Some(owner) if owner != id => Err(ClassicRejection::Fenced),
             Some(_) => Ok(()),
-            None => Err(Refused::UnknownMember),
+            None => Err(ClassicRejection::UnknownMember),
         }
     }
 
-    fn check(&self, id: &str, instance: Option<&str>, generation: i32) -> Result<(), Refused> {
+    fn check_member(
+        &self,
+        id: &str,
+        instance: Option<&str>,
+        generation: i32,
+    ) -> Result<(), ClassicRejection> {
         self.check_instance(id, instance)?;
         if !self.group.members.contains_key(id) {
-            return Err(Refused::UnknownMember);
+            return Err(ClassicRejection::UnknownMember);
         }
         if generation != self.group.generation {
-            return Err(Refused::Generation);
+            return Err(ClassicRejection::Generation);
         }
         Ok(())
     }
 
-    fn hear(&mut self, id: &str, now: Instant) {
-        if let Some(presence) = self.presence.get_mut(id) {
-            presence.heard = now;
+    fn renew_session(&mut self, id: &str, now: Instant) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.last_seen = now;
         }
     }
 
-    fn session(&self, id: &str) -> Duration {
+    fn session_timeout(&self, id: &str) -> Duration {
         let member = self.group.members.get(id);
         Duration::from_millis(member.map_or(0, |member| member.session_timeout_ms).into())
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Rebalancer {
+    #[deprecated(note = "renamed to `is_idle`")]
+    pub fn is_at_rest(&self) -> bool {
+        self.is_idle()
+    }
+
+    #[deprecated(note = "renamed to `next_deadline`")]
+    pub fn next(&self) -> Option<Instant> {
+        self.next_deadline()
+    }
+}
+
 impl MemberRuntimeState {
-    fn new(heard: Instant) -> Self {
-        Self { heard, step: MemberRebalanceStep::Absent }
+    fn new(last_seen: Instant) -> Self {
+        Self { last_seen, step: MemberRebalanceStep::Absent }
     }
 }

@@ -31,17 +31,20 @@ fn join(id: &str) -> JoinRequest {
     }
 }
 
-fn again(id: &str) -> JoinRequest {
+fn rejoin(id: &str) -> JoinRequest {
     JoinRequest { member_id: id.to_owned(), ..join("") }
 }
 
-fn sync(id: &str, generation: i32, to: &[&str]) -> SyncRequest {
+fn sync(id: &str, generation: i32, assignees: &[&str]) -> SyncRequest {
     SyncRequest {
         member_id: id.to_owned(),
         instance: None,
         generation,
         protocol: (Some("consumer".to_owned()), None),
-        assignments: to.iter().map(|id| ((*id).to_owned(), id.as_bytes().to_vec())).collect(),
+        assignments: assignees
+            .iter()
+            .map(|id| ((*id).to_owned(), id.as_bytes().to_vec()))
+            .collect(),
     }
 }
 
@@ -49,20 +52,20 @@ fn sync(id: &str, generation: i32, to: &[&str]) -> SyncRequest {
 fn stable(ids: &[&str], now: Instant) -> Rebalancer {
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
     for id in ids {
-        assert_eq!(group.join(join(id), now), Ok(Joining::Waits((*id).to_owned())));
+        assert_eq!(group.join(join(id), now), Ok(JoinOutcome::Waits((*id).to_owned())));
     }
     group.tick(now + DELAY);
-    settle(&mut group, ids, now + DELAY);
+    complete_sync(&mut group, ids, now + DELAY);
     group
 }
 
 /// Sends `SyncGroup` for every member and stores the leader's assignment.
-fn settle(group: &mut Rebalancer, ids: &[&str], now: Instant) {
+fn complete_sync(group: &mut Rebalancer, ids: &[&str], now: Instant) {
     let generation = group.group().generation;
     let leader = group.group().leader.clone();
     for id in ids {
-        let to = if *id == leader { ids } else { &[] };
-        assert_eq!(group.sync(sync(id, generation, to), now), Ok(Syncing::Waits));
+        let assignees = if *id == leader { ids } else { &[] };
+        assert_eq!(group.sync(sync(id, generation, assignees), now), Ok(SyncOutcome::Waits));
     }
     let stored = group.to_store(0).expect("the leader has assigned");
     group.stored(&stored);
@@ -87,15 +90,15 @@ fn the_first_members_join_together_and_their_leader_assigns() {
 fn a_third_member_makes_the_others_rejoin() {
     let now = Instant::now();
     let mut group = stable(&["a", "b"], now);
-    assert_eq!(group.join(join("c"), now), Ok(Joining::Waits("c".to_owned())));
-    assert_eq!(group.heartbeat("a", None, 1, now), Err(Refused::Rebalancing));
+    assert_eq!(group.join(join("c"), now), Ok(JoinOutcome::Waits("c".to_owned())));
+    assert_eq!(group.heartbeat("a", None, 1, now), Err(ClassicRejection::Rebalancing));
     // Offsets consumed before the rebalance can still be committed.
     assert_eq!(group.check_commit("a", None, 1, now), Ok(()));
-    assert_eq!(group.join(again("a"), now), Ok(Joining::Waits("a".to_owned())));
-    assert!(matches!(group.join(again("b"), now), Ok(Joining::Answer(_))), "all have joined");
-    assert_eq!(group.check_commit("a", None, 2, now), Err(Refused::Rebalancing));
-    assert_eq!(group.heartbeat("a", None, 1, now), Err(Refused::Generation));
-    settle(&mut group, &["a", "b", "c"], now);
+    assert_eq!(group.join(rejoin("a"), now), Ok(JoinOutcome::Waits("a".to_owned())));
+    assert!(matches!(group.join(rejoin("b"), now), Ok(JoinOutcome::Answer(_))), "all have joined");
+    assert_eq!(group.check_commit("a", None, 2, now), Err(ClassicRejection::Rebalancing));
+    assert_eq!(group.heartbeat("a", None, 1, now), Err(ClassicRejection::Generation));
+    complete_sync(&mut group, &["a", "b", "c"], now);
     assert_eq!(group.check_commit("a", None, 2, now), Ok(()));
 }
 
@@ -107,13 +110,15 @@ fn members_that_miss_heartbeats_or_do_not_rejoin_are_removed() {
     assert_eq!(group.heartbeat("a", None, 1, now + SESSION / 2), Ok(()));
     group.tick(later + DELAY);
     assert_eq!(group.state(), ClassicState::PreparingRebalance);
-    assert_eq!(group.heartbeat("b", None, 1, later), Err(Refused::UnknownMember));
-    let Ok(Joining::Answer(answer)) = group.join(again("a"), later + DELAY) else { panic!() };
-    assert_eq!((answer.generation, answer.members.len()), (2, 1));
-    settle(&mut group, &["a"], later + DELAY);
+    assert_eq!(group.heartbeat("b", None, 1, later), Err(ClassicRejection::UnknownMember));
+    let Ok(JoinOutcome::Answer(response)) = group.join(rejoin("a"), later + DELAY) else {
+        panic!()
+    };
+    assert_eq!((response.generation, response.members.len()), (2, 1));
+    complete_sync(&mut group, &["a"], later + DELAY);
 
-    assert_eq!(group.join(join("c"), later), Ok(Joining::Waits("c".to_owned())));
-    let end = group.next().unwrap();
+    assert_eq!(group.join(join("c"), later), Ok(JoinOutcome::Waits("c".to_owned())));
+    let end = group.next_deadline().unwrap();
     assert!(end <= later + SESSION + DELAY, "the absent member's session expires first");
     group.tick(end);
     assert_eq!(group.joined("c").unwrap().members.len(), 1);
@@ -124,12 +129,12 @@ fn the_group_becomes_empty_when_the_last_member_leaves() {
     let now = Instant::now();
     let mut group = stable(&["a"], now);
     let leave = |id: &str| LeaveRequest { member_id: id.to_owned(), instance: None };
-    assert_eq!(group.leave(&leave("x"), now), Err(Refused::UnknownMember));
+    assert_eq!(group.leave(&leave("x"), now), Err(ClassicRejection::UnknownMember));
     assert_eq!(group.leave(&leave("a"), now), Ok("a".to_owned()));
     let stored = group.to_store(7).unwrap();
     assert_eq!((stored.generation, stored.emptied_at_ms), (2, Some(7)));
     group.stored(&stored);
-    assert_eq!((group.to_store(8), group.next()), (None, None));
+    assert_eq!((group.to_store(8), group.next_deadline()), (None, None));
     // A non-member may commit offsets now that the group is empty.
     assert_eq!(group.check_commit("", None, -1, now), Ok(()));
 }
@@ -144,29 +149,33 @@ fn a_new_coordinator_continues_with_the_same_generation() {
     assert_eq!(next.state(), ClassicState::Stable);
     assert_eq!(next.check_commit("a", None, 1, later), Ok(()));
     // A follower retries because it did not receive its `JoinGroup` response.
-    assert!(matches!(next.join(again("b"), later), Ok(Joining::Answer(_))));
+    assert!(matches!(next.join(rejoin("b"), later), Ok(JoinOutcome::Answer(_))));
 }
 
 #[test]
 fn a_static_member_comes_back_without_a_rebalance_and_fences_its_old_process() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
-    let named = |new: &str, may_skip| {
+    let static_join = |new_id: &str, may_skip| {
         let member = ClassicMember { instance: Some("i".to_owned()), ..member(&["range"]) };
-        JoinRequest { member, may_skip, ..join(new) }
+        JoinRequest { member, may_skip, ..join(new_id) }
     };
-    assert_eq!(group.join(named("a", true), now), Ok(Joining::Waits("a".to_owned())));
+    assert_eq!(group.join(static_join("a", true), now), Ok(JoinOutcome::Waits("a".to_owned())));
     group.tick(now + DELAY);
-    settle(&mut group, &["a"], now + DELAY);
-    let Ok(Joining::Answer(answer)) = group.join(named("b", true), now) else { panic!() };
-    assert_eq!((answer.generation, answer.leader.as_str()), (1, "b"));
-    assert!(answer.skip_assignment);
-    assert_eq!(group.heartbeat("a", Some("i"), 1, now), Err(Refused::Fenced));
-    let Ok(Syncing::Answer(kept)) = group.sync(sync("b", 1, &[]), now) else { panic!() };
-    assert_eq!(kept.assignment, b"a", "the predecessor's assignment is kept");
+    complete_sync(&mut group, &["a"], now + DELAY);
+    let Ok(JoinOutcome::Answer(response)) = group.join(static_join("b", true), now) else {
+        panic!()
+    };
+    assert_eq!((response.generation, response.leader.as_str()), (1, "b"));
+    assert!(response.skip_assignment);
+    assert_eq!(group.heartbeat("a", Some("i"), 1, now), Err(ClassicRejection::Fenced));
+    let Ok(SyncOutcome::Answer(synced)) = group.sync(sync("b", 1, &[]), now) else { panic!() };
+    assert_eq!(synced.assignment, b"a", "the predecessor's assignment is kept");
     // A client that cannot skip the assignment does not learn that it is the leader.
-    let Ok(Joining::Answer(answer)) = group.join(named("c", false), now) else { panic!() };
-    assert_eq!((answer.leader.as_str(), answer.members.len()), ("b", 0));
+    let Ok(JoinOutcome::Answer(response)) = group.join(static_join("c", false), now) else {
+        panic!()
+    };
+    assert_eq!((response.leader.as_str(), response.members.len()), ("b", 0));
 }
 
 /// Returns version 1 of a consumer's subscription, with the partitions of `t` that it owns.
@@ -223,7 +232,7 @@ fn a_restarted_static_member_causes_a_rebalance_only_if_its_assignment_no_longer
         let member = static_member("a", protocols, &subscription(topics, &[]));
         let restart = JoinRequest { member, protocol_type: protocol_type.to_owned(), ..join("c") };
         let joining = group.join(restart, now).unwrap();
-        assert_eq!(matches!(joining, Joining::Waits(_)), rebalances, "{case}");
+        assert_eq!(matches!(joining, JoinOutcome::Waits(_)), rebalances, "{case}");
         assert_eq!(group.heartbeat("b", Some("b"), 3, now).is_err(), rebalances, "{case}");
     }
 }
@@ -236,17 +245,20 @@ fn a_static_member_can_restart_in_a_full_group() {
     for number in 2..MEMBERS_MAX {
         group.join(newcomer(number), now).unwrap();
     }
-    assert_eq!(group.join(newcomer(MEMBERS_MAX), now), Err(Refused::Full));
+    assert_eq!(group.join(newcomer(MEMBERS_MAX), now), Err(ClassicRejection::Full));
     let member = static_member("b", &["range"], &subscription(&["t", "u"], &[]));
-    assert!(matches!(group.join(JoinRequest { member, ..join("c") }, now), Ok(Joining::Answer(_))));
+    assert!(matches!(
+        group.join(JoinRequest { member, ..join("c") }, now),
+        Ok(JoinOutcome::Answer(_))
+    ));
 }
 
 /// Returns a group in which `b` waits in `SyncGroup` for its leader `a`.
 fn syncing(now: Instant) -> Rebalancer {
     let mut group = stable(&["a", "b"], now);
-    group.join(again("a"), now).unwrap();
-    group.join(again("b"), now).unwrap();
-    assert_eq!(group.sync(sync("b", 2, &[]), now), Ok(Syncing::Waits));
+    group.join(rejoin("a"), now).unwrap();
+    group.join(rejoin("b"), now).unwrap();
+    assert_eq!(group.sync(sync("b", 2, &[]), now), Ok(SyncOutcome::Waits));
     group
 }
 
@@ -258,26 +270,26 @@ fn a_session_does_not_expire_while_its_member_awaits_the_assignment() {
         now += SESSION / 2;
         assert_eq!(group.heartbeat("a", None, 2, now), Ok(()));
     }
-    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(Syncing::Waits));
+    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(SyncOutcome::Waits));
     group.stored(&group.to_store(0).unwrap());
     assert_eq!(group.sync_result("b", 2, now).unwrap().unwrap().assignment, b"b");
-    assert_eq!(group.next(), Some(now + SESSION));
+    assert_eq!(group.next_deadline(), Some(now + SESSION));
 }
 
 #[test]
 fn a_state_that_cannot_be_stored_fails_every_sync_of_its_generation() {
     let now = Instant::now();
     let mut group = syncing(now);
-    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(Syncing::Waits));
-    group.reject(&group.to_store(0).unwrap(), Refused::Full, now);
-    assert_eq!(group.sync_result("a", 2, now), Err(Refused::Full));
-    assert_eq!(group.sync_result("b", 2, now), Err(Refused::Full));
-    assert_eq!(group.sync(sync("b", 2, &[]), now), Err(Refused::Full));
+    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(SyncOutcome::Waits));
+    group.reject(&group.to_store(0).unwrap(), ClassicRejection::Full, now);
+    assert_eq!(group.sync_result("a", 2, now), Err(ClassicRejection::Full));
+    assert_eq!(group.sync_result("b", 2, now), Err(ClassicRejection::Full));
+    assert_eq!(group.sync(sync("b", 2, &[]), now), Err(ClassicRejection::Full));
     assert_eq!(group.to_store(0), None);
 
-    group.join(again("a"), now).unwrap();
-    group.join(again("b"), now).unwrap();
-    settle(&mut group, &["a", "b"], now);
+    group.join(rejoin("a"), now).unwrap();
+    group.join(rejoin("b"), now).unwrap();
+    complete_sync(&mut group, &["a", "b"], now);
 }
 
 #[test]
@@ -285,8 +297,8 @@ fn an_unused_member_id_ends_with_its_session() {
     let now = Instant::now();
     let mut group = stable(&["a"], now);
     group.join(JoinRequest { needs_id: true, ..join("unused") }, now).unwrap();
-    assert_eq!(group.join(again("a"), now), Ok(Joining::Waits("a".to_owned())));
-    assert_eq!(group.next(), Some(now + SESSION));
+    assert_eq!(group.join(rejoin("a"), now), Ok(JoinOutcome::Waits("a".to_owned())));
+    assert_eq!(group.next_deadline(), Some(now + SESSION));
     assert_eq!(group.join_result("a", now + SESSION).unwrap().unwrap().generation, 2);
 }
 
@@ -294,12 +306,12 @@ fn an_unused_member_id_ends_with_its_session() {
 fn the_group_selects_a_protocol_that_all_members_support() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
-    let with = |id: &str, protocols| JoinRequest { member: member(protocols), ..join(id) };
-    group.join(with("a", &["new", "old"]), now).unwrap();
-    group.join(with("b", &["old"]), now).unwrap();
-    assert_eq!(group.join(with("c", &["new"]), now), Err(Refused::Protocol));
-    let connect = JoinRequest { protocol_type: "connect".to_owned(), ..with("c", &["old"]) };
-    assert_eq!(group.join(connect, now), Err(Refused::Protocol));
+    let join_with = |id: &str, protocols| JoinRequest { member: member(protocols), ..join(id) };
+    group.join(join_with("a", &["new", "old"]), now).unwrap();
+    group.join(join_with("b", &["old"]), now).unwrap();
+    assert_eq!(group.join(join_with("c", &["new"]), now), Err(ClassicRejection::Protocol));
+    let connect = JoinRequest { protocol_type: "connect".to_owned(), ..join_with("c", &["old"]) };
+    assert_eq!(group.join(connect, now), Err(ClassicRejection::Protocol));
     group.tick(now + DELAY);
     assert_eq!(group.joined("a").unwrap().protocol, "old");
 }
@@ -309,10 +321,10 @@ fn a_first_join_can_return_member_id_required() {
     let now = Instant::now();
     let mut group = stable(&["a"], now);
     let first = JoinRequest { needs_id: true, ..join("b") };
-    assert_eq!(group.join(first, now), Ok(Joining::IdRequired("b".to_owned())));
+    assert_eq!(group.join(first, now), Ok(JoinOutcome::IdRequired("b".to_owned())));
     assert_eq!(group.state(), ClassicState::Stable, "nothing happens before it joins");
-    assert_eq!(group.join(again("b"), now), Ok(Joining::Waits("b".to_owned())));
-    assert_eq!(group.join(again("x"), now), Err(Refused::UnknownMember));
+    assert_eq!(group.join(rejoin("b"), now), Ok(JoinOutcome::Waits("b".to_owned())));
+    assert_eq!(group.join(rejoin("x"), now), Err(ClassicRejection::UnknownMember));
 }
 
 #[test]
@@ -322,11 +334,11 @@ fn a_group_leader_that_sends_no_assignment_is_removed() {
     group.join(join("a"), now).unwrap();
     group.join(join("b"), now).unwrap();
     group.tick(now + DELAY);
-    assert_eq!(group.sync(sync("b", 1, &[]), now + DELAY), Ok(Syncing::Waits));
+    assert_eq!(group.sync(sync("b", 1, &[]), now + DELAY), Ok(SyncOutcome::Waits));
     let late = now + DELAY + SESSION;
     assert_eq!(group.heartbeat("b", None, 1, now + SESSION), Ok(()));
-    assert_eq!(group.sync_result("b", 1, late), Err(Refused::Rebalancing));
-    assert!(matches!(group.join(again("b"), late), Ok(Joining::Answer(_))));
+    assert_eq!(group.sync_result("b", 1, late), Err(ClassicRejection::Rebalancing));
+    assert!(matches!(group.join(rejoin("b"), late), Ok(JoinOutcome::Answer(_))));
     assert_eq!(group.group().leader, "b");
 }
 
@@ -334,16 +346,16 @@ fn a_group_leader_that_sends_no_assignment_is_removed() {
 fn no_deadline_is_in_the_past_while_assignments_are_being_replicated() {
     let now = Instant::now();
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
-    assert_eq!(group.join(join("a"), now), Ok(Joining::Waits("a".to_owned())));
+    assert_eq!(group.join(join("a"), now), Ok(JoinOutcome::Waits("a".to_owned())));
     let mut now = now + DELAY;
     group.tick(now);
-    assert_eq!(group.sync(sync("a", 1, &["a"]), now), Ok(Syncing::Waits));
+    assert_eq!(group.sync(sync("a", 1, &["a"]), now), Ok(SyncOutcome::Waits));
     // Exceed the rebalance timeout. A deadline in the past would make waiting requests poll in a busy loop.
     for _ in 0..20 {
         now += SESSION / 2;
         group.heartbeat("a", None, 1, now).ok();
         group.tick(now);
-        assert!(group.next().is_none_or(|next| next > now), "{:?}", group.state());
+        assert!(group.next_deadline().is_none_or(|next| next > now), "{:?}", group.state());
     }
     let stored = group.to_store(0).expect("the leader has assigned");
     group.stored(&stored);

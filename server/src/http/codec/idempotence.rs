@@ -16,71 +16,81 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 const PRODUCER_SEQ: HeaderName = HeaderName::from_static("producer-seq");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Parses the idempotence headers of a request. `is_fixed` is true if the URL specifies the partition.
-pub(in crate::http) fn of(headers: &HeaderMap, is_fixed: bool) -> Result<Idempotence, Error> {
+/// Parses the idempotence headers of a request. `has_partition` is true if the URL specifies the partition.
+pub(in crate::http) fn parse(
+    headers: &HeaderMap,
+    has_partition: bool,
+) -> Result<Idempotence, Error> {
     let id = headers.get(PRODUCER_ID).map(HeaderValue::as_bytes);
-    let epoch = number(headers, &PRODUCER_EPOCH, &i16::MAX)?;
-    let seq = number(headers, &PRODUCER_SEQ, &i32::MAX)?;
+    let epoch = parse_number(headers, &PRODUCER_EPOCH, &i16::MAX)?;
+    let seq = parse_number(headers, &PRODUCER_SEQ, &i32::MAX)?;
     let key = headers.get(IDEMPOTENCY_KEY).map(HeaderValue::as_bytes);
     match (id, seq, key) {
         (None, None, None) if epoch.is_none() => Ok(Idempotence::None),
-        (None, _, None) => Err(refuse("Producer-Epoch and Producer-Seq need a Producer-Id")),
-        (Some(_), None, None) => Err(refuse("Producer-Id needs a Producer-Seq")),
-        (_, _, Some(_)) if id.is_some() || seq.is_some() || epoch.is_some() => {
-            Err(refuse("send either Producer-… headers or an Idempotency-Key, not both"))
+        (None, _, None) => {
+            Err(invalid_request("Producer-Epoch and Producer-Seq need a Producer-Id"))
         }
-        (Some(_), Some(_), _) if !is_fixed => Err(refuse(
+        (Some(_), None, None) => Err(invalid_request("Producer-Id needs a Producer-Seq")),
+        (_, _, Some(_)) if id.is_some() || seq.is_some() || epoch.is_some() => {
+            Err(invalid_request("send either Producer-… headers or an Idempotency-Key, not both"))
+        }
+        (Some(_), Some(_), _) if !has_partition => Err(invalid_request(
             "Producer-Seq counts the records of a single partition: \
              POST to …/partitions/{partition}/records, or use an Idempotency-Key",
         )),
         (Some(id), Some(seq), _) => {
             let epoch = epoch.unwrap_or(0);
-            Ok(Idempotence::Producer { id: producer(id)?, epoch, seq })
+            Ok(Idempotence::Producer { id: parse_producer_id(id)?, epoch, seq })
         }
         (None, _, Some(key)) => {
-            let key = within("Idempotency-Key", key, KEY_BYTES_MAX)?;
+            let key = check_length("Idempotency-Key", key, KEY_BYTES_MAX)?;
             Ok(Idempotence::Key(key.to_vec()))
         }
-        (Some(_), None, Some(_)) => Err(refuse("Producer-… headers conflict with Idempotency-Key")),
+        (Some(_), None, Some(_)) => {
+            Err(invalid_request("Producer-… headers conflict with Idempotency-Key"))
+        }
     }
 }
 
 /// Parses a `Producer-Id`: either a number that the cluster allocated or a name that the client chose.
-fn producer(text: &[u8]) -> Result<ProducerId, Error> {
-    let name = within("Producer-Id", text, NAME_BYTES_MAX)?;
+fn parse_producer_id(text: &[u8]) -> Result<ProducerId, Error> {
+    let name = check_length("Producer-Id", text, NAME_BYTES_MAX)?;
     if !name.iter().all(u8::is_ascii_digit) {
         return Ok(ProducerId::named(name));
     }
     let number = str::from_utf8(name).ok().and_then(|digits| digits.parse().ok());
     number.and_then(ProducerId::new).filter(|id| id.is_allocated()).ok_or_else(|| {
-        refuse(format!(
+        invalid_request(format!(
             "Producer-Id {}: a numeric id must come from POST /v1/producers; otherwise use a name",
             name.escape_ascii()
         ))
     })
 }
 
-fn within<'a>(what: &str, value: &'a [u8], bytes_max: usize) -> Result<&'a [u8], Error> {
+fn check_length<'a>(header: &str, value: &'a [u8], bytes_max: usize) -> Result<&'a [u8], Error> {
     if (1..=bytes_max).contains(&value.len()) {
         return Ok(value);
     }
-    Err(refuse(format!("{what} has {} bytes: 1 to {bytes_max} are allowed", value.len())))
+    Err(invalid_request(format!(
+        "{header} has {} bytes: 1 to {bytes_max} are allowed",
+        value.len()
+    )))
 }
 
-/// Parses an optional header as a number from 0 to `most`.
-fn number<N: std::str::FromStr + PartialOrd + Default + std::fmt::Display>(
+/// Parses an optional header as a number from 0 to `max`.
+fn parse_number<N: std::str::FromStr + PartialOrd + Default + std::fmt::Display>(
     headers: &HeaderMap,
     name: &HeaderName,
-    most: &N,
+    max: &N,
 ) -> Result<Option<N>, Error> {
     let Some(value) = headers.get(name) else { return Ok(None) };
-    let read: Option<N> = value.to_str().ok().and_then(|text| text.trim().parse().ok());
-    read.filter(|number| *number >= N::default())
-        .map(Some)
-        .ok_or_else(|| refuse(format!("{name} {value:?}: expected a number from 0 to {most}")))
+    let parsed: Option<N> = value.to_str().ok().and_then(|text| text.trim().parse().ok());
+    parsed.filter(|number| *number >= N::default()).map(Some).ok_or_else(|| {
+        invalid_request(format!("{name} {value:?}: expected a number from 0 to {max}"))
+    })
 }
 
-fn refuse(message: impl Into<String>) -> Error {
+fn invalid_request(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }
 
@@ -90,20 +100,20 @@ mod tests {
 
     type Headers<'a> = &'a [(&'static str, &'a str)];
 
-    fn author(headers: Headers<'_>, is_fixed: bool) -> Result<Idempotence, String> {
+    fn parse_headers(headers: Headers<'_>, has_partition: bool) -> Result<Idempotence, String> {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.insert(*name, HeaderValue::from_str(value).unwrap());
         }
-        of(&map, is_fixed).map_err(|error| error.message)
+        parse(&map, has_partition).map_err(|error| error.message)
     }
 
     #[test]
     fn producer_identity_is_parsed_from_headers() {
         let producer = |id, epoch, seq| Idempotence::Producer { id, epoch, seq };
         let named = ProducerId::named(b"billing-1");
-        let given = ProducerId::new(7000).unwrap();
-        let rows: &[(Headers<'_>, Idempotence)] = &[
+        let allocated = ProducerId::new(7000).unwrap();
+        let cases: &[(Headers<'_>, Idempotence)] = &[
             (&[], Idempotence::None),
             (&[("producer-id", "billing-1"), ("producer-seq", "0")], producer(named, 0, 0)),
             (
@@ -112,20 +122,23 @@ mod tests {
                     ("producer-epoch", "32767"),
                     ("producer-seq", "2147483647"),
                 ],
-                producer(given, i16::MAX, i32::MAX),
+                producer(allocated, i16::MAX, i32::MAX),
             ),
             (&[("idempotency-key", "\"a b\"")], Idempotence::Key(b"\"a b\"".to_vec())),
         ];
-        for (headers, expected) in rows {
-            assert_eq!(author(headers, true).as_ref(), Ok(expected), "{headers:?}");
+        for (headers, expected) in cases {
+            assert_eq!(parse_headers(headers, true).as_ref(), Ok(expected), "{headers:?}");
         }
-        assert_eq!(author(&[("idempotency-key", "k")], false), Ok(Idempotence::Key(b"k".to_vec())));
+        assert_eq!(
+            parse_headers(&[("idempotency-key", "k")], false),
+            Ok(Idempotence::Key(b"k".to_vec()))
+        );
     }
 
     #[test]
     fn incomplete_or_conflicting_producer_headers_are_rejected() {
         let long = "x".repeat(257);
-        let rows: &[(Headers<'_>, bool, &str)] = &[
+        let cases: &[(Headers<'_>, bool, &str)] = &[
             (&[("producer-seq", "0")], true, "need a Producer-Id"),
             (&[("producer-epoch", "0")], true, "need a Producer-Id"),
             (&[("producer-id", "a")], true, "needs a Producer-Seq"),
@@ -146,9 +159,9 @@ mod tests {
             (&[("idempotency-key", "")], true, "1 to 256"),
             (&[("idempotency-key", &long)], true, "1 to 256"),
         ];
-        for (headers, is_fixed, why) in rows {
-            let refused = author(headers, *is_fixed).unwrap_err();
-            assert!(refused.contains(why), "{headers:?}: {refused}");
+        for (headers, has_partition, expected) in cases {
+            let message = parse_headers(headers, *has_partition).unwrap_err();
+            assert!(message.contains(expected), "{headers:?}: {message}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 
 /// The media types in which records are sent and received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(in crate::http) enum Media {
+pub(in crate::http) enum MediaType {
     /// A JSON document.
     Json,
     /// One JSON document per line.
@@ -28,7 +28,7 @@ pub(in crate::http) enum Media {
     V2,
 }
 
-impl Media {
+impl MediaType {
     /// Returns the name used in `Accept` and `Content-Type`.
     pub(in crate::http) const fn name(self) -> &'static str {
         match self {
@@ -44,17 +44,20 @@ impl Media {
         }
     }
 
-    /// Returns the media type of a request's body, which must be one of `taken`. Parameters such as `charset` are
+    /// Returns the media type of a request's body, which must be one of `supported`. Parameters such as `charset` are
     /// ignored.
-    pub(in crate::http) fn of_body(headers: &HeaderMap, taken: &[Self]) -> Result<Self, Error> {
-        let names = || list(taken);
+    pub(in crate::http) fn from_content_type(
+        headers: &HeaderMap,
+        supported: &[Self],
+    ) -> Result<Self, Error> {
+        let names = || join_names(supported);
         let Some(value) = headers.get(header::CONTENT_TYPE) else {
             let message = format!("no Content-Type; supported: {}", names());
             return Err(Error::new(ErrorKind::UnsupportedType, message));
         };
         let text = value.to_str().unwrap_or("");
-        let name = plain_name(text);
-        taken.iter().copied().find(|media| media.is(name)).ok_or_else(|| {
+        let name = strip_parameters(text);
+        supported.iter().copied().find(|media| media.matches_name(name)).ok_or_else(|| {
             let message =
                 format!("Content-Type {text:?} is not supported here; supported: {}", names());
             Error::new(ErrorKind::UnsupportedType, message)
@@ -63,70 +66,73 @@ impl Media {
 
     /// Returns the type in `offered` that the `Accept` header ranks highest. On a tie, or without the header, the first
     /// one wins.
-    pub(in crate::http) fn accepted(headers: &HeaderMap, offered: &[Self]) -> Result<Self, Error> {
-        let wishes: Vec<AcceptRange<'_>> = headers
+    pub(in crate::http) fn negotiate(headers: &HeaderMap, offered: &[Self]) -> Result<Self, Error> {
+        let ranges: Vec<AcceptRange<'_>> = headers
             .get_all(header::ACCEPT)
             .iter()
             .filter_map(|value| value.to_str().ok())
-            .flat_map(elements)
-            .filter_map(AcceptRange::read)
+            .flat_map(split_elements)
+            .filter_map(AcceptRange::parse)
             .collect();
         let mut best: Option<(Self, u16)> = None;
         for media in offered {
-            let weight = weight_of(&wishes, media.name());
+            let weight = weight_of(&ranges, media.name());
             if weight > best.map_or(0, |(_, weight)| weight) {
                 best = Some((*media, weight));
             }
         }
         best.map(|(media, _)| media).ok_or_else(|| {
-            let message =
-                format!("no type in the Accept header is available; available: {}", list(offered));
+            let message = format!(
+                "no type in the Accept header is available; available: {}",
+                join_names(offered)
+            );
             Error::new(ErrorKind::NotAcceptable, message)
         })
     }
 
-    fn is(self, name: &str) -> bool {
-        let ndjson = self == Self::Ndjson && name.eq_ignore_ascii_case("application/ndjson");
-        ndjson || name.eq_ignore_ascii_case(self.name())
+    fn matches_name(self, name: &str) -> bool {
+        let is_ndjson_alias =
+            self == Self::Ndjson && name.eq_ignore_ascii_case("application/ndjson");
+        is_ndjson_alias || name.eq_ignore_ascii_case(self.name())
     }
 }
 
-impl fmt::Display for Media {
+impl fmt::Display for MediaType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
 /// Returns whether the `Accept` header lists exactly this type. Wildcards do not count.
-pub(in crate::http) fn asks_for(headers: &HeaderMap, name: &str) -> bool {
+pub(in crate::http) fn accepts_explicitly(headers: &HeaderMap, name: &str) -> bool {
     headers
         .get_all(header::ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok())
-        .flat_map(elements)
-        .filter_map(AcceptRange::read)
-        .any(|wish| wish.weight > 0 && wish.range.eq_ignore_ascii_case(name))
+        .flat_map(split_elements)
+        .filter_map(AcceptRange::parse)
+        .any(|accept| accept.weight > 0 && accept.range.eq_ignore_ascii_case(name))
 }
 
 /// Rejects a document whose content type is neither JSON nor a REST Proxy type such as `application/vnd.kafka.v2+json`,
 /// `application/vnd.kafka.json.v2+json` or `application/vnd.kafka+json`. Clients send the content type of their records
 /// with every request.
-pub(in crate::http) fn check_document(headers: &HeaderMap) -> Result<(), Error> {
+pub(in crate::http) fn check_json_content_type(headers: &HeaderMap) -> Result<(), Error> {
     let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let name = plain_name(text.unwrap_or("")).to_ascii_lowercase();
-    if name == Media::Json.name() || is_of_proxy(&name) {
+    let name = strip_parameters(text.unwrap_or("")).to_ascii_lowercase();
+    if name == MediaType::Json.name() || is_rest_proxy_type(&name) {
         return Ok(());
     }
     let message = format!(
         "Content-Type {:?} is not supported here; supported: {}",
         text.unwrap_or("none"),
-        list(&[Media::Json, Media::V2])
+        join_names(&[MediaType::Json, MediaType::V2])
     );
     Err(Error::new(ErrorKind::UnsupportedType, message))
 }
 
 /// Returns whether `name` matches `application/vnd.kafka[.FORMAT][.vN]+json`.
-fn is_of_proxy(name: &str) -> bool {
+fn is_rest_proxy_type(name: &str) -> bool {
     const FORMATS: [&str; 6] = ["json", "binary", "text", "avro", "jsonschema", "protobuf"];
     let inner = name.strip_prefix("application/vnd.kafka").and_then(|n| n.strip_suffix("+json"));
     inner.is_some_and(|inner| {
@@ -139,16 +145,16 @@ fn is_of_proxy(name: &str) -> bool {
 }
 
 /// Strips the parameters from a content type such as `application/json; charset=utf-8`.
-fn plain_name(text: &str) -> &str {
+fn strip_parameters(text: &str) -> &str {
     text.split([';', ',']).next().unwrap_or("").trim()
 }
 
-fn list(types: &[Media]) -> String {
+fn join_names(types: &[MediaType]) -> String {
     types.iter().map(|media| media.name()).collect::<Vec<_>>().join(", ")
 }
 
 /// Splits a header value at commas, except at those inside quotes.
-fn elements(value: &str) -> impl Iterator<Item = &str> {
+fn split_elements(value: &str) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     value.split(move |c| {
         quoted ^= c == '"';
@@ -164,7 +170,7 @@ struct AcceptRange<'a> {
 }
 
 impl<'a> AcceptRange<'a> {
-    fn read(element: &'a str) -> Option<Self> {
+    fn parse(element: &'a str) -> Option<Self> {
         let mut parts = element.split(';').map(str::trim);
         let range = parts.next().filter(|range| !range.is_empty())?;
         let mut weight = 1000;
@@ -172,7 +178,7 @@ impl<'a> AcceptRange<'a> {
             if let Some((name, value)) = parameter.split_once('=')
                 && name.trim().eq_ignore_ascii_case("q")
             {
-                weight = thousandths(value.trim());
+                weight = parse_weight(value.trim());
             }
         }
         Some(Self { range, weight })
@@ -180,30 +186,30 @@ impl<'a> AcceptRange<'a> {
 
     /// Returns how specifically the range matches `name`: 0 for no match, 1 for any type, 2 for the top-level type, 3
     /// for the syntax suffix or a legacy alias, and 4 for an exact match.
-    fn closeness(&self, name: &str) -> u8 {
+    fn specificity(&self, name: &str) -> u8 {
         if self.range.eq_ignore_ascii_case(name) {
             return 4;
         }
-        let ours = name.split_once('/').unwrap_or((name, ""));
+        let offered = name.split_once('/').unwrap_or((name, ""));
         match self.range.split_once('/') {
             // Java's HttpURLConnection sends a bare `*`.
             None if self.range == "*" => 1,
             Some(("*", "*")) => 1,
-            Some((family, _)) if !family.eq_ignore_ascii_case(ours.0) => 0,
+            Some((top_level, _)) if !top_level.eq_ignore_ascii_case(offered.0) => 0,
             Some((_, "*")) => 2,
-            Some((_, kind)) => {
-                let suffix = kind.strip_prefix('*').filter(|suffix| suffix.starts_with('+'));
+            Some((_, subtype)) => {
+                let suffix = subtype.strip_prefix('*').filter(|suffix| suffix.starts_with('+'));
                 let same_syntax = suffix.is_some_and(|suffix| {
-                    let tail = ours.1.len().checked_sub(suffix.len());
-                    let tail = tail.and_then(|at| ours.1.get(at..));
+                    let tail = offered.1.len().checked_sub(suffix.len());
+                    let tail = tail.and_then(|at| offered.1.get(at..));
                     tail.is_some_and(|tail| tail.eq_ignore_ascii_case(suffix))
                 });
                 // Legacy names of the v2 media type.
-                let old = name == Media::V2.name()
+                let legacy = name == MediaType::V2.name()
                     && ["vnd.kafka+json", "vnd.kafka.v1+json"]
                         .iter()
-                        .any(|old| kind.eq_ignore_ascii_case(old));
-                if same_syntax || old { 3 } else { 0 }
+                        .any(|legacy| subtype.eq_ignore_ascii_case(legacy));
+                if same_syntax || legacy { 3 } else { 0 }
             }
             None => 0,
         }
@@ -211,37 +217,41 @@ impl<'a> AcceptRange<'a> {
 }
 
 /// Returns the weight of the most specific matching range, or 1000 if there are no ranges.
-fn weight_of(wishes: &[AcceptRange<'_>], name: &str) -> u16 {
-    if wishes.is_empty() {
+fn weight_of(ranges: &[AcceptRange<'_>], name: &str) -> u16 {
+    if ranges.is_empty() {
         return 1000;
     }
-    wishes
+    ranges
         .iter()
-        .map(|wish| (wish.closeness(name), wish.weight))
-        .filter(|(closeness, _)| *closeness > 0)
+        .map(|range| (range.specificity(name), range.weight))
+        .filter(|(specificity, _)| *specificity > 0)
         .max()
         .map_or(0, |(_, weight)| weight)
 }
 
 /// Parses a `q` value into thousandths: `0.85` and `.85` are 850. The value is clamped to between 0 and 1. A
 /// non-numeric value counts as 1, because a client that sends a malformed weight still accepts the type.
-fn thousandths(text: &str) -> u16 {
+fn parse_weight(text: &str) -> u16 {
     if text.starts_with('-') {
         return 0;
     }
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if (whole.is_empty() && part.is_empty()) || !digits(whole) || !digits(part) {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    if (whole.is_empty() && fraction.is_empty()) || !is_digits(whole) || !is_digits(fraction) {
         return 1000;
     }
     if whole.bytes().any(|digit| digit != b'0') {
         return 1000;
     }
-    part.bytes().chain([b'0'; 3]).take(3).fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
+    fraction
+        .bytes()
+        .chain([b'0'; 3])
+        .take(3)
+        .fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
 }
 
 /// Returns whether a response has a streaming content type (server-sent events or NDJSON).
-pub(in crate::http) fn goes_on(response: &Response) -> bool {
+pub(in crate::http) fn is_streaming(response: &Response) -> bool {
     let media = response.headers().get(header::CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or_default();
     media.starts_with("text/event-stream") || media.contains("ndjson")
@@ -259,49 +269,49 @@ mod tests {
         headers
     }
 
-    const OFFERED: &[Media] = &[Media::Json, Media::Ndjson, Media::Octets];
+    const OFFERED: &[MediaType] = &[MediaType::Json, MediaType::Ndjson, MediaType::Octets];
 
     #[test]
     fn content_negotiation_selects_the_best_offered_media_type() {
-        let rows: &[(&[&'static str], Option<Media>)] = &[
-            (&[], Some(Media::Json)),
-            (&["*/*"], Some(Media::Json)),
-            (&["application/*"], Some(Media::Json)),
+        let cases: &[(&[&'static str], Option<MediaType>)] = &[
+            (&[], Some(MediaType::Json)),
+            (&["*/*"], Some(MediaType::Json)),
+            (&["application/*"], Some(MediaType::Json)),
             (&["text/*"], None),
-            (&["application/x-ndjson"], Some(Media::Ndjson)),
-            (&["APPLICATION/X-NDJSON"], Some(Media::Ndjson)),
-            (&["application/json;q=0.5, application/x-ndjson"], Some(Media::Ndjson)),
-            (&["application/json;q=0.5", "application/x-ndjson;q=0.6"], Some(Media::Ndjson)),
-            (&["application/json;q=0, */*;q=0.1"], Some(Media::Ndjson)),
-            (&["application/*;q=0.2, application/octet-stream;q=0.3"], Some(Media::Octets)),
+            (&["application/x-ndjson"], Some(MediaType::Ndjson)),
+            (&["APPLICATION/X-NDJSON"], Some(MediaType::Ndjson)),
+            (&["application/json;q=0.5, application/x-ndjson"], Some(MediaType::Ndjson)),
+            (&["application/json;q=0.5", "application/x-ndjson;q=0.6"], Some(MediaType::Ndjson)),
+            (&["application/json;q=0, */*;q=0.1"], Some(MediaType::Ndjson)),
+            (&["application/*;q=0.2, application/octet-stream;q=0.3"], Some(MediaType::Octets)),
             (&["text/event-stream"], None),
-            (&["text/html, */*;q=0.8"], Some(Media::Json)),
-            (&["application/x-ndjson;q=nonsense"], Some(Media::Ndjson)),
-            (&[""], Some(Media::Json)),
-            (&[" , ,"], Some(Media::Json)),
-            (&["*"], Some(Media::Json)),
+            (&["text/html, */*;q=0.8"], Some(MediaType::Json)),
+            (&["application/x-ndjson;q=nonsense"], Some(MediaType::Ndjson)),
+            (&[""], Some(MediaType::Json)),
+            (&[" , ,"], Some(MediaType::Json)),
+            (&["*"], Some(MediaType::Json)),
             (&["*;q=0"], None),
-            (&["text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"], Some(Media::Json)),
-            (&["application/json;q=.2, application/x-ndjson;q=.3"], Some(Media::Ndjson)),
-            (&["application/json;q=0.2, application/x-ndjson;q=5"], Some(Media::Ndjson)),
-            (&["application/json;q=-1, application/x-ndjson;q=0.001"], Some(Media::Ndjson)),
+            (&["text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"], Some(MediaType::Json)),
+            (&["application/json;q=.2, application/x-ndjson;q=.3"], Some(MediaType::Ndjson)),
+            (&["application/json;q=0.2, application/x-ndjson;q=5"], Some(MediaType::Ndjson)),
+            (&["application/json;q=-1, application/x-ndjson;q=0.001"], Some(MediaType::Ndjson)),
             (
                 &["application/json; q = 0.25 ,application/x-ndjson ;Q=0.333333"],
-                Some(Media::Ndjson),
+                Some(MediaType::Ndjson),
             ),
-            (&["application/json;q=0.00001, application/x-ndjson;q=1."], Some(Media::Ndjson)),
+            (&["application/json;q=0.00001, application/x-ndjson;q=1."], Some(MediaType::Ndjson)),
             (
                 &["application/xml;x=\"a,application/json\", application/x-ndjson"],
-                Some(Media::Ndjson),
+                Some(MediaType::Ndjson),
             ),
             (&["application/*+json"], None),
-            (&["application/json;version=1;q=0.9;ext=x"], Some(Media::Json)),
-            (&["application/x-ndjson; charset=utf-8"], Some(Media::Ndjson)),
+            (&["application/json;version=1;q=0.9;ext=x"], Some(MediaType::Json)),
+            (&["application/x-ndjson; charset=utf-8"], Some(MediaType::Ndjson)),
         ];
-        for (values, expected) in rows {
-            let found = Media::accepted(&accept(values), OFFERED);
-            assert_eq!(found.as_ref().ok(), expected.as_ref(), "{values:?}");
-            if let Err(error) = found {
+        for (values, expected) in cases {
+            let actual = MediaType::negotiate(&accept(values), OFFERED);
+            assert_eq!(actual.as_ref().ok(), expected.as_ref(), "{values:?}");
+            if let Err(error) = actual {
                 assert_eq!(error.kind, ErrorKind::NotAcceptable);
                 assert!(error.message.contains("application/x-ndjson"), "{error}");
             }
@@ -310,18 +320,18 @@ mod tests {
 
     #[test]
     fn suffix_wildcards_and_legacy_media_types_are_accepted() {
-        let offered = &[Media::V2, Media::Json, Media::V2Json];
+        let offered = &[MediaType::V2, MediaType::Json, MediaType::V2Json];
         for (value, expected) in [
-            ("application/*+json", Media::V2),
-            ("application/json;q=0.5, application/*+json", Media::V2),
+            ("application/*+json", MediaType::V2),
+            ("application/json;q=0.5, application/*+json", MediaType::V2),
             (
                 "application/*+json, application/vnd.kafka.v2+json;q=0.1, application/json",
-                Media::Json,
+                MediaType::Json,
             ),
-            ("application/vnd.kafka+json", Media::V2),
-            ("application/vnd.kafka.v1+json, application/json;q=0.5", Media::V2),
+            ("application/vnd.kafka+json", MediaType::V2),
+            ("application/vnd.kafka.v1+json, application/json;q=0.5", MediaType::V2),
         ] {
-            assert_eq!(Media::accepted(&accept(&[value]), offered), Ok(expected), "{value}");
+            assert_eq!(MediaType::negotiate(&accept(&[value]), offered), Ok(expected), "{value}");
         }
     }
 
@@ -330,7 +340,7 @@ mod tests {
         let check = |name: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_TYPE, name.parse().unwrap());
-            check_document(&headers).is_ok()
+            check_json_content_type(&headers).is_ok()
         };
         for name in [
             "application/json",
@@ -364,14 +374,14 @@ mod tests {
     #[test]
     fn content_type_matching_ignores_parameters() {
         let mut headers = HeaderMap::new();
-        let error = Media::of_body(&headers, OFFERED).unwrap_err();
+        let error = MediaType::from_content_type(&headers, OFFERED).unwrap_err();
         assert_eq!(error.kind, ErrorKind::UnsupportedType);
         headers.insert(header::CONTENT_TYPE, "Application/JSON; charset=utf-8".parse().unwrap());
-        assert_eq!(Media::of_body(&headers, OFFERED), Ok(Media::Json));
+        assert_eq!(MediaType::from_content_type(&headers, OFFERED), Ok(MediaType::Json));
         headers.insert(header::CONTENT_TYPE, "application/ndjson".parse().unwrap());
-        assert_eq!(Media::of_body(&headers, OFFERED), Ok(Media::Ndjson));
+        assert_eq!(MediaType::from_content_type(&headers, OFFERED), Ok(MediaType::Ndjson));
         headers.insert(header::CONTENT_TYPE, "text/plain".parse().unwrap());
-        let error = Media::of_body(&headers, OFFERED).unwrap_err();
+        let error = MediaType::from_content_type(&headers, OFFERED).unwrap_err();
         assert!(error.message.contains("text/plain"), "{error}");
     }
 
@@ -380,7 +390,7 @@ mod tests {
         fn parsing_an_arbitrary_accept_header_never_panics(value in "[ -~]{0,80}") {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT, value.parse().unwrap());
-            let _either = Media::accepted(&headers, OFFERED);
+            let _result = MediaType::negotiate(&headers, OFFERED);
         }
     }
 }

@@ -13,12 +13,12 @@ use protocol::timestamp;
 /// | `latest` (`end`) | after the last record |
 /// | `-N` | N records before the end |
 /// | `@MS`, `@RFC3339` | at the first record with this timestamp or a later one |
-pub(in crate::http) fn read(text: &str) -> Result<FetchFrom, Error> {
-    let refuse = |why: &str| {
+pub(in crate::http) fn parse(text: &str) -> Result<FetchFrom, Error> {
+    let invalid = |reason: &str| {
         Error::new(
             ErrorKind::InvalidRequest,
             format!(
-                "offset {text:?}: {why}; expected a number, earliest, latest, -N (the last N), @RFC3339 or \
+                "offset {text:?}: {reason}; expected a number, earliest, latest, -N (the last N), @RFC3339 or \
                 @milliseconds"
             ),
         )
@@ -28,13 +28,13 @@ pub(in crate::http) fn read(text: &str) -> Result<FetchFrom, Error> {
         "latest" | "end" => Ok(FetchFrom::Latest),
         _ => {
             if let Some(time) = text.strip_prefix('@') {
-                timestamp::parse(time).map(FetchFrom::Timestamp).map_err(refuse)
+                timestamp::parse(time).map(FetchFrom::Timestamp).map_err(invalid)
             } else if let Some(count) = text.strip_prefix('-') {
-                number(count).map(FetchFrom::Last).ok_or_else(|| refuse("not a count"))
+                parse_number(count).map(FetchFrom::Last).ok_or_else(|| invalid("not a count"))
             } else {
-                let offset = number(text).ok_or_else(|| refuse("not an offset"))?;
+                let offset = parse_number(text).ok_or_else(|| invalid("not an offset"))?;
                 if i64::try_from(offset).is_err() {
-                    return Err(refuse("beyond the largest offset"));
+                    return Err(invalid("beyond the largest offset"));
                 }
                 Ok(FetchFrom::Offset(offset))
             }
@@ -42,9 +42,9 @@ pub(in crate::http) fn read(text: &str) -> Result<FetchFrom, Error> {
     }
 }
 
-fn number(text: &str) -> Option<u64> {
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits { text.parse().ok() } else { None }
+fn parse_number(text: &str) -> Option<u64> {
+    let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_digits { text.parse().ok() } else { None }
 }
 
 #[cfg(test)]
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn every_offset_format_is_parsed() {
-        let rows = [
+        let cases = [
             ("0", FetchFrom::Offset(0)),
             ("9223372036854775807", FetchFrom::Offset(u64::MAX / 2)),
             ("earliest", FetchFrom::Earliest),
@@ -69,8 +69,8 @@ mod tests {
             ("@2026-11-21T09:00:00 01:00", FetchFrom::Timestamp(1_795_248_000_000)),
             ("@9999-12-31T23:59:59Z", FetchFrom::Timestamp(253_402_300_799_000)),
         ];
-        for (text, expected) in rows {
-            assert_eq!(read(text), Ok(expected), "{text}");
+        for (text, expected) in cases {
+            assert_eq!(parse(text), Ok(expected), "{text}");
         }
     }
 
@@ -91,7 +91,7 @@ mod tests {
             "18446744073709551616",
             "-18446744073709551616",
         ] {
-            let error = read(text).unwrap_err();
+            let error = parse(text).unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidRequest);
             assert!(error.message.contains(&format!("{text:?}")), "{error}");
         }
@@ -99,8 +99,8 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn arbitrary_text_does_not_panic_the_json_splitter(text in ".{0,40}") {
-            let _either = read(&text);
+        fn parsing_an_arbitrary_offset_never_panics(text in ".{0,40}") {
+            let _result = parse(&text);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 /// The type name prefix that `serde_json` uses for raw JSON values. These are passed to the parser unwrapped.
-const KEPT_AS_IT_IS: &str = "$serde_json::private::";
+const RAW_VALUE_PREFIX: &str = "$serde_json::private::";
 
 /// Deserializes a complete JSON document, accepting only objects for structs.
 pub fn from_slice<'de, T: Deserialize<'de>>(text: &'de [u8]) -> serde_json::Result<T> {
@@ -51,7 +51,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictObjects<D> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        if name.starts_with(KEPT_AS_IT_IS) {
+        if name.starts_with(RAW_VALUE_PREFIX) {
             self.0.deserialize_newtype_struct(name, visitor)
         } else {
             self.0.deserialize_newtype_struct(name, StrictObjects(visitor))
@@ -105,8 +105,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for StrictObjects<V> {
         self.0.visit_unit()
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, some: D) -> Result<V::Value, D::Error> {
-        self.0.visit_some(StrictObjects(some))
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<V::Value, D::Error> {
+        self.0.visit_some(StrictObjects(deserializer))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
@@ -168,28 +168,30 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for StrictObjects<T> {
     }
 }
 
-/// Deserializes a list of at most `MOST` elements, and fails at the first element beyond that.
-pub(in crate::http) fn at_most<'de, const MOST: usize, T, D>(
+/// Deserializes a list of at most `CAPACITY` elements, and fails at the first element beyond that.
+pub(in crate::http) fn at_most<'de, const CAPACITY: usize, T, D>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,
 {
-    struct Few<const MOST: usize, T>(PhantomData<T>);
+    struct BoundedListVisitor<const CAPACITY: usize, T>(PhantomData<T>);
 
-    impl<'de, const MOST: usize, T: Deserialize<'de>> Visitor<'de> for Few<MOST, T> {
+    impl<'de, const CAPACITY: usize, T: Deserialize<'de>> Visitor<'de>
+        for BoundedListVisitor<CAPACITY, T>
+    {
         type Value = Vec<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "a list of at most {MOST}")
+            write!(f, "a list of at most {CAPACITY}")
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Vec<T>, A::Error> {
             let mut list = Vec::new();
             while let Some(element) = seq.next_element()? {
-                if list.len() == MOST {
-                    return Err(A::Error::invalid_length(MOST + 1, &self));
+                if list.len() == CAPACITY {
+                    return Err(A::Error::invalid_length(CAPACITY + 1, &self));
                 }
                 list.push(element);
             }
@@ -197,7 +199,7 @@ where
         }
     }
 
-    deserializer.deserialize_seq(Few::<MOST, T>(PhantomData))
+    deserializer.deserialize_seq(BoundedListVisitor::<CAPACITY, T>(PhantomData))
 }
 
 /// A setting's value as text. It deserializes from a JSON string, number or boolean.
@@ -287,22 +289,25 @@ mod tests {
     fn well_typed_json_deserializes_normally() {
         let text = r#"{"one":{"a":1},"list":[{"a":2}],"map":{"x":{"a":3}},"newtype":{"a":4},
             "pair":[5,6],"kind":"one","scalar":7,"any":[[{"b":[]}]],"few":[1,2]}"#;
-        let read: Outer = from_slice(text.as_bytes()).unwrap();
-        assert_eq!(read.one, Some(Inner { a: 1 }));
-        assert_eq!(read.list, [Inner { a: 2 }]);
-        assert_eq!(read.map["x"], Inner { a: 3 });
-        assert_eq!(read.newtype, Some(Newtype(Inner { a: 4 })));
-        assert_eq!((read.pair, read.kind), (Some((5, 6)), Some(Kind::One)));
-        assert_eq!(read.scalar, Some(SettingText("7".to_owned())));
-        assert_eq!(read.any, Some(serde_json::json!([[{"b": []}]])));
-        assert_eq!(read.few, [1, 2]);
+        let parsed: Outer = from_slice(text.as_bytes()).unwrap();
+        assert_eq!(parsed.one, Some(Inner { a: 1 }));
+        assert_eq!(parsed.list, [Inner { a: 2 }]);
+        assert_eq!(parsed.map["x"], Inner { a: 3 });
+        assert_eq!(parsed.newtype, Some(Newtype(Inner { a: 4 })));
+        assert_eq!((parsed.pair, parsed.kind), (Some((5, 6)), Some(Kind::One)));
+        assert_eq!(parsed.scalar, Some(SettingText("7".to_owned())));
+        assert_eq!(parsed.any, Some(serde_json::json!([[{"b": []}]])));
+        assert_eq!(parsed.few, [1, 2]);
         assert_eq!(from_slice::<Outer>(b"{\"one\":null}").unwrap(), Outer::default());
     }
 
     #[test]
     fn raw_json_values_are_preserved_verbatim() {
-        let kept: Vec<&RawValue> = from_slice(b"[ [1, 2] , {\"a\" : 1}]").unwrap();
-        assert_eq!(kept.iter().map(|raw| raw.get()).collect::<Vec<_>>(), ["[1, 2]", "{\"a\" : 1}"]);
+        let values: Vec<&RawValue> = from_slice(b"[ [1, 2] , {\"a\" : 1}]").unwrap();
+        assert_eq!(
+            values.iter().map(|raw| raw.get()).collect::<Vec<_>>(),
+            ["[1, 2]", "{\"a\" : 1}"]
+        );
     }
 
     #[test]

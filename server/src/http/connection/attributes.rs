@@ -9,7 +9,7 @@ pub(in crate::http) struct ConnectionInfo {
     /// The client's address.
     pub(in crate::http) ip: IpAddr,
     /// The identity in the client certificate, if there is one.
-    pub(in crate::http) certified: Option<Identity>,
+    pub(in crate::http) certificate_identity: Option<Identity>,
     /// Whether the connection uses TLS.
     pub(in crate::http) is_tls: bool,
 }

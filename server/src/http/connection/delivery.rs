@@ -48,9 +48,9 @@ struct DeliveryTrackerState {
 
 #[derive(Debug, Default)]
 struct Receipts {
-    handed_over: Vec<Receipt>,
+    buffered: Vec<Receipt>,
     written: VecDeque<Receipt>,
-    kept: Vec<FlushGuard>,
+    guards: Vec<FlushGuard>,
 }
 
 /// A value that is dropped once everything handed over before it has been written, or the write has failed.
@@ -64,7 +64,7 @@ impl fmt::Debug for FlushGuard {
 
 impl DeliveryTracker {
     /// Returns the delivery state for a socket, and the wrapped socket that must be used for all further I/O.
-    pub(in crate::http) fn of(socket: Socket) -> (Self, TrackedSocket) {
+    pub(in crate::http) fn wrap(socket: Socket) -> (Self, TrackedSocket) {
         let (stream, socket) = match socket {
             Socket::Tcp(stream) => {
                 let stream = Arc::new(stream);
@@ -73,8 +73,8 @@ impl DeliveryTracker {
             Socket::Simulated(stream) => (Weak::new(), SharedSocket::Simulated(stream)),
         };
         let (flushes, receipts) = (AtomicU64::new(0), Mutex::default());
-        let wire = Self(Arc::new(DeliveryTrackerState { stream, flushes, receipts }));
-        (wire.clone(), TrackedSocket { socket, wire })
+        let tracker = Self(Arc::new(DeliveryTrackerState { stream, flushes, receipts }));
+        (tracker.clone(), TrackedSocket { socket, tracker })
     }
 
     /// Returns the number of times that the connection has been completely flushed.
@@ -84,20 +84,20 @@ impl DeliveryTracker {
 
     /// Records that a complete response, or a complete page of a stream, has been handed to the connection.
     pub(in crate::http) fn hand_over(&self, receipt: Receipt) {
-        self.receipts().handed_over.push(receipt);
+        self.receipts().buffered.push(receipt);
     }
 
     /// Keeps a value until all responses handed to the connection so far have been written.
-    pub(in crate::http) fn keep_until_written(&self, it: impl Send + 'static) {
-        self.receipts().kept.push(FlushGuard(Box::new(it)));
+    pub(in crate::http) fn keep_until_written(&self, value: impl Send + 'static) {
+        self.receipts().guards.push(FlushGuard(Box::new(value)));
     }
 
     /// Marks all responses handed over so far as written.
-    fn flushed(&self) {
+    fn on_flush(&self) {
         self.0.flushes.fetch_add(1, Ordering::Relaxed);
         let mut receipts = self.receipts();
-        receipts.kept.clear();
-        for receipt in std::mem::take(&mut receipts.handed_over) {
+        receipts.guards.clear();
+        for receipt in std::mem::take(&mut receipts.buffered) {
             let stream = Weak::clone(&self.0.stream);
             receipt.written(move || stream.upgrade().is_some_and(|it| it.peer_addr().is_err()));
             if receipts.written.len() >= WRITTEN_MAX {
@@ -108,27 +108,27 @@ impl DeliveryTracker {
     }
 
     /// Records a new request. On HTTP/1, it confirms that all written responses were received.
-    pub(in crate::http) fn asked(&self, version: Version) {
+    pub(in crate::http) fn on_request(&self, version: Version) {
         if version < Version::HTTP_2 {
             self.receipts().written.drain(..).for_each(|receipt| receipt.received());
         }
     }
 
     /// Marks all unconfirmed responses as lost after a read or write error.
-    fn failed(&self) {
+    fn on_error(&self) {
         let mut receipts = self.receipts();
-        receipts.handed_over.clear();
-        receipts.kept.clear();
+        receipts.buffered.clear();
+        receipts.guards.clear();
         receipts.written.drain(..).for_each(|receipt| receipt.lost());
     }
 
     /// Tracks the delivery of a response that carries a receipt. A response to `HEAD` has no records, so it is not
     /// tracked.
-    pub(in crate::http) fn follow(&self, mut response: Response, method: &Method) -> Response {
+    pub(in crate::http) fn track(&self, mut response: Response, method: &Method) -> Response {
         let receipt = response.extensions_mut().remove::<Receipt>();
         let Some(receipt) = receipt.filter(|_| *method != Method::HEAD) else { return response };
-        let wire = self.clone();
-        response.map(|body| Body::new(Followed { body, receipt, wire, is_whole: false }))
+        let tracker = self.clone();
+        response.map(|body| Body::new(TrackedBody { body, receipt, tracker, is_complete: false }))
     }
 
     fn receipts(&self) -> MutexGuard<'_, Receipts> {
@@ -139,7 +139,7 @@ impl DeliveryTracker {
 /// A socket that reports its flushes and errors to its [`DeliveryTracker`].
 pub(in crate::http) struct TrackedSocket {
     socket: SharedSocket,
-    wire: DeliveryTracker,
+    tracker: DeliveryTracker,
 }
 
 /// A socket that is shared with its [`DeliveryTracker`].
@@ -149,7 +149,7 @@ enum SharedSocket {
 }
 
 /// Writes as soon as the socket is writable.
-fn poll_write_by(
+fn poll_write_shared(
     stream: &TcpStream,
     cx: &mut Context<'_>,
     write: impl Fn(&TcpStream) -> io::Result<usize>,
@@ -166,34 +166,34 @@ fn poll_write_by(
 /// Reads as soon as data is available. A read that does not fill the buffer has drained the socket, so the next read
 /// waits for readiness without a system call. tokio's `poll_read` does the same, but needs exclusive access to the
 /// stream.
-fn poll_read_by(
+fn poll_read_shared(
     stream: &TcpStream,
     cx: &mut Context<'_>,
-    to: &mut ReadBuf<'_>,
+    buf: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<()>> {
     loop {
         ready!(stream.poll_read_ready(cx))?;
-        let room = to.remaining();
-        let read = stream.try_io(Interest::READABLE, || match stream.try_read_buf(to)? {
+        let capacity = buf.remaining();
+        let read = stream.try_io(Interest::READABLE, || match stream.try_read_buf(buf)? {
             // Returning `WouldBlock` makes tokio clear the socket's readiness.
-            count if count > 0 && count < room => Err(io::ErrorKind::WouldBlock.into()),
+            count if count > 0 && count < capacity => Err(io::ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         });
         match read {
-            _ if to.remaining() < room => return Poll::Ready(Ok(())),
+            _ if buf.remaining() < capacity => return Poll::Ready(Ok(())),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            ended => return Poll::Ready(ended),
+            result => return Poll::Ready(result),
         }
     }
 }
 
 impl TrackedSocket {
     /// Returns the result of a read or write. On an error, marks the unconfirmed responses as lost.
-    fn note<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if matches!(done, Poll::Ready(Err(_))) {
-            self.wire.failed();
+    fn observe<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if matches!(result, Poll::Ready(Err(_))) {
+            self.tracker.on_error();
         }
-        done
+        result
     }
 }
 
@@ -201,13 +201,13 @@ impl AsyncRead for TrackedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = match &mut self.socket {
-            SharedSocket::Tcp(stream) => poll_read_by(stream, cx, to),
-            SharedSocket::Simulated(stream) => Pin::new(stream).poll_read(cx, to),
+            SharedSocket::Tcp(stream) => poll_read_shared(stream, cx, buf),
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_read(cx, buf),
         };
-        self.note(read)
+        self.observe(read)
     }
 }
 
@@ -215,27 +215,29 @@ impl AsyncWrite for TrackedSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = match &mut self.socket {
-            SharedSocket::Tcp(stream) => poll_write_by(stream, cx, |stream| stream.try_write(from)),
-            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write(cx, from),
+            SharedSocket::Tcp(stream) => {
+                poll_write_shared(stream, cx, |stream| stream.try_write(buf))
+            }
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write(cx, buf),
         };
-        self.note(written)
+        self.observe(written)
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[io::IoSlice<'_>],
+        bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = match &mut self.socket {
             SharedSocket::Tcp(stream) => {
-                poll_write_by(stream, cx, |stream| stream.try_write_vectored(from))
+                poll_write_shared(stream, cx, |stream| stream.try_write_vectored(bufs))
             }
-            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, from),
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
         };
-        self.note(written)
+        self.observe(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -243,7 +245,7 @@ impl AsyncWrite for TrackedSocket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.wire.flushed();
+        self.tracker.on_flush();
         Poll::Ready(Ok(()))
     }
 
@@ -259,19 +261,19 @@ impl AsyncWrite for TrackedSocket {
 
 impl Drop for TrackedSocket {
     fn drop(&mut self) {
-        *self.wire.receipts() = Receipts::default();
+        *self.tracker.receipts() = Receipts::default();
     }
 }
 
 /// The body of a response whose delivery is tracked with a receipt.
-struct Followed {
+struct TrackedBody {
     body: Body,
     receipt: Receipt,
-    wire: DeliveryTracker,
-    is_whole: bool,
+    tracker: DeliveryTracker,
+    is_complete: bool,
 }
 
-impl HttpBody for Followed {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -281,8 +283,8 @@ impl HttpBody for Followed {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         match &frame {
-            Poll::Ready(None) => self.is_whole = true,
-            Poll::Ready(Some(Ok(_))) => self.is_whole = self.body.is_end_stream(),
+            Poll::Ready(None) => self.is_complete = true,
+            Poll::Ready(Some(Ok(_))) => self.is_complete = self.body.is_end_stream(),
             Poll::Ready(Some(Err(_))) | Poll::Pending => {}
         }
         frame
@@ -297,10 +299,10 @@ impl HttpBody for Followed {
     }
 }
 
-impl Drop for Followed {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
-        if self.is_whole {
-            self.wire.hand_over(self.receipt.clone());
+        if self.is_complete {
+            self.tracker.hand_over(self.receipt.clone());
         }
     }
 }

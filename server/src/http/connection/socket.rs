@@ -21,25 +21,25 @@ use tokio::time::{Instant, Sleep, sleep_until};
 #[derive(Debug, Clone, Copy)]
 pub(in crate::http) struct SocketLimits {
     /// The time within which a blocked write must make progress.
-    pause_max: Duration,
+    write_timeout: Duration,
     /// The number of bytes that count as progress.
     progress_bytes: usize,
     /// The maximum number of bytes discarded during a lingering close.
     linger_bytes_max: usize,
     /// The maximum duration of a lingering close.
-    linger_time_max: Duration,
+    linger_timeout: Duration,
     /// The maximum time to wait for more input during a lingering close.
-    linger_pause_max: Duration,
+    linger_idle_timeout: Duration,
 }
 
 impl From<&Limits> for SocketLimits {
     fn from(limits: &Limits) -> Self {
         Self {
-            pause_max: limits.answer_pause_max,
+            write_timeout: limits.answer_pause_max,
             progress_bytes: limits.answer_progress_bytes,
             linger_bytes_max: limits.linger_bytes_max,
-            linger_time_max: limits.linger_time_max,
-            linger_pause_max: limits.linger_pause_max,
+            linger_timeout: limits.linger_time_max,
+            linger_idle_timeout: limits.linger_pause_max,
         }
     }
 }
@@ -48,14 +48,14 @@ impl From<&Limits> for SocketLimits {
 /// limits.
 pub(in crate::http) struct Socket<S> {
     stream: S,
-    patience: SocketLimits,
-    lines: RequestHeaderScanner,
-    told: Arc<HeaderScanFindings>,
+    limits: SocketLimits,
+    scanner: RequestHeaderScanner,
+    findings: Arc<HeaderScanFindings>,
     /// The timer for a blocked write and for the lingering close.
-    alarm: Pin<Box<Sleep>>,
+    timer: Pin<Box<Sleep>>,
     /// While a write is blocked, the number of bytes that the peer must still read before the timer restarts.
-    waiting: Option<usize>,
-    ending: SocketShutdownState,
+    progress_needed: Option<usize>,
+    shutdown_state: SocketShutdownState,
 }
 
 /// The shutdown state of a socket.
@@ -63,60 +63,61 @@ pub(in crate::http) struct Socket<S> {
 enum SocketShutdownState {
     /// The connection is in use.
     Open,
-    /// The write side is closed. Up to `bytes_left` bytes of input are discarded, until the deadline `until`.
+    /// The write side is closed. Up to `bytes_left` bytes of input are discarded, until `deadline`.
     Lingering {
         bytes_left: usize,
-        until: Instant,
+        deadline: Instant,
     },
-    Over,
+    Closed,
 }
 
 impl<S> Socket<S> {
-    /// Wraps `stream` with the given limits. The findings from scanning its input are published in `told`.
+    /// Wraps `stream` with the given limits. The findings from scanning its input are published in `findings`.
     pub(in crate::http) fn new(
         stream: S,
-        patience: SocketLimits,
-        told: Arc<HeaderScanFindings>,
+        limits: SocketLimits,
+        findings: Arc<HeaderScanFindings>,
     ) -> Self {
-        let alarm = Box::pin(sleep_until(Instant::now()));
-        let lines = RequestHeaderScanner::new(Arc::clone(&told));
+        let timer = Box::pin(sleep_until(Instant::now()));
+        let scanner = RequestHeaderScanner::new(Arc::clone(&findings));
         Self {
             stream,
-            patience,
-            lines,
-            told,
-            alarm,
-            waiting: None,
-            ending: SocketShutdownState::Open,
+            limits,
+            scanner,
+            findings,
+            timer,
+            progress_needed: None,
+            shutdown_state: SocketShutdownState::Open,
         }
     }
 
-    /// Returns the result of a write, or a timeout error if it has been blocked too long. `taken` extracts the number
+    /// Returns the result of a write, or a timeout error if it has been blocked too long. `bytes_written` extracts the number
     /// of bytes written.
-    fn watch<T>(
+    fn check_progress<T>(
         &mut self,
         written: Poll<io::Result<T>>,
-        taken: impl FnOnce(&T) -> usize,
+        bytes_written: impl FnOnce(&T) -> usize,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         match written {
-            Poll::Ready(Ok(done)) => {
-                if let Some(missing) = self.waiting {
-                    self.waiting = missing.checked_sub(taken(&done)).filter(|left| *left > 0);
+            Poll::Ready(Ok(output)) => {
+                if let Some(needed) = self.progress_needed {
+                    self.progress_needed =
+                        needed.checked_sub(bytes_written(&output)).filter(|left| *left > 0);
                 }
-                return Poll::Ready(Ok(done));
+                return Poll::Ready(Ok(output));
             }
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Pending => {}
         }
-        if self.waiting.is_none() {
-            self.waiting = Some(self.patience.progress_bytes);
-            self.alarm.as_mut().reset(Instant::now() + self.patience.pause_max);
+        if self.progress_needed.is_none() {
+            self.progress_needed = Some(self.limits.progress_bytes);
+            self.timer.as_mut().reset(Instant::now() + self.limits.write_timeout);
         }
-        self.alarm.as_mut().poll(cx).map(|()| {
+        self.timer.as_mut().poll(cx).map(|()| {
             let message = format!(
                 "the peer read fewer than {} bytes in {:?}",
-                self.patience.progress_bytes, self.patience.pause_max
+                self.limits.progress_bytes, self.limits.write_timeout
             );
             Err(io::Error::new(io::ErrorKind::TimedOut, message))
         })
@@ -126,27 +127,28 @@ impl<S> Socket<S> {
 impl<S: AsyncRead + Unpin> Socket<S> {
     /// Discards further input until EOF, an error or a limit. In each case the connection is then closed.
     fn linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        const AT_ONCE: usize = 16 * 1024;
-        let SocketShutdownState::Lingering { mut bytes_left, until } = self.ending else {
+        const CHUNK_BYTES: usize = 16 * 1024;
+        let SocketShutdownState::Lingering { mut bytes_left, deadline } = self.shutdown_state
+        else {
             return Poll::Ready(());
         };
-        let mut room = [0; AT_ONCE];
+        let mut scratch = [0; CHUNK_BYTES];
         loop {
-            let mut to = ReadBuf::new(&mut room);
-            let read = Pin::new(&mut self.stream).poll_read(cx, &mut to);
-            if read.is_pending() && self.alarm.as_mut().poll(cx).is_pending() {
+            let mut buf = ReadBuf::new(&mut scratch);
+            let read = Pin::new(&mut self.stream).poll_read(cx, &mut buf);
+            if read.is_pending() && self.timer.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
-            let more = matches!(read, Poll::Ready(Ok(()))) && !to.filled().is_empty();
-            if !more || bytes_left == 0 {
+            let has_data = matches!(read, Poll::Ready(Ok(()))) && !buf.filled().is_empty();
+            if !has_data || bytes_left == 0 {
                 break;
             }
-            bytes_left = bytes_left.saturating_sub(to.filled().len());
-            self.ending = SocketShutdownState::Lingering { bytes_left, until };
-            let pause = Instant::now() + self.patience.linger_pause_max;
-            self.alarm.as_mut().reset(until.min(pause));
+            bytes_left = bytes_left.saturating_sub(buf.filled().len());
+            self.shutdown_state = SocketShutdownState::Lingering { bytes_left, deadline };
+            let idle_deadline = Instant::now() + self.limits.linger_idle_timeout;
+            self.timer.as_mut().reset(deadline.min(idle_deadline));
         }
-        self.ending = SocketShutdownState::Over;
+        self.shutdown_state = SocketShutdownState::Closed;
         Poll::Ready(())
     }
 }
@@ -155,12 +157,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = to.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, to);
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if read.is_ready() {
-            self.lines.see(to.filled().get(before..).unwrap_or_default());
+            self.scanner.scan(buf.filled().get(before..).unwrap_or_default());
         }
         read
     }
@@ -170,19 +172,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(cx, from);
-        self.watch(written, |taken| *taken, cx)
+        let written = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.check_progress(written, |count| *count, cx)
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[io::IoSlice<'_>],
+        bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, from);
-        self.watch(written, |taken| *taken, cx)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.check_progress(written, |count| *count, cx)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -193,24 +195,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         if flushed.is_ready() {
             // Everything was flushed, so the next blocked write starts a new timer.
-            self.waiting = None;
+            self.progress_needed = None;
         }
-        self.watch(flushed, |()| 0, cx)
+        self.check_progress(flushed, |()| 0, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if matches!(self.ending, SocketShutdownState::Open) {
-            let shut = Pin::new(&mut self.stream).poll_shutdown(cx);
-            std::task::ready!(self.watch(shut, |()| 0, cx))?;
+        if matches!(self.shutdown_state, SocketShutdownState::Open) {
+            let result = Pin::new(&mut self.stream).poll_shutdown(cx);
+            std::task::ready!(self.check_progress(result, |()| 0, cx))?;
             let now = Instant::now();
-            let until = now + self.patience.linger_time_max;
-            let pause = now + self.patience.linger_pause_max;
-            self.alarm.as_mut().reset(until.min(pause));
-            let bytes_left = self.patience.linger_bytes_max;
-            self.ending = if self.told.is_open() {
-                SocketShutdownState::Lingering { bytes_left, until }
+            let deadline = now + self.limits.linger_timeout;
+            let idle_deadline = now + self.limits.linger_idle_timeout;
+            self.timer.as_mut().reset(deadline.min(idle_deadline));
+            let bytes_left = self.limits.linger_bytes_max;
+            self.shutdown_state = if self.findings.has_partial_request() {
+                SocketShutdownState::Lingering { bytes_left, deadline }
             } else {
-                SocketShutdownState::Over
+                SocketShutdownState::Closed
             };
         }
         self.linger(cx).map(Ok)
@@ -222,19 +224,19 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
-    fn patient(pause_max: Duration) -> SocketLimits {
-        let patience = SocketLimits::from(&Limits::DEFAULT);
-        SocketLimits { pause_max, progress_bytes: 2, ..patience }
+    fn with_write_timeout(write_timeout: Duration) -> SocketLimits {
+        let limits = SocketLimits::from(&Limits::DEFAULT);
+        SocketLimits { write_timeout, progress_bytes: 2, ..limits }
     }
 
-    fn socket<S>(stream: S, patience: SocketLimits) -> Socket<S> {
-        Socket::new(stream, patience, Arc::default())
+    fn socket<S>(stream: S, limits: SocketLimits) -> Socket<S> {
+        Socket::new(stream, limits, Arc::default())
     }
 
     #[tokio::test]
     async fn a_write_times_out_if_the_peer_does_not_read() {
         let (ours, _theirs) = duplex(4);
-        let mut socket = socket(ours, patient(Duration::from_millis(20)));
+        let mut socket = socket(ours, with_write_timeout(Duration::from_millis(20)));
         let error = socket.write_all(b"more than four").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert_eq!(error.to_string(), "the peer read fewer than 2 bytes in 20ms");
@@ -243,28 +245,28 @@ mod tests {
     #[tokio::test]
     async fn the_write_timeout_resets_once_the_peer_reads_enough() {
         let (ours, mut theirs) = duplex(4);
-        let mut socket = socket(ours, patient(Duration::from_hours(1)));
+        let mut socket = socket(ours, with_write_timeout(Duration::from_hours(1)));
         socket.write_all(b"four").await.unwrap();
-        assert_eq!(socket.waiting, None);
+        assert_eq!(socket.progress_needed, None);
         assert!(futures::poll!(Box::pin(socket.write(b"more"))).is_pending());
-        assert_eq!(socket.waiting, Some(2));
+        assert_eq!(socket.progress_needed, Some(2));
         theirs.read_exact(&mut [0; 1]).await.unwrap();
         assert_eq!(socket.write(b"more").await.unwrap(), 1);
-        assert_eq!(socket.waiting, Some(1));
+        assert_eq!(socket.progress_needed, Some(1));
         theirs.read_exact(&mut [0; 2]).await.unwrap();
         assert_eq!(socket.write(b"ore").await.unwrap(), 2);
-        assert_eq!(socket.waiting, None);
+        assert_eq!(socket.progress_needed, None);
     }
 
     /// Shuts a socket down after `request` while the peer keeps sending. Returns how many more bytes the peer could
     /// send.
-    async fn sent_after_the_end(request: &[u8], patience: SocketLimits) -> usize {
+    async fn bytes_sent_after_shutdown(request: &[u8], limits: SocketLimits) -> usize {
         let (ours, mut theirs) = duplex(8);
-        let mut socket = socket(ours, patience);
-        let mut room = vec![0; request.len()];
-        let (read, written) = tokio::join!(socket.read_exact(&mut room), theirs.write_all(request));
+        let mut socket = socket(ours, limits);
+        let mut buf = vec![0; request.len()];
+        let (read, written) = tokio::join!(socket.read_exact(&mut buf), theirs.write_all(request));
         assert_eq!((read.unwrap(), written.unwrap()), (request.len(), ()));
-        let ending = async move {
+        let closing = async move {
             socket.shutdown().await.unwrap();
             drop(socket);
         };
@@ -275,28 +277,32 @@ mod tests {
             }
             sent
         };
-        tokio::join!(ending, sending).1
+        tokio::join!(closing, sending).1
     }
 
     #[tokio::test]
     async fn remaining_request_bytes_are_discarded_up_to_a_limit() {
-        let half = b"POST / HTTP/1.1\r\nContent-Length: 9999\r\n\r\n";
-        let bounded = SocketLimits { linger_bytes_max: 100, ..patient(Duration::from_hours(1)) };
-        let sent = sent_after_the_end(half, bounded).await;
+        let partial = b"POST / HTTP/1.1\r\nContent-Length: 9999\r\n\r\n";
+        let bounded =
+            SocketLimits { linger_bytes_max: 100, ..with_write_timeout(Duration::from_hours(1)) };
+        let sent = bytes_sent_after_shutdown(partial, bounded).await;
         assert!((90..200).contains(&sent), "{sent}");
         let generous = SocketLimits { linger_bytes_max: 2000, ..bounded };
-        assert_eq!(sent_after_the_end(half, generous).await, 1000);
+        assert_eq!(bytes_sent_after_shutdown(partial, generous).await, 1000);
         // No more input is expected after a complete request.
-        let whole = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
-        assert!(sent_after_the_end(whole, generous).await < 100);
+        let complete = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
+        assert!(bytes_sent_after_shutdown(complete, generous).await < 100);
     }
 
     #[tokio::test]
     async fn shutdown_stops_lingering_when_the_peer_is_idle() {
         let short = Duration::from_millis(20);
-        let patience = SocketLimits { linger_pause_max: short, ..patient(Duration::from_hours(1)) };
+        let limits = SocketLimits {
+            linger_idle_timeout: short,
+            ..with_write_timeout(Duration::from_hours(1))
+        };
         let (ours, mut theirs) = duplex(100);
-        let mut socket = socket(ours, patience);
+        let mut socket = socket(ours, limits);
         theirs.write_all(b"POST / HTTP/1.1\r\n").await.unwrap();
         socket.read_exact(&mut [0; 17]).await.unwrap();
         socket.shutdown().await.unwrap();

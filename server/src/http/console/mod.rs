@@ -9,8 +9,8 @@
 //! | `off` | an empty object, as for REST Proxy v2 clients | |
 
 use super::codec::media;
-use super::cors::{CONSOLE, has_effects};
-use super::response::typed;
+use super::cors::{CONSOLE_PREFIX, has_side_effects};
+use super::response::with_content_type;
 use crate::config::{Config, ConsoleAccess, ConsoleColour};
 use crate::error::{Error, ErrorKind};
 use axum::Router;
@@ -28,11 +28,11 @@ use std::io::Write;
 use std::sync::LazyLock;
 
 /// The header that marks requests sent by the console.
-pub(super) const MARK: HeaderName = HeaderName::from_static("x-ottla-console");
+pub(super) const CONSOLE_HEADER: HeaderName = HeaderName::from_static("x-ottla-console");
 
 const HTML: &str = "text/html; charset=utf-8";
 /// The modules that the start page needs. They are preloaded so that the browser requests them in parallel.
-const FIRST: &[&str] = &[
+const PRELOADED: &[&str] = &[
     "main.js",
     "html.js",
     "api.js",
@@ -60,32 +60,32 @@ const SOURCES: &[(&str, &[u8])] = files! {
     "vendor/hooks.js" "vendor/htm.js" "vendor/preact.js"
 };
 
-static FILES: LazyLock<Vec<(&str, Page)>> = LazyLock::new(|| {
-    let page = |(name, bytes): &(&'static str, &'static [u8])| {
-        let media = match name.rsplit('.').next() {
+static FILES: LazyLock<Vec<(&str, Asset)>> = LazyLock::new(|| {
+    let to_asset = |(name, bytes): &(&'static str, &'static [u8])| {
+        let content_type = match name.rsplit('.').next() {
             Some("js") => "text/javascript; charset=utf-8",
             Some("css") => "text/css; charset=utf-8",
             _ => "image/svg+xml",
         };
-        (*name, Page::new(media, Bytes::from_static(bytes)))
+        (*name, Asset::new(content_type, Bytes::from_static(bytes)))
     };
-    SOURCES.iter().map(page).collect()
+    SOURCES.iter().map(to_asset).collect()
 });
 
 /// The console of a node.
 #[derive(Debug, Clone)]
 pub struct Console {
     access: ConsoleAccess,
-    index: Page,
+    index: Asset,
 }
 
 /// A file, plain and compressed.
 #[derive(Debug, Clone)]
-struct Page {
-    media: &'static str,
+struct Asset {
+    content_type: &'static str,
     plain: Bytes,
     gzip: Bytes,
-    tag: HeaderValue,
+    etag: HeaderValue,
 }
 
 impl Default for Console {
@@ -117,28 +117,30 @@ impl Console {
         let index = include_str!("page/index.html")
             .replace("{{access}}", access)
             .replace("{{colour}}", colour)
-            .replace("{{preloads}}", FIRST.iter().map(preload).collect::<String>().trim_end())
+            .replace("{{preloads}}", PRELOADED.iter().map(preload).collect::<String>().trim_end())
             .replace("{{name}}", &name);
-        Self { access: config.console, index: Page::new(HTML, index.into()) }
+        Self { access: config.console, index: Asset::new(HTML, index.into()) }
     }
 
     /// Returns the start page if the console is enabled and the request for `/` accepts HTML, otherwise `None`.
     pub(super) fn index(&self, headers: &HeaderMap) -> Option<Response> {
-        let is_wanted = self.access != ConsoleAccess::Off && media::asks_for(headers, "text/html");
-        is_wanted.then(|| self.index.answer(headers))
+        let should_serve =
+            self.access != ConsoleAccess::Off && media::accepts_explicitly(headers, "text/html");
+        should_serve.then(|| self.index.respond(headers))
     }
 
     /// Rejects requests for the files of a disabled console, and modifying requests from a read-only console.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
-        if self.access == ConsoleAccess::Off && request.uri().path().starts_with(CONSOLE) {
+        if self.access == ConsoleAccess::Off && request.uri().path().starts_with(CONSOLE_PREFIX) {
             return Err(Error::new(
                 ErrorKind::NotFound,
                 "the console is disabled on this node (--console)",
             ));
         }
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-        let only_reads = self.access != ConsoleAccess::On && request.headers().contains_key(MARK);
-        if only_reads && has_effects(request.method(), route) {
+        let is_read_only =
+            self.access != ConsoleAccess::On && request.headers().contains_key(CONSOLE_HEADER);
+        if is_read_only && has_side_effects(request.method(), route) {
             let message = "the console is read-only on this node (--console)";
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
@@ -146,38 +148,39 @@ impl Console {
     }
 }
 
-impl Page {
-    fn new(media: &'static str, plain: Bytes) -> Self {
+impl Asset {
+    fn new(content_type: &'static str, plain: Bytes) -> Self {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         let written = encoder.write_all(&plain).and_then(|()| encoder.finish());
         let gzip = written.expect("writing to a Vec cannot fail").into();
-        let tag = BASE64.encode(Sha256::digest(&plain));
-        let tag = HeaderValue::try_from(format!("\"{tag}\""))
+        let etag = BASE64.encode(Sha256::digest(&plain));
+        let etag = HeaderValue::try_from(format!("\"{etag}\""))
             .expect("quoted base64 is a valid header value");
-        Self { media, plain, gzip, tag }
+        Self { content_type, plain, gzip, etag }
     }
 
-    fn answer(&self, headers: &HeaderMap) -> Response {
-        let says = |name, wanted: &str| {
+    fn respond(&self, headers: &HeaderMap) -> Response {
+        let header_contains = |name, expected: &str| {
             let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-            values.flat_map(|value| value.split(',')).any(|value| value.trim() == wanted)
+            values.flat_map(|value| value.split(',')).any(|value| value.trim() == expected)
         };
-        let is_known = says(header::IF_NONE_MATCH, self.tag.to_str().unwrap_or_default());
-        let mut response = if is_known {
+        let is_cached =
+            header_contains(header::IF_NONE_MATCH, self.etag.to_str().unwrap_or_default());
+        let mut response = if is_cached {
             StatusCode::NOT_MODIFIED.into_response()
-        } else if says(header::ACCEPT_ENCODING, "gzip") {
-            let mut response = typed(self.media, self.gzip.clone());
+        } else if header_contains(header::ACCEPT_ENCODING, "gzip") {
+            let mut response = with_content_type(self.content_type, self.gzip.clone());
             let gzip = HeaderValue::from_static("gzip");
             response.headers_mut().insert(header::CONTENT_ENCODING, gzip);
             response
         } else {
-            typed(self.media, self.plain.clone())
+            with_content_type(self.content_type, self.plain.clone())
         };
-        let to = response.headers_mut();
-        to.insert(header::ETAG, self.tag.clone());
+        let response_headers = response.headers_mut();
+        response_headers.insert(header::ETAG, self.etag.clone());
         // The browser must revalidate, because the files change when the node is upgraded.
-        to.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        to.append(header::VARY, HeaderValue::from_static("accept-encoding"));
+        response_headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        response_headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
         response
     }
 }
@@ -186,15 +189,15 @@ impl Page {
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let reference = || async { Redirect::to("/#/api") };
     Router::new()
-        .route("/console/{*file}", get(file))
+        .route("/console/{*file}", get(serve_file))
         .route("/docs", get(reference))
         .route("/docs/", get(reference))
 }
 
-async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, Error> {
-    let found = FILES.iter().find(|(each, _)| *each == name);
+async fn serve_file(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, Error> {
+    let found = FILES.iter().find(|(file_name, _)| *file_name == name);
     let missing = || Error::new(ErrorKind::NotFound, format!("the console has no file {name}"));
-    found.map(|(_, page)| page.answer(&headers)).ok_or_else(missing)
+    found.map(|(_, page)| page.respond(&headers)).ok_or_else(missing)
 }
 
 #[cfg(test)]
@@ -203,38 +206,41 @@ mod tests {
     use std::path::Path as FilePath;
 
     /// Collects the files under a folder of `page/` recursively, by the paths that their URLs use.
-    fn names(folder: &FilePath, to: &mut Vec<String>) {
+    fn collect_files(folder: &FilePath, files: &mut Vec<String>) {
         let root = FilePath::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console/page");
         for entry in std::fs::read_dir(root.join(folder)).unwrap() {
             let entry = entry.unwrap();
             let name = folder.join(entry.file_name());
             if entry.file_type().unwrap().is_dir() {
-                names(&name, to);
+                collect_files(&name, files);
             } else {
-                to.push(name.to_str().unwrap().to_owned());
+                files.push(name.to_str().unwrap().to_owned());
             }
         }
     }
 
     #[test]
     fn every_console_asset_is_served() {
-        let mut there = Vec::new();
-        names(FilePath::new(""), &mut there);
-        let is_served =
-            |name: &String| [".js", ".css", ".svg"].iter().any(|end| name.ends_with(end));
-        there.retain(is_served);
-        there.sort();
+        let mut on_disk = Vec::new();
+        collect_files(FilePath::new(""), &mut on_disk);
+        let is_served = |name: &String| {
+            [".js", ".css", ".svg"].iter().any(|extension| name.ends_with(extension))
+        };
+        on_disk.retain(is_served);
+        on_disk.sort();
         let mut served: Vec<&str> = SOURCES.iter().map(|(name, _)| *name).collect();
         served.sort_unstable();
-        assert_eq!(served, there);
-        assert!(FIRST.iter().all(|name| served.contains(name)));
+        assert_eq!(served, on_disk);
+        assert!(PRELOADED.iter().all(|name| served.contains(name)));
     }
 
     #[test]
     fn the_initial_console_page_load_is_small() {
-        let first = FIRST.iter().chain(["style.css", "icon.svg"].iter());
-        let file = |name: &&str| FILES.iter().find(|(each, _)| each == name).unwrap().1.gzip.len();
-        let bytes = first.map(file).sum::<usize>() + Console::default().index.gzip.len();
+        let preloaded = PRELOADED.iter().chain(["style.css", "icon.svg"].iter());
+        let gzip_bytes = |name: &&str| {
+            FILES.iter().find(|(file_name, _)| file_name == name).unwrap().1.gzip.len()
+        };
+        let bytes = preloaded.map(gzip_bytes).sum::<usize>() + Console::default().index.gzip.len();
         assert!(bytes < 60_000, "{bytes} bytes");
     }
 
@@ -261,9 +267,9 @@ mod tests {
         assert!(console.index(&headers(&[(header::ACCEPT, "*/*")])).is_none());
         let off = Console::of(&Config { console: ConsoleAccess::Off, ..Config::default() });
         assert!(off.index(&browser).is_none());
-        let tag = console.index.tag.clone();
-        let mut again = browser;
-        again.insert(header::IF_NONE_MATCH, tag);
-        assert_eq!(console.index(&again).unwrap().status(), StatusCode::NOT_MODIFIED);
+        let etag = console.index.etag.clone();
+        let mut conditional = browser;
+        conditional.insert(header::IF_NONE_MATCH, etag);
+        assert_eq!(console.index(&conditional).unwrap().status(), StatusCode::NOT_MODIFIED);
     }
 }

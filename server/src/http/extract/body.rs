@@ -17,93 +17,96 @@ use tokio::time::{Instant, timeout_at};
 pub(in crate::http) struct ReceivedBody {
     /// The decompressed body.
     pub(in crate::http) bytes: Bytes,
-    share: MemoryReservation,
+    reservation: MemoryReservation,
 }
 
 /// The size limits of a body, as sent and after decompression.
 #[derive(Debug, Clone, Copy)]
 struct BodySizeLimits {
-    sent: usize,
-    inflated: usize,
+    encoded: usize,
+    decompressed: usize,
 }
 
 /// Reads the complete body of a produce request.
 pub(in crate::http) async fn receive(
     state: &HttpState,
-    head: &Parts,
+    parts: &Parts,
     body: Body,
 ) -> Result<ReceivedBody, Error> {
-    let Limits { body_bytes_max: sent, inflated_bytes_max: inflated, .. } = state.limits;
-    receive_within(state, head, body, BodySizeLimits { sent, inflated }).await
+    let Limits { body_bytes_max: encoded, inflated_bytes_max: decompressed, .. } = state.limits;
+    receive_within(state, parts, body, BodySizeLimits { encoded, decompressed }).await
 }
 
 /// Reads the complete body of an admin request, and reserves memory for its parsed form.
 pub(in crate::http) async fn receive_document(
     state: &HttpState,
-    head: &Parts,
+    parts: &Parts,
     body: Body,
 ) -> Result<ReceivedBody, Error> {
     /// The worst-case ratio of a parsed JSON value's memory to the length of its text.
-    const GROWTH: usize = 16;
-    let most = state.limits.document_bytes_max.min(state.limits.body_bytes_max);
-    let bounds = BodySizeLimits { sent: most, inflated: most };
-    let mut received = receive_within(state, head, body, bounds).await?;
-    received.share.cover(received.bytes.len().saturating_mul(GROWTH))?;
+    const PARSED_SIZE_FACTOR: usize = 16;
+    let bytes_max = state.limits.document_bytes_max.min(state.limits.body_bytes_max);
+    let limits = BodySizeLimits { encoded: bytes_max, decompressed: bytes_max };
+    let mut received = receive_within(state, parts, body, limits).await?;
+    received.reservation.grow_to(received.bytes.len().saturating_mul(PARSED_SIZE_FACTOR))?;
     Ok(received)
 }
 
 async fn receive_within(
     state: &HttpState,
-    head: &Parts,
+    parts: &Parts,
     body: Body,
-    most: BodySizeLimits,
+    limits: BodySizeLimits,
 ) -> Result<ReceivedBody, Error> {
-    let coding = coding(&head.headers)?;
-    let mut share = state.bodies(&head.extensions).share();
-    let bytes = read(state, &head.headers, most.sent, body, &mut share).await?;
-    let bytes = match coding {
+    let encoding = content_encoding(&parts.headers)?;
+    let mut reservation = state.request_budget(&parts.extensions).reservation();
+    let bytes = read(state, &parts.headers, limits.encoded, body, &mut reservation).await?;
+    let bytes = match encoding {
         None => bytes,
-        Some(coding) => decompress::body(coding, &bytes, most.inflated, &mut share)?,
+        Some(encoding) => {
+            decompress::body(encoding, &bytes, limits.decompressed, &mut reservation)?
+        }
     };
-    Ok(ReceivedBody { bytes, share })
+    Ok(ReceivedBody { bytes, reservation })
 }
 
 impl ReceivedBody {
     /// Returns the body's share of the budget, which also covers data derived from the body.
-    pub(in crate::http) fn share(&self) -> &MemoryReservation {
-        &self.share
+    pub(in crate::http) fn reservation(&self) -> &MemoryReservation {
+        &self.reservation
     }
 }
 
 async fn read(
     state: &HttpState,
     headers: &HeaderMap,
-    most: usize,
+    bytes_max: usize,
     body: Body,
-    share: &mut MemoryReservation,
+    reservation: &mut MemoryReservation,
 ) -> Result<Bytes, Error> {
     let too_large = |bytes: u64| {
-        let message = format!("the body has {bytes} bytes or more; the limit is {most}");
+        let message = format!("the body has {bytes} bytes or more; the limit is {bytes_max}");
         Error::new(ErrorKind::BodyTooLarge, message)
     };
-    let announced = headers.get(header::CONTENT_LENGTH);
-    let announced: Option<u64> = announced.and_then(|value| value.to_str().ok()?.parse().ok());
-    let announced = match announced {
+    let content_length = headers.get(header::CONTENT_LENGTH);
+    let content_length: Option<u64> =
+        content_length.and_then(|value| value.to_str().ok()?.parse().ok());
+    let content_length = match content_length {
         Some(bytes) => usize::try_from(bytes)
             .ok()
-            .filter(|bytes| *bytes <= most)
+            .filter(|bytes| *bytes <= bytes_max)
             .ok_or_else(|| too_large(bytes))?,
         None => usize::MAX,
     };
-    let _comes = stages::begin(Stage::Body, None);
+    let _stage = stages::begin(Stage::Body, None);
     let deadline = Instant::now() + state.limits.body_time_max;
     let mut chunks = body.into_data_stream();
     let mut first: Option<Bytes> = None;
-    let mut whole = BytesMut::new();
+    let mut buffer = BytesMut::new();
     let mut received = 0_usize;
     loop {
-        let pause = (Instant::now() + state.limits.body_pause_max).min(deadline);
-        let Ok(chunk) = timeout_at(pause, chunks.next()).await else {
+        let chunk_deadline = (Instant::now() + state.limits.body_pause_max).min(deadline);
+        let Ok(chunk) = timeout_at(chunk_deadline, chunks.next()).await else {
             let message = format!("timed out reading the body after {received} bytes");
             return Err(Error::new(ErrorKind::SlowRequest, message));
         };
@@ -113,44 +116,44 @@ async fn read(
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         received += chunk.len();
-        if received > most {
+        if received > bytes_max {
             return Err(too_large(u64::try_from(received).unwrap_or(u64::MAX)));
         }
         // Bytes that `Content-Length` declares are neither charged nor allocated until they arrive.
-        share.cover(received)?;
+        reservation.grow_to(received)?;
         // A body that arrives in one chunk is not copied.
         match first.take() {
-            None if whole.is_empty() => first = Some(chunk),
-            None => extend(&mut whole, &chunk, announced),
-            Some(before) => {
-                extend(&mut whole, &before, announced);
-                extend(&mut whole, &chunk, announced);
+            None if buffer.is_empty() => first = Some(chunk),
+            None => extend(&mut buffer, &chunk, content_length),
+            Some(previous) => {
+                extend(&mut buffer, &previous, content_length);
+                extend(&mut buffer, &chunk, content_length);
             }
         }
     }
-    Ok(first.unwrap_or_else(|| whole.freeze()))
+    Ok(first.unwrap_or_else(|| buffer.freeze()))
 }
 
 /// Appends `chunk`, doubling the buffer when it is full, but not beyond the declared length.
-fn extend(whole: &mut BytesMut, chunk: &[u8], announced: usize) {
-    let needed = whole.len() + chunk.len();
-    if needed > whole.capacity() {
-        let room = needed.max(whole.len().saturating_mul(2).min(announced));
-        whole.reserve(room - whole.len());
+fn extend(buffer: &mut BytesMut, chunk: &[u8], content_length: usize) {
+    let needed = buffer.len() + chunk.len();
+    if needed > buffer.capacity() {
+        let capacity = needed.max(buffer.len().saturating_mul(2).min(content_length));
+        buffer.reserve(capacity - buffer.len());
     }
-    whole.extend_from_slice(chunk);
+    buffer.extend_from_slice(chunk);
 }
 
 /// Rejects a streamed request body that has a `Content-Encoding`.
-pub(in crate::http) fn plain(headers: &HeaderMap) -> Result<(), Error> {
-    if coding(headers)?.is_none() {
+pub(in crate::http) fn check_uncompressed(headers: &HeaderMap) -> Result<(), Error> {
+    if content_encoding(headers)?.is_none() {
         return Ok(());
     }
     let message = "Content-Encoding is not supported for streamed records";
     Err(Error::new(ErrorKind::UnsupportedType, message))
 }
 
-fn coding(headers: &HeaderMap) -> Result<Option<ContentEncoding>, Error> {
+fn content_encoding(headers: &HeaderMap) -> Result<Option<ContentEncoding>, Error> {
     let Some(value) = headers.get(header::CONTENT_ENCODING) else { return Ok(None) };
     let name = value.to_str().unwrap_or("").trim().to_ascii_lowercase();
     match name.as_str() {
@@ -174,7 +177,7 @@ mod tests {
     #[test]
     fn an_unknown_content_encoding_is_rejected() {
         let mut headers = HeaderMap::new();
-        assert_eq!(coding(&headers), Ok(None));
+        assert_eq!(content_encoding(&headers), Ok(None));
         for (value, expected) in [
             ("gzip", ContentEncoding::Gzip),
             ("GZIP", ContentEncoding::Gzip),
@@ -182,9 +185,9 @@ mod tests {
             ("zstd", ContentEncoding::Zstd),
         ] {
             headers.insert(header::CONTENT_ENCODING, value.parse().unwrap());
-            assert_eq!(coding(&headers), Ok(Some(expected)));
+            assert_eq!(content_encoding(&headers), Ok(Some(expected)));
         }
         headers.insert(header::CONTENT_ENCODING, "br".parse().unwrap());
-        assert_eq!(coding(&headers).unwrap_err().kind, ErrorKind::UnsupportedType);
+        assert_eq!(content_encoding(&headers).unwrap_err().kind, ErrorKind::UnsupportedType);
     }
 }

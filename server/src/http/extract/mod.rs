@@ -38,7 +38,7 @@ pub(super) struct NamedPathParams(RawPathParams);
 impl NamedPathParams {
     /// Returns the path parameter `name`.
     pub(super) fn get(&self, name: &str) -> Result<&str, Error> {
-        let found = self.0.iter().find(|(each, _)| *each == name).map(|(_, value)| value);
+        let found = self.0.iter().find(|(key, _)| *key == name).map(|(_, value)| value);
         found.ok_or_else(|| {
             Error::new(ErrorKind::NotFound, format!("the path has no {name} parameter"))
         })
@@ -88,8 +88,8 @@ impl<S: Send + Sync> FromRequestParts<S> for TopicPath {
 impl<S: Send + Sync> FromRequestParts<S> for PartitionPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = NamedPathParams::from_request_parts(parts, state).await?;
-        Ok(Self(named.topic()?, named.partition()?))
+        let params = NamedPathParams::from_request_parts(parts, state).await?;
+        Ok(Self(params.topic()?, params.partition()?))
     }
 }
 
@@ -103,8 +103,8 @@ impl<S: Send + Sync> FromRequestParts<S> for GroupPath {
 impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = NamedPathParams::from_request_parts(parts, state).await?;
-        Ok(Self(named.group()?, named.member()?))
+        let params = NamedPathParams::from_request_parts(parts, state).await?;
+        Ok(Self(params.group()?, params.member()?))
     }
 }
 

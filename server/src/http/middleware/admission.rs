@@ -3,19 +3,19 @@
 //! On a secured node the authorization lasts only as long as the credential and the ACLs behind it. A request body that is
 //! still arriving, a read that is waiting and a response stream all end when either is revoked.
 
-use super::quota_body::charged;
+use super::quota_body::charge_to_quota;
 use crate::broker::{AuditOutcome, LoginPolicy, Meter};
 use crate::client_limits::Caller;
 use crate::coordinator::MemberId;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::{RequestPrincipal, identify};
-use crate::http::codec::media::goes_on;
+use crate::http::auth::{RequestPrincipal, authenticate};
+use crate::http::codec::media::is_streaming;
 use crate::http::connection::attributes::ConnectionInfo;
 use crate::http::extract::NamedPathParams;
 use crate::http::permissions::{self, RequiredPermission};
 use crate::http::state::HttpState;
 use crate::metadata::AccessTable;
-use crate::security::quota::Measured;
+use crate::security::quota::QuotaKind;
 use crate::security::{Operation, UserName};
 use crate::stages::{self, Stage};
 use axum::body::{Body, Bytes, HttpBody};
@@ -41,18 +41,18 @@ pub(in crate::http) struct Permit {
     /// The description of the request for the audit log, if auditing is enabled.
     action: Option<String>,
     /// Counts the bytes of the response.
-    meter: Option<Meter>,
+    bytes_meter: Option<Meter>,
     /// Counts the time for which the request keeps a thread busy.
-    time: Option<Meter>,
+    time_meter: Option<Meter>,
     grant: Arc<Grant>,
 }
 
 /// The client of a request and the permission that admitted it.
 struct Grant {
     state: HttpState,
-    who: RequestPrincipal,
-    need: RequiredPermission,
-    named: NamedPathParams,
+    principal: RequestPrincipal,
+    required: RequiredPermission,
+    params: NamedPathParams,
     /// The users and ACLs as they were before the client was authenticated.
     table: Arc<AccessTable>,
     /// Why the request body was cut off, if it was.
@@ -68,77 +68,88 @@ pub(in crate::http) async fn admit(
         return Ok((request, None));
     };
     let (mut parts, body) = request.into_parts();
-    let need = permissions::of(&parts.method, route.as_str());
-    let need = need.ok_or_else(|| permissions::not_taken(&parts.uri, &parts.method))?;
+    let required = permissions::for_route(&parts.method, route.as_str());
+    let required =
+        required.ok_or_else(|| permissions::unsupported_method(&parts.uri, &parts.method))?;
     let access = state.broker.access();
-    if need == RequiredPermission::Nothing
+    if required == RequiredPermission::Public
         || (access.has_public_metrics() && route.as_str() == "/metrics")
     {
         return Ok((Request::from_parts(parts, body), None));
     }
-    let connected = parts.extensions.get::<ConnectionInfo>().cloned();
-    let connected = connected.ok_or_else(|| {
+    let connection = parts.extensions.get::<ConnectionInfo>().cloned();
+    let connection = connection.ok_or_else(|| {
         Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
     let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
     // Diagnostic requests are allowed with possibly stale ACLs, so that an operator can inspect a failing cluster.
-    let current = access.check_current();
-    if !need.is_diagnosis(&parts.method) {
-        current.clone()?;
+    let freshness = access.check_caught_up();
+    if !required.is_diagnostic(&parts.method) {
+        freshness.clone()?;
     }
     let denied = |parts: &Parts, user: &UserName, error: Error| {
-        access.note((user, connected.ip), "http", action(parts), AuditOutcome::Denied);
-        current.clone().err().unwrap_or(error)
+        access.audit((user, connection.ip), "http", action(parts), AuditOutcome::Denied);
+        freshness.clone().err().unwrap_or(error)
     };
     let table = access.table();
-    let identity = identify(state, &parts.headers, &connected).await;
+    let identity = authenticate(state, &parts.headers, &connection).await;
     let identity = identity.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
     if let Some(caller) = parts.extensions.get::<Caller>() {
         caller.admit();
     }
-    let named = NamedPathParams::from_request_parts(&mut parts, &()).await?;
-    let who = RequestPrincipal::new(state, identity, connected.ip);
-    who.check(need, &named).map_err(|error| denied(&parts, &who.identity.user, error))?;
-    let measured = need.measured(&parts.method);
-    let metered = |measured| access.meter((who.identity.user.as_str(), ""), measured);
-    let (time, meter) = (metered(Measured::Busy), measured.and_then(metered));
+    let params = NamedPathParams::from_request_parts(&mut parts, &()).await?;
+    let principal = RequestPrincipal::new(state, identity, connection.ip);
+    principal
+        .check(required, &params)
+        .map_err(|error| denied(&parts, &principal.identity.user, error))?;
+    let measured = required.quota_kind(&parts.method);
+    let meter_for = |measured| access.meter((principal.identity.user.as_str(), ""), measured);
+    let (time_meter, bytes_meter) = (meter_for(QuotaKind::Busy), measured.and_then(meter_for));
     let mut wait = Duration::ZERO;
-    for meter in time.iter().chain(&meter) {
-        wait = wait.max(throttle(meter)?);
+    for bytes_meter in time_meter.iter().chain(&bytes_meter) {
+        wait = wait.max(throttle(bytes_meter)?);
     }
-    let (mut body, meter) = match (meter, measured) {
-        (Some(meter), Some(Measured::Produced)) => (charged(body, meter, false), None),
-        (meter, _) => (body, meter),
+    let (mut body, bytes_meter) = match (bytes_meter, measured) {
+        (Some(bytes_meter), Some(QuotaKind::Produced)) => {
+            (charge_to_quota(body, bytes_meter, false), None)
+        }
+        (bytes_meter, _) => (body, bytes_meter),
     };
     if !wait.is_zero() {
-        let _held_back = stages::begin(Stage::Quota, None);
+        let _stage = stages::begin(Stage::Quota, None);
         sleep(wait).await;
     }
-    parts.extensions.insert(who.clone());
+    parts.extensions.insert(principal.clone());
     let interrupted = OnceLock::new();
-    let grant = Arc::new(Grant { state: state.clone(), who, need, named, table, interrupted });
+    let grant =
+        Arc::new(Grant { state: state.clone(), principal, required, params, table, interrupted });
     if grant.is_revocable() && !body.is_end_stream() {
         body = Body::new(RevocableBody { body, grant: Arc::clone(&grant) });
     }
-    let permit = Permit { action: access.is_audited().then(|| action(&parts)), meter, time, grant };
+    let permit = Permit {
+        action: access.is_audited().then(|| action(&parts)),
+        bytes_meter,
+        time_meter,
+        grant,
+    };
     Ok((Request::from_parts(parts, body), Some(permit)))
 }
 
 /// Returns how long to throttle a user who exceeded a quota, or an error with a retry delay if that exceeds
 /// `THROTTLE_MAX`.
 fn throttle(meter: &Meter) -> Result<Duration, Error> {
-    let owed = meter.owed();
-    if owed <= THROTTLE_MAX {
-        return Ok(owed);
+    let delay = meter.throttle_time();
+    if delay <= THROTTLE_MAX {
+        return Ok(delay);
     }
-    let message = format!("the user exceeded the {} quota", meter.limit());
-    Err(Error::new(ErrorKind::Busy, message).with_retry_after(owed))
+    let message = format!("the user exceeded the {} quota", meter.quota_name());
+    Err(Error::new(ErrorKind::Busy, message).with_retry_after(delay))
 }
 
 impl Permit {
     /// Returns the authenticated user.
     pub(in crate::http) fn user(&self) -> &UserName {
-        &self.grant.who.identity.user
+        &self.grant.principal.identity.user
     }
 
     /// Runs the request's handler. A read of records, which may wait for them, fails as soon as its access is revoked.
@@ -148,10 +159,10 @@ impl Permit {
         handler: Pin<&mut impl Future<Output = Response>>,
     ) -> Response {
         let grant = &self.grant;
-        let reads = grant.need.measured(method) == Some(Measured::Fetched);
+        let is_fetch = grant.required.quota_kind(method) == Some(QuotaKind::Fetched);
         let response = tokio::select! {
             biased;
-            error = async { Box::pin(grant.until_revoked()).await }, if reads && grant.is_revocable() => {
+            error = async { Box::pin(grant.until_revoked()).await }, if is_fetch && grant.is_revocable() => {
                 return error.into_response();
             }
             response = handler => response,
@@ -160,28 +171,28 @@ impl Permit {
     }
 
     /// Audits the outcome, charges the response to the quotas, and makes a response stream end when its access is revoked.
-    pub(in crate::http) fn follow(
+    pub(in crate::http) fn finish(
         self,
         method: &Method,
         (mut response, busy): (Response, Duration),
     ) -> Response {
-        let Self { action, meter, time, grant } = self;
-        if let Some(time) = time {
-            time.take(usize::try_from(busy.as_micros()).unwrap_or(usize::MAX));
+        let Self { action, bytes_meter, time_meter, grant } = self;
+        if let Some(time_meter) = time_meter {
+            time_meter.charge(usize::try_from(busy.as_micros()).unwrap_or(usize::MAX));
         }
         let outcome = match response.status() {
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => Some(AuditOutcome::Denied),
-            _ if !grant.need.is_audited(method) => None,
+            _ if !grant.required.is_audited(method) => None,
             status if status.is_success() => Some(AuditOutcome::Done),
             _ => Some(AuditOutcome::Failed),
         };
         if let Some((action, outcome)) = action.zip(outcome) {
-            let client = (&grant.who.identity.user, grant.who.ip);
-            grant.state.broker.access().note(client, "http", action, outcome);
+            let client = (&grant.principal.identity.user, grant.principal.ip);
+            grant.state.broker.access().audit(client, "http", action, outcome);
         }
-        let is_stream = goes_on(&response);
-        if let Some(meter) = meter {
-            response = response.map(|body| charged(body, meter, is_stream));
+        let is_stream = is_streaming(&response);
+        if let Some(bytes_meter) = bytes_meter {
+            response = response.map(|body| charge_to_quota(body, bytes_meter, is_stream));
         }
         if !grant.is_revocable() {
             return response;
@@ -192,8 +203,8 @@ impl Permit {
             return response;
         }
         let revoked = async move {
-            let why = grant.until_revoked().await.message;
-            tracing::info!(user = ?grant.who.identity.user.as_str(), "ended a stream: {why}");
+            let reason = grant.until_revoked().await.message;
+            tracing::info!(user = ?grant.principal.identity.user.as_str(), "ended a stream: {reason}");
         };
         response
             .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked))))
@@ -210,25 +221,26 @@ impl Grant {
         if planted!(RightOutlives) {
             return Ok(());
         }
-        if !self.who.identity.counts(table) {
-            let user = &self.who.identity.user;
+        if !self.principal.identity.is_valid(table) {
+            let user = &self.principal.identity.user;
             let message = format!("the credentials of user {user} have expired or were revoked");
             return Err(Error::new(ErrorKind::Unauthenticated, message));
         }
         if Arc::ptr_eq(table, &self.table) {
             return Ok(());
         }
-        self.who.refreshed(&self.state).check(self.need, &self.named)
+        self.principal.refreshed(&self.state).check(self.required, &self.params)
     }
 
     /// Checks that the client may still read the topics of the group member that the path names, if it names one.
     async fn check_member(&self) -> Result<(), Error> {
-        let member = self.named.get("member").or_else(|_| self.named.get("instance"));
-        let (RequiredPermission::Group(Operation::Read), Ok(member)) = (self.need, member) else {
+        let member = self.params.get("member").or_else(|_| self.params.get("instance"));
+        let (RequiredPermission::Group(Operation::Read), Ok(member)) = (self.required, member)
+        else {
             return Ok(());
         };
-        let (group, member) = (self.named.group()?, MemberId::new(member)?);
-        self.who.refreshed(&self.state).check_member(&self.state, &group, &member).await
+        let (group, member) = (self.params.group()?, MemberId::new(member)?);
+        self.principal.refreshed(&self.state).check_member(&self.state, &group, &member).await
     }
 
     /// Waits until the credential expires or is revoked, or the ACLs no longer allow the request.
@@ -240,9 +252,10 @@ impl Grant {
                 return error;
             }
             let expiry = async {
-                let left = self.who.identity.ends_in(&table).filter(|_| !planted!(RightOutlives));
-                match left {
-                    Some(left) => sleep(left).await,
+                let remaining =
+                    self.principal.identity.expires_in(&table).filter(|_| !planted!(RightOutlives));
+                match remaining {
+                    Some(remaining) => sleep(remaining).await,
                     None => pending().await,
                 }
             };

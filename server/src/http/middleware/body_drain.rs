@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The maximum size of a remainder that is drained.
-const SHORT_BYTES: u16 = 16 * 1024;
+const DRAIN_BYTES_MAX: u16 = 16 * 1024;
 /// The time allowed for draining. The remainder is usually in transit, perhaps one packet behind the headers.
-const SHORT_TIME: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks whether a request's body was read to the end.
 pub(in crate::http) struct BodyReadTracker(Option<Arc<Mutex<BodyState>>>);
@@ -27,14 +27,14 @@ pub(in crate::http) struct BodyReadTracker(Option<Arc<Mutex<BodyState>>>);
 enum BodyState {
     #[default]
     Reading,
-    Read,
+    Complete,
     /// The handler dropped the body before its end. Holds the remainder.
     Dropped(Body),
 }
 
 struct TrackedBody {
     body: Body,
-    fate: Arc<Mutex<BodyState>>,
+    state: Arc<Mutex<BodyState>>,
 }
 
 impl BodyReadTracker {
@@ -43,25 +43,25 @@ impl BodyReadTracker {
         if request.body().is_end_stream() || request.version() >= Version::HTTP_2 {
             return (request, Self(None));
         }
-        let fate = Arc::default();
-        let watched = Arc::clone(&fate);
-        let request = request.map(|body| Body::new(TrackedBody { body, fate: watched }));
-        (request, Self(Some(fate)))
+        let state = Arc::default();
+        let shared = Arc::clone(&state);
+        let request = request.map(|body| Body::new(TrackedBody { body, state: shared }));
+        (request, Self(Some(state)))
     }
 
     /// Drains the unread remainder of the body, or adds `Connection: close` to the response.
-    pub(in crate::http) async fn tell(&self, response: &mut Response) {
-        let Some(fate) = &self.0 else { return };
-        let BodyState::Dropped(rest) = std::mem::take(&mut *fate.lock()) else { return };
+    pub(in crate::http) async fn drain_or_close(&self, response: &mut Response) {
+        let Some(state) = &self.0 else { return };
+        let BodyState::Dropped(rest) = std::mem::take(&mut *state.lock()) else { return };
         let is_short =
-            rest.size_hint().upper().is_some_and(|bytes| bytes <= u64::from(SHORT_BYTES));
-        let passed_over = async {
+            rest.size_hint().upper().is_some_and(|bytes| bytes <= u64::from(DRAIN_BYTES_MAX));
+        let drained = async {
             is_short
-                && timeout(SHORT_TIME, to_bytes(rest, usize::from(SHORT_BYTES)))
+                && timeout(DRAIN_TIMEOUT, to_bytes(rest, usize::from(DRAIN_BYTES_MAX)))
                     .await
                     .is_ok_and(|it| it.is_ok())
         };
-        if !passed_over.await {
+        if !drained.await {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
     }
@@ -77,7 +77,7 @@ impl HttpBody for TrackedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if matches!(polled, Poll::Ready(None)) || self.body.is_end_stream() {
-            *self.fate.lock() = BodyState::Read;
+            *self.state.lock() = BodyState::Complete;
         }
         polled
     }
@@ -93,9 +93,9 @@ impl HttpBody for TrackedBody {
 
 impl Drop for TrackedBody {
     fn drop(&mut self) {
-        let mut fate = self.fate.lock();
-        if matches!(*fate, BodyState::Reading) && !self.body.is_end_stream() {
-            *fate = BodyState::Dropped(std::mem::take(&mut self.body));
+        let mut state = self.state.lock();
+        if matches!(*state, BodyState::Reading) && !self.body.is_end_stream() {
+            *state = BodyState::Dropped(std::mem::take(&mut self.body));
         }
     }
 }
@@ -105,9 +105,9 @@ mod tests {
     use super::*;
     use futures::StreamExt;
 
-    async fn told(left: &BodyReadTracker) -> bool {
+    async fn closes_connection(tracker: &BodyReadTracker) -> bool {
         let mut response = Response::new(Body::empty());
-        left.tell(&mut response).await;
+        tracker.drain_or_close(&mut response).await;
         response.headers().contains_key(header::CONNECTION)
     }
 
@@ -117,20 +117,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_indicates_whether_the_connection_stays_open() {
-        let long = usize::from(SHORT_BYTES) + 1;
-        let (whole, left) = BodyReadTracker::watch(request(long));
-        assert!(!told(&left).await, "the body is still being read");
-        let mut chunks = whole.into_body().into_data_stream();
+        let long = usize::from(DRAIN_BYTES_MAX) + 1;
+        let (consumed, tracker) = BodyReadTracker::watch(request(long));
+        assert!(!closes_connection(&tracker).await, "the body is still being read");
+        let mut chunks = consumed.into_body().into_data_stream();
         while chunks.next().await.is_some() {}
         drop(chunks);
-        assert!(!told(&left).await, "the body was read to the end");
+        assert!(!closes_connection(&tracker).await, "the body was read to the end");
 
-        let (dropped, left) = BodyReadTracker::watch(request(long));
+        let (dropped, tracker) = BodyReadTracker::watch(request(long));
         drop(dropped);
-        assert!(told(&left).await);
+        assert!(closes_connection(&tracker).await);
 
-        let (short, left) = BodyReadTracker::watch(request(long - 1));
+        let (short, tracker) = BodyReadTracker::watch(request(long - 1));
         drop(short);
-        assert!(!told(&left).await, "a short remainder is drained");
+        assert!(!closes_connection(&tracker).await, "a short remainder is drained");
     }
 }

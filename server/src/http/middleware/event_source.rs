@@ -4,7 +4,7 @@
 //! retriable error therefore becomes a stream that holds one `error` event.
 
 use crate::error::Error;
-use crate::http::codec::media::{self, Media};
+use crate::http::codec::media::{self, MediaType};
 use crate::http::native::Framing;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
@@ -29,12 +29,12 @@ pub(in crate::http) struct EventSource {
 
 impl EventSource {
     /// Returns `None` unless the request asks for server-sent events on a route that serves them.
-    pub(in crate::http) fn of(request: &Request) -> Option<Self> {
+    pub(in crate::http) fn from_request(request: &Request) -> Option<Self> {
         let route = request.extensions().get::<MatchedPath>()?.as_str();
         let headers = request.headers();
         if request.method() != Method::GET
             || !ROUTES.contains(&route)
-            || !media::asks_for(headers, Media::EventStream.name())
+            || !media::accepts_explicitly(headers, MediaType::EventStream.name())
         {
             return None;
         }
@@ -43,15 +43,16 @@ impl EventSource {
     }
 
     /// Returns the response that makes the client reconnect, if `error` is temporary.
-    pub(in crate::http) fn retry(&self, error: &Error) -> Option<Response> {
+    pub(in crate::http) fn retry_response(&self, error: &Error) -> Option<Response> {
         if !error.row().retriable {
             return None;
         }
         let retry_ms = error.retry_after.unwrap_or_default().max(RETRY_MIN).as_millis();
         // An event without an id would reset the client's position.
         let id = self.last_event_id.as_ref().map(|id| format!("id: {id}\n")).unwrap_or_default();
-        let chunks = [format!("retry: {retry_ms}\n{id}").into(), Framing::Events.failed(error)];
-        Some(Framing::Events.answer(stream::iter(chunks.map(Ok))))
+        let chunks =
+            [format!("retry: {retry_ms}\n{id}").into(), Framing::Events.error_chunk(error)];
+        Some(Framing::Events.response(stream::iter(chunks.map(Ok))))
     }
 }
 

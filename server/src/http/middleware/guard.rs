@@ -40,52 +40,52 @@ pub(in crate::http) async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
-    let asked = ErrorRenderContext::of(request.method(), request.version(), request.headers());
-    let measured = RequestMeasurement::begin(&state, &request, &asked);
-    let answering = guarded(&state, measured.stages().began(), asked, request, next);
-    let (response, user) = measured.stages().follow(answering).await;
-    measured.end(user, response)
+    let context = ErrorRenderContext::new(request.method(), request.version(), request.headers());
+    let measurement = RequestMeasurement::begin(&state, &request, &context);
+    let responding = handle_request(&state, measurement.stages().began(), context, request, next);
+    let (response, user) = measurement.stages().scope(responding).await;
+    measurement.end(user, response)
 }
 
 /// Returns the response to a request, and the user who sent it if the request was authenticated.
-async fn guarded(
+async fn handle_request(
     state: &HttpState,
-    began: Instant,
-    asked: ErrorRenderContext,
+    started: Instant,
+    context: ErrorRenderContext,
     request: Request,
     next: Next,
 ) -> (Response, Option<UserName>) {
     let mut user = None;
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
-    let page = BrowserRequest::of(&state.access, &request);
-    let counted = state.metrics.request();
-    let is_bad = request.extensions().get::<BareLineFeedMarker>().is_some();
-    let is_of_console = request.headers().contains_key(console::MARK);
-    let event_source = EventSource::of(&request);
+    let browser = BrowserRequest::classify(&state.host_policy, &request);
+    let in_flight = state.metrics.track_request();
+    let has_bare_lf = request.extensions().get::<BareLineFeedMarker>().is_some();
+    let is_console = request.headers().contains_key(console::CONSOLE_HEADER);
+    let event_source = EventSource::from_request(&request);
     let is_tls = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
-    let (request, left) = BodyReadTracker::watch(request);
-    let admitted = admit(state, &page, &request);
-    let refused = match &admitted {
+    let (request, body_tracker) = BodyReadTracker::watch(request);
+    let admitted = admit(state, &browser, &request);
+    let early_response = match &admitted {
         Err(error) => Some(error.clone().into_response()),
-        Ok(_places) => page
+        Ok(_permits) => browser
             .preflight(&request)
-            .map(|answer| answer.unwrap_or_else(IntoResponse::into_response)),
+            .map(|result| result.unwrap_or_else(IntoResponse::into_response)),
     };
-    let mut response = match refused {
-        Some(refused) => {
+    let mut response = match early_response {
+        Some(early_response) => {
             // Dropping the request also drops its unread body.
             drop(request);
-            refused
+            early_response
         }
         None => match admission::admit(state, request).await {
             Ok((request, permit)) => {
                 user = permit.as_ref().map(|permit| permit.user().clone());
-                let handler = pin!(answer(&asked, request, next));
+                let handler = pin!(run_handler(&context, request, next));
                 match permit {
                     Some(permit) => {
                         let outcome = timed(pin!(permit.supervise(&method, handler))).await;
-                        permit.follow(&method, outcome)
+                        permit.finish(&method, outcome)
                     }
                     None => handler.await,
                 }
@@ -95,47 +95,47 @@ async fn guarded(
     };
     drop(admitted);
     let error = response.extensions().get::<Error>();
-    if let Some(not_yet) = error.and_then(|error| state.broker.cluster().not_known_yet(error)) {
-        response = not_yet.into_response();
+    if let Some(stale) = error.and_then(|it| state.broker.cluster().stale_metadata_error(it)) {
+        response = stale.into_response();
     }
     // The metrics count the failure, whatever status an `EventSource` needs.
     let status = response.status();
     let failed = event_source.as_ref().zip(response.extensions().get::<Error>());
-    if let Some(retry) = failed.and_then(|(source, error)| source.retry(error)) {
+    if let Some(retry) = failed.and_then(|(source, error)| source.retry_response(error)) {
         response = retry;
     }
-    asked.render(&mut response);
+    context.render(&mut response);
     // Without this header a cache may store a response for as long as it sees fit (RFC 9111, section 4.2.2).
     let cache_control = response.headers_mut().entry(header::CACHE_CONTROL);
     cache_control.or_insert(HeaderValue::from_static("no-store"));
     if is_tls {
-        state.link_leader_by_tls(response.headers_mut());
+        state.upgrade_leader_url(response.headers_mut());
     }
-    page.mark(response.headers_mut());
-    left.tell(&mut response).await;
-    if is_bad {
+    browser.add_headers(response.headers_mut());
+    body_tracker.drain_or_close(&mut response).await;
+    if has_bare_lf {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if response.status() == StatusCode::UNAUTHORIZED {
         // The console has its own login form. A `Basic` challenge would make the browser prompt as well.
-        let challenge = if is_of_console { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
+        let challenge = if is_console { auth::TOKEN_CHALLENGE } else { auth::CHALLENGE };
         let challenge = HeaderValue::from_static(challenge);
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }
-    drop(counted);
+    drop(in_flight);
     let route = route.as_ref().map_or("other", MatchedPath::as_str);
-    state.metrics.answered(route, &method, status.as_u16(), began.elapsed());
+    state.metrics.answered(route, &method, status.as_u16(), started.elapsed());
     (response, user)
 }
 
-async fn answer(asked: &ErrorRenderContext, request: Request, next: Next) -> Response {
+async fn run_handler(context: &ErrorRenderContext, request: Request, next: Next) -> Response {
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|panic| {
-        let why = panic
+        let reason = panic
             .downcast_ref::<&str>()
             .map(|text| (*text).to_owned())
             .or_else(|| panic.downcast_ref::<String>().cloned())
             .unwrap_or_default();
-        tracing::error!(%why, id = ?asked.id, "a handler panicked");
+        tracing::error!(why = %reason, id = ?context.id, "a handler panicked");
         let message =
             "internal error (a bug in Ottla); search the node's log for this request's id";
         Error::new(ErrorKind::Internal, message).into_response()
@@ -145,55 +145,55 @@ async fn answer(asked: &ErrorRenderContext, request: Request, next: Next) -> Res
 /// Runs the admission checks for a request, and returns the concurrency permits to hold while it is handled.
 fn admit(
     state: &HttpState,
-    page: &BrowserRequest,
+    browser: &BrowserRequest,
     request: &Request,
 ) -> Result<impl Sized + use<>, Error> {
     if request.extensions().get::<BareLineFeedMarker>().is_some() {
         let message = "a request header line ends in a bare LF; it must end in CRLF";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    state.access.check(request.version(), request.uri(), request.headers())?;
-    page.check(request)?;
+    state.host_policy.check(request.version(), request.uri(), request.headers())?;
+    browser.check(request)?;
     state.console.check(request)?;
     if state.stopping.is_cancelled() {
-        return Err(HttpState::closing());
+        return Err(HttpState::shutting_down_error());
     }
-    head_fits(state, request.headers())?;
-    let lane = request.extensions().get::<ConnectionRequestLimit>().map(
-        |ConnectionRequestLimit(lanes)| {
-            Arc::clone(lanes).try_acquire_owned().map_err(|_full| {
-                let most = state.limits.requests_per_connection_max;
-                let message = format!("{most} requests are already in flight on this connection");
+    check_header_limits(state, request.headers())?;
+    let permit = request.extensions().get::<ConnectionRequestLimit>().map(
+        |ConnectionRequestLimit(permits)| {
+            Arc::clone(permits).try_acquire_owned().map_err(|_full| {
+                let limit = state.limits.requests_per_connection_max;
+                let message = format!("{limit} requests are already in flight on this connection");
                 Error::new(ErrorKind::Busy, message)
             })
         },
     );
-    Ok((lane.transpose()?, state.admit(request)?))
+    Ok((permit.transpose()?, state.admit(request)?))
 }
 
-fn head_fits(state: &HttpState, headers: &HeaderMap) -> Result<(), Error> {
-    let refuse = |message: String| Err(Error::new(ErrorKind::HeadersTooLarge, message));
-    let most = state.limits.headers_max;
-    if headers.len() > most {
-        return refuse(format!("{} header fields; the limit is {most}", headers.len()));
+fn check_header_limits(state: &HttpState, headers: &HeaderMap) -> Result<(), Error> {
+    let too_large = |message: String| Err(Error::new(ErrorKind::HeadersTooLarge, message));
+    let limit = state.limits.headers_max;
+    if headers.len() > limit {
+        return too_large(format!("{} header fields; the limit is {limit}", headers.len()));
     }
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-    let most = state.limits.header_bytes_max;
-    if bytes > most {
-        return refuse(format!("{bytes} bytes of header fields; the limit is {most}"));
+    let limit = state.limits.header_bytes_max;
+    if bytes > limit {
+        return too_large(format!("{bytes} bytes of header fields; the limit is {limit}"));
     }
     Ok(())
 }
 
 /// Returns the error for an unknown path.
-pub(in crate::http) async fn no_such_route(request: Request) -> Error {
+pub(in crate::http) async fn not_found(request: Request) -> Error {
     let message = format!("no route {}; GET /openapi.json lists all of them", request.uri().path());
     Error::new(ErrorKind::NotFound, message)
 }
 
 /// Returns the error for a method that the path does not support. `Allow` lists the supported methods.
-pub(in crate::http) async fn no_such_method(request: Request) -> Error {
-    permissions::not_taken(request.uri(), request.method())
+pub(in crate::http) async fn method_not_allowed(request: Request) -> Error {
+    permissions::unsupported_method(request.uri(), request.method())
 }
 
 #[cfg(test)]
@@ -209,23 +209,23 @@ mod tests {
     use tokio_util::sync::CancellationToken;
     use tower::ServiceExt;
 
-    async fn broken() {
+    async fn panicking_handler() {
         panic!("a bug");
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_handler_panic_returns_500() {
         let dir = tempfile::tempdir().unwrap();
-        let any = || "127.0.0.1:0".to_owned();
+        let any_port = || "127.0.0.1:0".to_owned();
         let data = dir.path().to_owned();
-        let config = Config { data, http: any(), peer: any(), ..Config::default() };
+        let config = Config { data, http: any_port(), peer: any_port(), ..Config::default() };
         let server = Box::pin(Server::start(config)).await.unwrap();
         let broker = server.broker().clone();
         let stopping = CancellationToken::new();
         let options = HttpOptions::default();
         let state = HttpState::new(broker, options, stopping, bytes::Bytes::new());
         let router: Router = Router::new()
-            .route("/livez", get(broken))
+            .route("/livez", get(panicking_handler))
             .layer(from_fn_with_state(state.clone(), guard))
             .with_state(state);
         let request = Request::builder().uri("/livez").header("host", "localhost");

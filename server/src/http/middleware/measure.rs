@@ -1,7 +1,7 @@
 //! Per-stage timing of a request, from its headers to the last byte of its response.
 
 use crate::broker::RequestView;
-use crate::http::codec::media::goes_on;
+use crate::http::codec::media::is_streaming;
 use crate::http::connection::attributes::ConnectionInfo;
 use crate::http::connection::delivery::DeliveryTracker;
 use crate::http::response::ErrorRenderContext;
@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 /// A response up to this size fits into the connection's buffers immediately, however slowly the client reads.
-const SHORT_BYTES: u64 = 64 * 1024;
+const SMALL_RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The measurement of a request in flight. It ends on drop, including when the client disconnects before the response.
 pub(in crate::http) struct RequestMeasurement {
@@ -29,13 +29,13 @@ pub(in crate::http) struct RequestMeasurement {
     route: Option<MatchedPath>,
     method: Method,
     uri: Uri,
-    agent: Option<HeaderValue>,
+    user_agent: Option<HeaderValue>,
     address: Option<IpAddr>,
-    wire: Option<DeliveryTracker>,
+    tracker: Option<DeliveryTracker>,
     user: Option<UserName>,
     status: Option<StatusCode>,
     /// When a large response was handed to the connection. `None` for small responses.
-    answered: Option<Instant>,
+    responded_at: Option<Instant>,
 }
 
 impl RequestMeasurement {
@@ -43,23 +43,23 @@ impl RequestMeasurement {
     pub(in crate::http) fn begin(
         state: &HttpState,
         request: &Request,
-        asked: &ErrorRenderContext,
+        context: &ErrorRenderContext,
     ) -> Self {
         let extensions = request.extensions();
         let trace = request.headers().get(TRACE_PARENT).and_then(|value| value.to_str().ok());
         Self {
             state: state.clone(),
             stages: state.broker.monitor().stages(Instant::now(), trace),
-            id: asked.id.clone(),
+            id: context.id.clone(),
             route: extensions.get::<MatchedPath>().cloned(),
             method: request.method().clone(),
             uri: request.uri().clone(),
-            agent: request.headers().get(header::USER_AGENT).cloned(),
-            address: extensions.get::<ConnectionInfo>().map(|connected| connected.ip),
-            wire: extensions.get::<DeliveryTracker>().cloned(),
+            user_agent: request.headers().get(header::USER_AGENT).cloned(),
+            address: extensions.get::<ConnectionInfo>().map(|connection| connection.ip),
+            tracker: extensions.get::<DeliveryTracker>().cloned(),
             user: None,
             status: None,
-            answered: None,
+            responded_at: None,
         }
     }
 
@@ -73,11 +73,12 @@ impl RequestMeasurement {
     pub(in crate::http) fn end(mut self, user: Option<UserName>, response: Response) -> Response {
         self.user = user;
         self.status = Some(response.status());
-        let is_short = response.body().size_hint().exact().is_some_and(|it| it <= SHORT_BYTES);
-        if is_short || goes_on(&response) {
+        let is_small =
+            response.body().size_hint().exact().is_some_and(|it| it <= SMALL_RESPONSE_BYTES_MAX);
+        if is_small || is_streaming(&response) {
             return response;
         }
-        self.answered = Some(Instant::now());
+        self.responded_at = Some(Instant::now());
         response.map(|body| Body::new(MeasuredBody { body, request: Some(self) }))
     }
 
@@ -89,7 +90,7 @@ impl RequestMeasurement {
             name: format!("{} {route}", self.method),
             request: format!("{} {}", self.method, self.uri.path()),
             status: self.status.as_ref().map(StatusCode::as_u16),
-            client: self.agent.as_ref().map(text).unwrap_or_default(),
+            client: self.user_agent.as_ref().map(text).unwrap_or_default(),
             address: self.address,
             user: self.user.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
@@ -98,10 +99,10 @@ impl RequestMeasurement {
 
 impl Drop for RequestMeasurement {
     fn drop(&mut self) {
-        if let Some(answered) = self.answered {
-            self.stages.note(Stage::Answer, (answered, Instant::now()));
+        if let Some(responded_at) = self.responded_at {
+            self.stages.record(Stage::Answer, (responded_at, Instant::now()));
         }
-        self.state.broker.monitor().answered(&self.stages, || self.describe());
+        self.state.broker.monitor().record_request(&self.stages, || self.describe());
     }
 }
 
@@ -121,7 +122,7 @@ impl HttpBody for MeasuredBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let Self { body, request } = &mut *self;
         match request {
-            Some(request) => request.stages.within(|| Pin::new(body).poll_frame(cx)),
+            Some(request) => request.stages.sync_scope(|| Pin::new(body).poll_frame(cx)),
             None => Pin::new(body).poll_frame(cx),
         }
     }
@@ -138,9 +139,9 @@ impl HttpBody for MeasuredBody {
 impl Drop for MeasuredBody {
     fn drop(&mut self) {
         let Some(mut request) = self.request.take() else { return };
-        if let Some(wire) = request.wire.take() {
+        if let Some(tracker) = request.tracker.take() {
             // The connection has buffered the whole response, and ends the measurement once it is written.
-            wire.keep_until_written(request);
+            tracker.keep_until_written(request);
         }
     }
 }

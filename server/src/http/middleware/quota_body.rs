@@ -20,21 +20,21 @@ struct QuotaChargedBody {
     meter: Meter,
     /// Bytes that have been charged but have not arrived yet.
     prepaid: usize,
-    goes_on: bool,
-    pause: Option<Pin<Box<Sleep>>>,
+    is_stream: bool,
+    throttle: Option<Pin<Box<Sleep>>>,
 }
 
-/// Wraps `body` so that it is charged to `meter`. `goes_on` marks a stream, which is throttled between frames.
-pub(in crate::http) fn charged(body: Body, meter: Meter, goes_on: bool) -> Body {
-    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let prepaid = announced.min(PREPAID_BYTES_MAX);
-    meter.take(prepaid);
-    Body::new(QuotaChargedBody { body, meter, prepaid, goes_on, pause: None })
+/// Wraps `body` so that it is charged to `meter`. `is_stream` marks a stream, which is throttled between frames.
+pub(in crate::http) fn charge_to_quota(body: Body, meter: Meter, is_stream: bool) -> Body {
+    let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let prepaid = declared.min(PREPAID_BYTES_MAX);
+    meter.charge(prepaid);
+    Body::new(QuotaChargedBody { body, meter, prepaid, is_stream, throttle: None })
 }
 
 impl Drop for QuotaChargedBody {
     fn drop(&mut self) {
-        self.meter.put_back(self.prepaid);
+        self.meter.refund(self.prepaid);
     }
 }
 
@@ -46,18 +46,19 @@ impl HttpBody for QuotaChargedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if let Some(pause) = &mut self.pause {
-            ready!(pause.as_mut().poll(cx));
-            self.pause = None;
+        if let Some(throttle) = &mut self.throttle {
+            ready!(throttle.as_mut().poll(cx));
+            self.throttle = None;
         }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            self.meter.take(data.len().saturating_sub(self.prepaid));
+            self.meter.charge(data.len().saturating_sub(self.prepaid));
             self.prepaid = self.prepaid.saturating_sub(data.len());
-            if self.goes_on {
-                self.pause = Some(Box::pin(sleep_until(Instant::now() + self.meter.owed())));
+            if self.is_stream {
+                self.throttle =
+                    Some(Box::pin(sleep_until(Instant::now() + self.meter.throttle_time())));
             }
         }
         Poll::Ready(frame)

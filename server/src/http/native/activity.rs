@@ -2,7 +2,7 @@
 
 use super::framing::Framing;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::extract::QueryParams;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::Json;
@@ -22,15 +22,15 @@ use tokio::time::sleep;
 use utoipa::{IntoParams, ToSchema};
 
 /// The available media types for events. The first is the default.
-const OFFERED: &[Media] = &[Media::Json, Media::EventStream, Media::Ndjson];
+const OFFERED: &[MediaType] = &[MediaType::Json, MediaType::EventStream, MediaType::Ndjson];
 /// The default number of events in a response.
-const EVENTS: usize = 1000;
+const DEFAULT_LIMIT: usize = 1000;
 /// The interval at which a stream polls for new events.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls without an event after which a stream sends a heartbeat.
-const QUIET_LOOKS: u32 = 10;
+const POLLS_PER_HEARTBEAT: u32 = 10;
 /// The maximum clock skew between two nodes that a stream tolerates without missing an event.
-const SKEW_MS: i64 = 10_000;
+const CLOCK_SKEW_MS_MAX: i64 = 10_000;
 
 /// The query parameters that select events.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -70,34 +70,35 @@ pub(super) struct Activity {
 )]
 pub(super) async fn events(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<EventsParams>,
+    QueryParams(query): QueryParams<EventsParams>,
     ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let limit = asks.limit.unwrap_or(EVENTS);
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
     if limit == 0 {
         let message = "limit 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let Some(framing) = Framing::of(Media::accepted(&headers, OFFERED)?) else {
-        let events = state.broker.monitor().events(asks.since_ms.unwrap_or(0), limit).await;
+    let Some(framing) = Framing::from_media_type(MediaType::negotiate(&headers, OFFERED)?) else {
+        let events = state.broker.monitor().events(query.since_ms.unwrap_or(0), limit).await;
         return Ok(Json(Events { events }).into_response());
     };
-    let place = budget.follow()?;
-    let since_ms = asks.since_ms.unwrap_or_else(|| Timestamp::now().as_millisecond());
-    let mut told = EventStreamCursor { since_ms, last: BTreeMap::new() };
+    let permit = budget.try_acquire_stream()?;
+    let since_ms = query.since_ms.unwrap_or_else(|| Timestamp::now().as_millisecond());
+    let mut cursor = EventStreamCursor { since_ms, last: BTreeMap::new() };
     if let Some(id) = headers.get("last-event-id").and_then(|id| id.to_str().ok()) {
-        told.resume(&state, id).await;
+        cursor.resume(&state, id).await;
     }
     // Without `since_ms`, a client that reconnects before its first event needs to know when its stream began.
-    let begin = asks.since_ms.is_none().then(|| framing.begin(&told)).filter(|it| !it.is_empty());
+    let begin =
+        query.since_ms.is_none().then(|| framing.preamble(&cursor)).filter(|it| !it.is_empty());
     let following =
-        stream::unfold((state, told, place), move |(state, mut told, place)| async move {
+        stream::unfold((state, cursor, permit), move |(state, mut cursor, permit)| async move {
             let stopping = state.stopping.clone();
-            let chunk = stopping.run_until_cancelled(told.next(&state, framing)).await?;
-            Some((Ok::<_, Infallible>(chunk), (state, told, place)))
+            let chunk = stopping.run_until_cancelled(cursor.next(&state, framing)).await?;
+            Some((Ok::<_, Infallible>(chunk), (state, cursor, permit)))
         });
-    Ok(framing.answer(stream::iter(begin.map(Ok)).chain(following)))
+    Ok(framing.response(stream::iter(begin.map(Ok)).chain(following)))
 }
 
 /// The position of an event stream: the events that it has already sent.
@@ -112,7 +113,9 @@ struct EventStreamCursor {
 impl fmt::Display for EventStreamCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.since_ms)?;
-        self.last.iter().try_for_each(|(node, (at, number))| write!(f, ",{node}:{at}:{number}"))
+        self.last
+            .iter()
+            .try_for_each(|(node, (at_ms, number))| write!(f, ",{node}:{at_ms}:{number}"))
     }
 }
 
@@ -122,8 +125,8 @@ impl EventStreamCursor {
         let since_ms = parts.next()?.parse().ok()?;
         let last = parts.map(|part| {
             let (node, rest) = part.split_once(':')?;
-            let (at, number) = rest.split_once(':')?;
-            Some((node.parse().ok()?, (at.parse().ok()?, number.parse().ok()?)))
+            let (at_ms, number) = rest.split_once(':')?;
+            Some((node.parse().ok()?, (at_ms.parse().ok()?, number.parse().ok()?)))
         });
         Some(Self { since_ms, last: last.collect::<Option<_>>()? })
     }
@@ -134,40 +137,41 @@ impl EventStreamCursor {
             *self = position;
             return;
         }
-        let events = state.broker.monitor().events(0, EVENTS).await;
-        let Some(at) = events.iter().position(|it| format!("{}:{}", it.node, it.number) == id)
+        let events = state.broker.monitor().events(0, DEFAULT_LIMIT).await;
+        let Some(index) = events.iter().position(|it| format!("{}:{}", it.node, it.number) == id)
         else {
             return;
         };
-        for event in events.iter().take(at + 1) {
+        for event in events.iter().take(index + 1) {
             self.since_ms = self.since_ms.min(event.at_ms);
             self.last.insert(event.node, (event.at_ms, event.number));
         }
     }
 
     async fn next(&mut self, state: &HttpState, framing: Framing) -> Bytes {
-        for _ in 0..QUIET_LOOKS {
-            let from = self.last.values().map(|(at, _)| at.saturating_sub(SKEW_MS)).min();
+        for _ in 0..POLLS_PER_HEARTBEAT {
+            let from =
+                self.last.values().map(|(at_ms, _)| at_ms.saturating_sub(CLOCK_SKEW_MS_MAX)).min();
             let since = from.map_or(self.since_ms, |from| from.max(self.since_ms));
-            let mut events = state.broker.monitor().events(since, EVENTS).await;
+            let mut events = state.broker.monitor().events(since, DEFAULT_LIMIT).await;
             events.retain(|it| {
                 self.last.get(&it.node).is_none_or(|last| *last < (it.at_ms, it.number))
             });
-            let mut to = BytesMut::new();
+            let mut buf = BytesMut::new();
             for event in events {
                 let id = format_args!("{}:{}", event.node, event.number);
-                framing.record(&mut to, id, |to| {
-                    serde_json::to_writer(to.writer(), &event).expect("events serialize to JSON");
+                framing.write_record(&mut buf, id, |buf| {
+                    serde_json::to_writer(buf.writer(), &event).expect("events serialize to JSON");
                 });
                 self.last.insert(event.node, (event.at_ms, event.number));
             }
-            if !to.is_empty() {
-                to.extend_from_slice(&framing.begin(&*self));
-                return to.freeze();
+            if !buf.is_empty() {
+                buf.extend_from_slice(&framing.preamble(&*self));
+                return buf.freeze();
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        framing.alive()
+        framing.heartbeat()
     }
 }
 

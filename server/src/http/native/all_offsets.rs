@@ -5,7 +5,7 @@ use crate::coordinator::GroupName;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::state::HttpState;
 use crate::metadata::Image;
 use crate::security::{Operation, ResourceKind};
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use utoipa::IntoParams;
 
 /// The groups of one import that are committed concurrently.
-const GROUPS_AT_ONCE: usize = 64;
+const CONCURRENT_GROUPS_MAX: usize = 64;
 
 /// The page to return.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -40,18 +40,19 @@ pub(super) struct PageParams {
 )]
 pub(super) async fn export(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    QueryParams(asks): QueryParams<PageParams>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<PageParams>,
 ) -> Result<Json<OffsetsPage>, Error> {
-    let mut page = state.broker.groups().export_offsets(asks.page.unwrap_or(0)).await?;
+    let mut page = state.broker.groups().export_offsets(query.page.unwrap_or(0)).await?;
     let image = state.broker.cluster().metadata();
     page.offsets.retain(|row| {
         let topic = image.topic_of(row.topic_id);
-        topic.is_some_and(|(name, _)| who.sees(ResourceKind::Topic, name.as_str()))
+        topic.is_some_and(|(name, _)| principal.sees(ResourceKind::Topic, name.as_str()))
     });
-    let hidden = page.offsets.extract_if(.., |row| !who.sees(ResourceKind::Group, &row.group));
+    let hidden =
+        page.offsets.extract_if(.., |row| !principal.sees(ResourceKind::Group, &row.group));
     page.hidden_groups =
-        who.hidden_count(hidden.map(|row| row.group).collect::<BTreeSet<_>>().len());
+        principal.hidden_count(hidden.map(|row| row.group).collect::<BTreeSet<_>>().len());
     Ok(Json(page))
 }
 
@@ -66,9 +67,9 @@ pub(super) async fn export(
 )]
 pub(super) async fn import(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(OffsetsImport { offsets, mode }): Document<OffsetsImport>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(OffsetsImport { offsets, mode }): JsonBody<OffsetsImport>,
 ) -> Result<Json<OffsetsImported>, Error> {
     let image = state.broker.cluster().metadata();
     image.require_copies()?;
@@ -76,33 +77,37 @@ pub(super) async fn import(
         let message = format!("a request imports at most {IMPORT_OFFSETS_MAX} offsets");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let mut groups: BTreeMap<String, Vec<GroupOffset>> = BTreeMap::new();
     for row in offsets {
         groups.entry(row.group.clone()).or_default().push(row);
     }
-    let (state, who, image) = (&state, &who, &*image);
+    let (state, principal, image) = (&state, &principal, &*image);
     let imports = stream::iter(groups).map(|(group, rows)| async move {
         let import = async {
             let name = GroupName::new(&group)?;
-            who.check_group(Operation::Read, &group)?;
+            principal.check_group(Operation::Read, &group)?;
             // A validation precedes the creation of the topics, so it has no ids to check.
             let rows = if mode == ImportMode::Validate { Vec::new() } else { rows };
-            check_topics(who, image, &rows)?;
+            check_topics(principal, image, &rows)?;
             state.broker.groups().import_offsets(name, (rows, mode), deadline).await
         };
         let error = import.await.err()?;
         Some(RefusedGroup { group, error_code: error.row().code, message: error.message })
     });
-    let refused = imports.buffer_unordered(GROUPS_AT_ONCE).filter_map(std::future::ready);
+    let refused = imports.buffer_unordered(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
     Ok(Json(OffsetsImported { refused: refused.collect().await }))
 }
 
 /// Checks that the caller may read the topics. A topic that it may not describe is reported as unknown, without its name.
-fn check_topics(who: &RequestPrincipal, image: &Image, rows: &[GroupOffset]) -> Result<(), Error> {
+fn check_topics(
+    principal: &RequestPrincipal,
+    image: &Image,
+    rows: &[GroupOffset],
+) -> Result<(), Error> {
     rows.iter().try_for_each(|row| match image.topic_of(row.topic_id) {
-        Some((name, _)) if who.sees(ResourceKind::Topic, name.as_str()) => {
-            who.check_topics(Operation::Read, [name])
+        Some((name, _)) if principal.sees(ResourceKind::Topic, name.as_str()) => {
+            principal.check_topics(Operation::Read, [name])
         }
         Some(_) | None => {
             Err(Error::new(ErrorKind::UnknownTopic, format!("no topic {}", row.topic_id)))

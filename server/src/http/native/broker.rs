@@ -2,9 +2,9 @@
 
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{NamedPathParams, QueryParams};
-use crate::http::response::in_body;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::metadata::BrokerState;
 use axum::Json;
@@ -41,20 +41,20 @@ pub(super) struct BrokerChange {
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(change): Document<BrokerChange>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(change): JsonBody<BrokerChange>,
 ) -> Result<Json<BrokerView>, Error> {
-    let (cluster, broker) = (state.broker.cluster(), id(&named)?);
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let (cluster, broker) = (state.broker.cluster(), broker_id(&path)?);
+    let deadline = state.deadline(query.timeout_ms)?;
     if change.successor.is_some() && change.state != BrokerState::Leaving {
         let message = "a successor is allowed only with the state leaving";
-        return Err(in_body(Error::new(ErrorKind::InvalidRequest, message)));
+        return Err(as_body_error(Error::new(ErrorKind::InvalidRequest, message)));
     }
     let state = (change.state, change.successor.map(NodeId));
-    cluster.set_broker_state(broker, state, deadline).await.map_err(in_body)?;
+    cluster.set_broker_state(broker, state, deadline).await.map_err(as_body_error)?;
     let view = cluster.view().brokers.into_iter().find(|view| view.id == broker.0);
-    view.map(Json).ok_or_else(|| unknown(broker))
+    view.map(Json).ok_or_else(|| unknown_broker(broker))
 }
 
 /// Permanently removes an unreachable broker that has no replicas. Its id is never reused.
@@ -65,11 +65,11 @@ pub(super) async fn alter(
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let broker = id(&named)?;
-    state.broker.cluster().remove_broker(broker, state.deadline(asks.timeout_ms)?).await?;
+    let broker = broker_id(&path)?;
+    state.broker.cluster().remove_broker(broker, state.deadline(query.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -84,20 +84,20 @@ pub(super) async fn remove(
 )]
 pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
-    named: NamedPathParams,
+    path: NamedPathParams,
 ) -> Result<Json<StopView>, Error> {
-    state.broker.cluster().safe_to_stop(id(&named)?).await.map(Json)
+    state.broker.cluster().safe_to_stop(broker_id(&path)?).await.map(Json)
 }
 
 /// Returns the broker id in the request path.
-fn id(named: &NamedPathParams) -> Result<NodeId, Error> {
-    let text = named.get("broker")?;
+fn broker_id(path: &NamedPathParams) -> Result<NodeId, Error> {
+    let text = path.get("broker")?;
     text.parse().map(NodeId).map_err(|_not_a_number| {
         let message = format!("broker {text:?} in the path is not a positive integer");
         Error::new(ErrorKind::InvalidRequest, message)
     })
 }
 
-fn unknown(broker: NodeId) -> Error {
+fn unknown_broker(broker: NodeId) -> Error {
     Error::new(ErrorKind::UnknownBroker, format!("there is no broker {broker}"))
 }

@@ -4,9 +4,9 @@ use super::topic::TimeParams;
 use crate::broker::Created;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{NamedPathParams, QueryParams, TopicPath};
-use crate::http::response::in_body;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
@@ -52,22 +52,23 @@ pub(super) struct Promotion {
 )]
 pub(super) async fn claim(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(claim): Document<Claim>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(claim): JsonBody<Claim>,
 ) -> Result<Json<TopicSummary>, Error> {
     if matches!(claim.target, ClaimTarget::Create(_)) {
-        who.check_create(name.as_str())?;
+        principal.check_create(name.as_str())?;
     }
     for required in &claim.requires {
         let operation = Operation::deserialize(required.as_str().into_deserializer());
-        let invalid = |why: ValueError| Error::new(ErrorKind::InvalidRequest, why.to_string());
-        who.check_topic(operation.map_err(invalid)?, name.as_str())?;
+        let invalid = |error: ValueError| Error::new(ErrorKind::InvalidRequest, error.to_string());
+        principal.check_topic(operation.map_err(invalid)?, name.as_str())?;
     }
-    let deadline = state.deadline(asks.timeout_ms)?;
-    let claimed = state.broker.access().claim_topic(who.requester(), &name, claim, deadline).await;
-    let (Created::New(topic) | Created::Existed(topic)) = claimed.map_err(in_body)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    let claimed =
+        state.broker.access().claim_topic(principal.requester(), &name, claim, deadline).await;
+    let (Created::New(topic) | Created::Existed(topic)) = claimed.map_err(as_body_error)?;
     Ok(Json(topic))
 }
 
@@ -81,10 +82,10 @@ pub(super) async fn claim(
 pub(super) async fn record_epochs(
     State(state): State<HttpState>,
     TopicPath(name): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(EpochsUpdate { session, epochs }): Document<EpochsUpdate>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(EpochsUpdate { session, epochs }): JsonBody<EpochsUpdate>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     state.broker.cluster().record_epochs(&name, (session, epochs), deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -98,10 +99,10 @@ pub(super) async fn record_epochs(
 )]
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(CopyHeartbeat { mut report }): Document<CopyHeartbeat>,
+    principal: RequestPrincipal,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(CopyHeartbeat { mut report }): JsonBody<CopyHeartbeat>,
 ) -> Result<StatusCode, Error> {
     if let Some(report) = &mut report {
         if report.topics.len() > REPORT_TOPICS_MAX {
@@ -110,7 +111,7 @@ pub(super) async fn heartbeat(
         }
         report.topics.retain(|it| {
             TopicName::new(&it.topic).is_ok()
-                && who.check_topic(Operation::Alter, &it.topic).is_ok()
+                && principal.check_topic(Operation::Alter, &it.topic).is_ok()
         });
         let errors = report.topics.iter_mut().map(|topic| &mut topic.error);
         for error in errors.chain([&mut report.error]).flatten() {
@@ -118,8 +119,8 @@ pub(super) async fn heartbeat(
             error.shrink_to_fit();
         }
     }
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.copies().heartbeat(session(named.get("session")?)?, report, deadline).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.copies().heartbeat(parse_session(path.get("session")?)?, report, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -131,11 +132,11 @@ pub(super) async fn heartbeat(
 )]
 pub(super) async fn release(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.cluster().release_claims(session(named.get("session")?)?, deadline).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.cluster().release_claims(parse_session(path.get("session")?)?, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -147,11 +148,11 @@ pub(super) async fn release(
 )]
 pub(super) async fn mirrors(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    QueryParams(asks): QueryParams<TimeParams>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<Json<Mirrors>, Error> {
-    let mut topics = state.broker.copies().mirrors(state.deadline(asks.timeout_ms)?).await?;
-    topics.retain(|view| who.sees(ResourceKind::Topic, &view.topic));
+    let mut topics = state.broker.copies().mirrors(state.deadline(query.timeout_ms)?).await?;
+    topics.retain(|view| principal.sees(ResourceKind::Topic, &view.topic));
     Ok(Json(Mirrors { topics }))
 }
 
@@ -166,15 +167,15 @@ pub(super) async fn mirrors(
 )]
 pub(super) async fn promote(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Promotion { topics }): Document<Promotion>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Promotion { topics }): JsonBody<Promotion>,
 ) -> Result<StatusCode, Error> {
     let (cluster, mut ids) = (state.broker.cluster(), Vec::new());
     let image = cluster.metadata();
     for name in topics {
         let name = TopicName::new(&name)?;
-        who.check_topics(Operation::Alter, [&name])?;
+        principal.check_topics(Operation::Alter, [&name])?;
         let id = image.topic(&name)?.id;
         if image.origins().get(id).is_none() {
             return Err(Error::new(ErrorKind::IllegalState, format!("topic {name} is not a copy")));
@@ -182,12 +183,12 @@ pub(super) async fn promote(
         ids.push(id);
     }
     if !ids.is_empty() {
-        cluster.promote(ids, state.deadline(asks.timeout_ms)?).await?;
+        cluster.promote(ids, state.deadline(query.timeout_ms)?).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn session(text: &str) -> Result<Uuid, Error> {
-    let invalid = |why| Error::new(ErrorKind::InvalidRequest, format!("session: {why}"));
+fn parse_session(text: &str) -> Result<Uuid, Error> {
+    let invalid = |error| Error::new(ErrorKind::InvalidRequest, format!("session: {error}"));
     text.parse::<Uuid>().map_err(invalid)
 }

@@ -36,9 +36,9 @@ pub(super) async fn cluster(State(state): State<HttpState>) -> Json<ClusterView>
 )]
 pub(super) async fn finalize(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<Json<ClusterView>, Error> {
-    state.broker.cluster().finalize(state.deadline(asks.timeout_ms)?).await.map(Json)
+    state.broker.cluster().finalize(state.deadline(query.timeout_ms)?).await.map(Json)
 }
 
 /// Lists the brokers of the cluster.

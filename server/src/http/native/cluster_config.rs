@@ -1,12 +1,12 @@
 //! `GET` and `PATCH /v1/cluster/config`: cluster-wide broker settings that can be changed at runtime.
 
 use super::config::Settings;
-use super::topic::{TimeParams, plain};
+use super::topic::{TimeParams, settings_as_strings};
 use crate::error::Error;
 use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
-use crate::http::response::in_body;
+use crate::http::extract::document::JsonBody;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -31,11 +31,14 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(changes): Document<BTreeMap<String, Option<SettingText>>>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let cluster = state.broker.cluster();
-    cluster.alter_live_settings(plain(changes), deadline).await.map_err(in_body)?;
+    cluster
+        .alter_live_settings(settings_as_strings(changes), deadline)
+        .await
+        .map_err(as_body_error)?;
     Ok(show(State(state)).await)
 }

@@ -1,11 +1,11 @@
 //! `GET` and `PATCH /v1/topics/{topic}/config`.
 
-use super::topic::{TimeParams, plain};
+use super::topic::{TimeParams, settings_as_strings};
 use crate::error::Error;
 use crate::http::codec::strict_json::SettingText;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::response::in_body;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -44,10 +44,15 @@ pub(super) async fn show(
 pub(super) async fn alter(
     State(state): State<HttpState>,
     TopicPath(topic): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(changes): Document<BTreeMap<String, Option<SettingText>>>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(changes): JsonBody<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.cluster().alter_topic(&topic, plain(changes), deadline).await.map_err(in_body)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state
+        .broker
+        .cluster()
+        .alter_topic(&topic, settings_as_strings(changes), deadline)
+        .await
+        .map_err(as_body_error)?;
     Ok(Json(Settings { config: state.broker.cluster().settings(&topic)? }))
 }

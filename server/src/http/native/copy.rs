@@ -2,7 +2,7 @@
 
 use super::trim::Ends;
 use crate::error::Error;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::extract::body;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
@@ -48,24 +48,24 @@ pub(super) struct CopyParams {
 pub(super) async fn copy(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<CopyParams>,
+    QueryParams(query): QueryParams<CopyParams>,
     request: Request,
 ) -> Result<Json<Ends>, Error> {
-    let (head, body) = request.into_parts();
-    Media::of_body(&head.headers, &[Media::Batches, Media::Octets])?;
+    let (parts, body) = request.into_parts();
+    MediaType::from_content_type(&parts.headers, &[MediaType::Batches, MediaType::Octets])?;
     // Only validates the timeout. The deadline starts after the body, which has its own time limit and could otherwise
     // use up the time for the append on a slow link.
-    state.deadline(asks.timeout_ms)?;
-    let received = body::receive(&state, &head, body).await?;
-    let deadline = state.deadline(asks.timeout_ms)?;
+    state.deadline(query.timeout_ms)?;
+    let received = body::receive(&state, &parts, body).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let batches = RecordBatch::split_stored(received.bytes.clone());
     let batches = batches.map_err(|error| Error::new((&error).into(), error.to_string()))?;
     let replicas = state.broker.replicas();
-    let tail = match asks.session {
+    let tail = match query.session {
         Some(session) => {
             replicas.copy_claimed(session, (&topic, partition), batches, deadline).await?
         }
         None => replicas.copy(&topic, partition, batches, deadline).await?,
     };
-    Ok(Json(Ends::of(tail)))
+    Ok(Json(Ends::from_log_ends(tail)))
 }

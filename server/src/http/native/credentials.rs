@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use super::users::{check_roles, check_token_name};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{NamedPathParams, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
@@ -64,28 +64,28 @@ pub(super) async fn export(State(state): State<HttpState>) -> Result<Json<Creden
 )]
 pub(super) async fn import(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<UserCredentials>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(imported): JsonBody<UserCredentials>,
 ) -> Result<StatusCode, Error> {
     state.check_secured()?;
-    let invalid = |why: String| Error::new(ErrorKind::InvalidRequest, why);
-    let user = UserName::external(named.get("user")?)?;
-    let password = Password::import(&wanted.verifiers).map_err(invalid)?;
-    let roles: BTreeSet<String> = wanted.roles.into_iter().collect();
+    let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+    let user = UserName::external(path.get("user")?)?;
+    let password = Password::import(&imported.verifiers).map_err(invalid)?;
+    let roles: BTreeSet<String> = imported.roles.into_iter().collect();
     check_roles(&roles)?;
-    if wanted.tokens.len() > TOKENS_MAX {
+    if imported.tokens.len() > TOKENS_MAX {
         return Err(invalid(format!("a request imports at most {TOKENS_MAX} tokens")));
     }
     let mut tokens = BTreeMap::new();
-    for TokenCredential { name, sha256, expires } in wanted.tokens {
+    for TokenCredential { name, sha256, expires } in imported.tokens {
         check_token_name(&name)?;
-        let not_a_hash = || invalid(format!("token {name:?}: sha256 is not 32 bytes in Base64"));
-        let hash = TokenHash::import(&sha256).ok_or_else(not_a_hash)?;
+        let invalid_hash = || invalid(format!("token {name:?}: sha256 is not 32 bytes in Base64"));
+        let hash = TokenHash::import(&sha256).ok_or_else(invalid_hash)?;
         tokens.insert(hash, Token { user: user.clone(), name, expires });
     }
-    let (access, deadline) = (state.broker.access(), state.deadline(asks.timeout_ms)?);
-    let (password, is_admin) = (Some(password), Some(wanted.admin));
+    let (access, deadline) = (state.broker.access(), state.deadline(query.timeout_ms)?);
+    let (password, is_admin) = (Some(password), Some(imported.admin));
     let change = UserChange { password, is_admin, roles: Some(roles) };
     access.set_user(user.clone(), change, deadline).await?;
     access.replace_tokens(&user, tokens, deadline).await?;

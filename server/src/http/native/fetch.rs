@@ -7,15 +7,18 @@ use super::follow::{self, FollowStreamOptions};
 use super::redirect;
 use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::client_limits::{Budget, ResponseBuffer, counted};
+use crate::client_limits::{Budget, ResponseBuffer, with_reservation};
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::http::records::{PageBounds, PageEnd, PartitionRecords, comma, fill, v2_page, wait};
-use crate::http::response::typed;
+use crate::http::records::{
+    PageBounds, PageEnd, PartitionRecords, fetch_until_shutdown, fill_page, v2_page,
+    write_separator,
+};
+use crate::http::response::with_content_type;
 use crate::http::state::HttpState;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -32,20 +35,20 @@ use std::time::Duration;
 use utoipa::IntoParams;
 
 const NEXT_OFFSET: HeaderName = HeaderName::from_static("next-offset");
-const BYTES_DEFAULT: usize = 1024 * 1024;
+const DEFAULT_FETCH_BYTES: usize = 1024 * 1024;
 const REVALIDATE: HeaderValue = HeaderValue::from_static("private, no-cache");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 /// The media types in which a partition's records are available.
-const OFFERED: &[Media] = &[
-    Media::Json,
-    Media::Ndjson,
-    Media::EventStream,
-    Media::V2Json,
-    Media::V2Binary,
-    Media::V2Text,
-    Media::Batches,
-    Media::Octets,
+const OFFERED: &[MediaType] = &[
+    MediaType::Json,
+    MediaType::Ndjson,
+    MediaType::EventStream,
+    MediaType::V2Json,
+    MediaType::V2Binary,
+    MediaType::V2Text,
+    MediaType::Batches,
+    MediaType::Octets,
 ];
 
 /// The query parameters of a partition fetch.
@@ -81,30 +84,30 @@ pub(super) struct FetchParams {
 
 impl FetchParams {
     /// Validates the parameters and builds the fetch for a partition.
-    pub(super) fn fetch(
+    pub(super) fn to_fetch(
         &self,
         state: &HttpState,
         topic: TopicName,
         partition: PartitionId,
     ) -> Result<Fetch, Error> {
-        let refuse = |message| Err(Error::new(ErrorKind::InvalidRequest, message));
-        let from = self.offset.as_deref().map_or(Ok(FetchFrom::Earliest), offset::read)?;
-        let bytes_max = self.max_bytes.unwrap_or(BYTES_DEFAULT);
+        let invalid = |message| Err(Error::new(ErrorKind::InvalidRequest, message));
+        let from = self.offset.as_deref().map_or(Ok(FetchFrom::Earliest), offset::parse)?;
+        let bytes_max = self.max_bytes.unwrap_or(DEFAULT_FETCH_BYTES);
         if bytes_max == 0 || bytes_max > state.limits.fetch_bytes_max {
-            let most = state.limits.fetch_bytes_max;
-            return refuse(format!("max_bytes {bytes_max}: must be from 1 to {most}"));
+            let limit = state.limits.fetch_bytes_max;
+            return invalid(format!("max_bytes {bytes_max}: must be from 1 to {limit}"));
         }
         if self.max_records == Some(0) {
-            return refuse("max_records 0: must be at least 1".to_owned());
+            return invalid("max_records 0: must be at least 1".to_owned());
         }
         let wait = Duration::from_millis(self.wait_ms.unwrap_or(0));
         if wait > state.limits.wait_max {
-            let most = state.limits.wait_max.as_millis();
-            return refuse(format!("wait_ms {}: must be at most {most}", wait.as_millis()));
+            let limit = state.limits.wait_max.as_millis();
+            return invalid(format!("wait_ms {}: must be at most {limit}", wait.as_millis()));
         }
         let bytes_min = self.min_bytes.unwrap_or(1);
         if bytes_min > bytes_max {
-            return refuse(format!("min_bytes {bytes_min} is more than max_bytes {bytes_max}"));
+            return invalid(format!("min_bytes {bytes_min} is more than max_bytes {bytes_max}"));
         }
         let freshness = match (self.read.as_deref(), from) {
             (None | Some("leader"), FetchFrom::Latest) | (Some("linearizable"), _) => {
@@ -112,14 +115,14 @@ impl FetchParams {
             }
             (None | Some("leader"), _) => Freshness::Leader,
             (Some(other), _) => {
-                return refuse(format!("read {other:?}: expected leader or linearizable"));
+                return invalid(format!("read {other:?}: expected leader or linearizable"));
             }
         };
         Ok(Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness })
     }
 
     /// Returns the limits at which the page ends.
-    pub(super) fn bounds(&self, state: &HttpState) -> PageBounds {
+    pub(super) fn page_bounds(&self, state: &HttpState) -> PageBounds {
         PageBounds {
             records_max: self.max_records.unwrap_or(u64::MAX),
             page_bytes_max: state.limits.page_bytes_max,
@@ -170,48 +173,55 @@ impl FetchParams {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<FetchParams>,
-    head: Parts,
+    QueryParams(query): QueryParams<FetchParams>,
+    parts: Parts,
 ) -> Result<Response, Error> {
-    let (Parts { headers, .. }, budget) = (&head, state.answers(&head.extensions));
-    let media = Media::accepted(headers, OFFERED)?;
-    let fetch = asks.fetch(&state, topic, partition)?;
+    let (Parts { headers, .. }, budget) = (&parts, state.response_budget(&parts.extensions));
+    let media = MediaType::negotiate(headers, OFFERED)?;
+    let fetch = query.to_fetch(&state, topic, partition)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
-    if let Some(elsewhere) = redirect::wanted(&state, &head, &topic, partition).await? {
-        return Ok(elsewhere);
+    if let Some(redirection) = redirect::to_leader(&state, &parts, &topic, partition).await? {
+        return Ok(redirection);
     }
-    if let Some(framing) = follow::asked(media, asks.follow)? {
-        let seen = StreamPosition::of(headers, asks.last_event_id.as_deref())?;
-        let records_max = asks.bounds_of_stream();
+    if let Some(framing) = follow::requested_framing(media, query.follow)? {
+        let resume_from = StreamPosition::from_request(headers, query.last_event_id.as_deref())?;
+        let records_max = query.stream_records_max();
         let fetches = vec![fetch];
-        let wanted =
-            FollowStreamOptions { framing, fetches, whole: false, seen, records_max, budget };
-        return wanted.start(state).await;
+        let options = FollowStreamOptions {
+            framing,
+            fetches,
+            all_partitions: false,
+            resume_from,
+            records_max,
+            budget,
+        };
+        return options.start(state).await;
     }
-    let topic_now = state.broker.cluster().lookup(&topic)?;
-    let fetched = wait(&state, fetch).await?;
+    let topic_metadata = state.broker.cluster().lookup(&topic)?;
+    let fetched = fetch_until_shutdown(&state, fetch).await?;
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
-    let (end, mut response) = render(media, source, asks.bounds(&state), &budget)?;
-    state.metrics.fetched(end.records, response_bytes(&fetched));
-    let to = response.headers_mut();
-    to.insert(NEXT_OFFSET, end.next.into());
-    state.name_tail(to, &fetched.tail);
-    to.insert(header::VARY, HeaderValue::from_static("accept"));
+    let (end, mut response) = render(media, source, query.page_bounds(&state), &budget)?;
+    state.metrics.record_fetch(end.records, response_bytes(&fetched));
+    let response_headers = response.headers_mut();
+    response_headers.insert(NEXT_OFFSET, end.next.into());
+    state.add_partition_headers(response_headers, &fetched.tail);
+    response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     // Pages of a compacted topic are not cacheable, because compaction changes them.
-    if end.records == 0 || topic_now.settings.cleaning().is_some() {
-        to.insert(header::CACHE_CONTROL, NO_STORE);
+    if end.records == 0 || topic_metadata.settings.cleaning().is_some() {
+        response_headers.insert(header::CACHE_CONTROL, NO_STORE);
         return Ok(response);
     }
-    let full = end.next < fetched.tail.high_watermark && matches!(from, FetchFrom::Offset(_));
-    to.insert(header::CACHE_CONTROL, if full { REVALIDATE } else { NO_STORE });
-    let (id, digest) = (topic_now.id, digest(&fetched, end.next));
-    let tag = format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}\"", fetched.from, end.next);
-    let same = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
-    let same = same.is_some_and(|tags| tags.split(',').any(|each| each.trim() == tag));
-    if let Ok(tag) = HeaderValue::from_str(&tag) {
-        to.insert(header::ETAG, tag);
+    let is_full = end.next < fetched.tail.high_watermark && matches!(from, FetchFrom::Offset(_));
+    response_headers.insert(header::CACHE_CONTROL, if is_full { REVALIDATE } else { NO_STORE });
+    let (id, digest) = (topic_metadata.id, digest(&fetched, end.next));
+    let etag = format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}\"", fetched.from, end.next);
+    let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
+    let etag_matches =
+        etag_matches.is_some_and(|tags| tags.split(',').any(|candidate| candidate.trim() == etag));
+    if let Ok(etag) = HeaderValue::from_str(&etag) {
+        response_headers.insert(header::ETAG, etag);
     }
-    if same {
+    if etag_matches {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         response.headers_mut().remove(header::CONTENT_TYPE);
         *response.body_mut() = axum::body::Body::empty();
@@ -221,7 +231,7 @@ pub(super) async fn fetch(
 
 impl FetchParams {
     /// Returns the number of records after which a stream ends.
-    pub(super) fn bounds_of_stream(&self) -> u64 {
+    pub(super) fn stream_records_max(&self) -> u64 {
         self.max_records.unwrap_or(u64::MAX)
     }
 }
@@ -229,13 +239,13 @@ impl FetchParams {
 /// Identifies the records of a page that ends before `next`. Offsets alone do not: compaction and recovery change what they hold.
 fn digest(fetched: &Fetched, next: u64) -> u64 {
     /// The bytes of a batch header up to and including the CRC of its records.
-    const THROUGH_CRC: usize = 21;
+    const CRC_END: usize = 21;
     let mut hasher = DefaultHasher::new();
     hasher.write_u64(fetched.tail.log_start);
     let is_in_page =
         |batch: &&RecordBatch| u64::try_from(batch.base_offset()).is_ok_and(|it| it < next);
     for batch in fetched.batches.iter().take_while(is_in_page) {
-        hasher.write(batch.bytes().get(..THROUGH_CRC).unwrap_or_default());
+        hasher.write(batch.bytes().get(..CRC_END).unwrap_or_default());
     }
     hasher.finish()
 }
@@ -245,22 +255,22 @@ fn response_bytes(fetched: &Fetched) -> usize {
 }
 
 fn render(
-    media: Media,
+    media: MediaType,
     source: PartitionRecords<'_>,
     bounds: PageBounds,
     budget: &Budget,
 ) -> Result<(PageEnd, Response), Error> {
     let PartitionRecords { partition: PartitionId(partition), fetched, .. } = source;
-    let mut to = ResponseBuffer::new(budget);
+    let mut buf = ResponseBuffer::new(budget);
     let end = match media {
-        Media::Json | Media::V2 => {
-            to.put_slice(b"{\"records\":[");
-            let end = fill(&mut to, fetched, bounds, |to, record, number| {
-                comma(to, number);
-                native(to, partition, record);
+        MediaType::Json | MediaType::V2 => {
+            buf.put_slice(b"{\"records\":[");
+            let end = fill_page(&mut buf, fetched, bounds, |buf, record, index| {
+                write_separator(buf, index);
+                native(buf, partition, record);
             })?;
             write!(
-                (&mut *to).writer(),
+                (&mut *buf).writer(),
                 "],\"next_offset\":{},\"high_watermark\":{},\"log_start_offset\":{}}}",
                 end.next,
                 fetched.tail.high_watermark,
@@ -269,42 +279,47 @@ fn render(
             .expect("writing to a buffer cannot fail");
             end
         }
-        Media::Ndjson | Media::EventStream => fill(&mut to, fetched, bounds, |to, record, _| {
-            native(to, partition, record);
-            to.put_u8(b'\n');
-        })?,
-        Media::V2Json | Media::V2Binary | Media::V2Text => v2_page(&mut to, media, source, bounds)?,
-        Media::Batches => return batches(fetched, budget),
-        Media::Octets => return one_value(fetched, bounds.inflated_bytes_max, budget),
+        MediaType::Ndjson | MediaType::EventStream => {
+            fill_page(&mut buf, fetched, bounds, |buf, record, _| {
+                native(buf, partition, record);
+                buf.put_u8(b'\n');
+            })?
+        }
+        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+            v2_page(&mut buf, media, source, bounds)?
+        }
+        MediaType::Batches => return render_batches(fetched, budget),
+        MediaType::Octets => return render_value(fetched, bounds.inflated_bytes_max, budget),
     };
-    Ok((end, typed(media.name(), to.finish())))
+    Ok((end, with_content_type(media.name(), buf.finish())))
 }
 
 /// Returns the batches in their stored format. The first may start before the requested offset.
-fn batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Response), Error> {
+fn render_batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Response), Error> {
     let mut end = PageEnd { next: fetched.from, records: 0 };
-    let mut whole: Vec<Bytes> = Vec::with_capacity(fetched.batches.len());
+    let mut buffers: Vec<Bytes> = Vec::with_capacity(fetched.batches.len());
     for batch in &fetched.batches {
-        let mut share = budget.share();
-        if let Err(busy) = share.cover(batch.bytes().len()) {
-            if whole.is_empty() {
+        let mut reservation = budget.reservation();
+        if let Err(busy) = reservation.grow_to(batch.bytes().len()) {
+            if buffers.is_empty() {
                 return Err(busy);
             }
             break;
         }
         end.records += u64::from(batch.record_count());
         end.next = u64::try_from(batch.next_offset()).unwrap_or(end.next);
-        whole.push(counted(batch.bytes().clone(), share));
+        buffers.push(with_reservation(batch.bytes().clone(), reservation));
     }
-    let length: usize = whole.iter().map(Bytes::len).sum();
-    let chunks = futures::stream::iter(whole.into_iter().map(Ok::<_, std::convert::Infallible>));
-    let mut response = typed(Media::Batches.name(), axum::body::Body::from_stream(chunks));
+    let length: usize = buffers.iter().map(Bytes::len).sum();
+    let chunks = futures::stream::iter(buffers.into_iter().map(Ok::<_, std::convert::Infallible>));
+    let mut response =
+        with_content_type(MediaType::Batches.name(), axum::body::Body::from_stream(chunks));
     response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     Ok((end, response))
 }
 
 /// Returns a single record with its value as the body and its other fields in response headers.
-fn one_value(
+fn render_value(
     fetched: &Fetched,
     inflated_bytes_max: usize,
     budget: &Budget,
@@ -312,11 +327,11 @@ fn one_value(
     let bounds = PageBounds { records_max: 1, page_bytes_max: usize::MAX, inflated_bytes_max };
     let mut value = ResponseBuffer::new(budget);
     let mut headers = HeaderMap::new();
-    let end = fill(&mut value, fetched, bounds, |to, record, _| {
-        to.put_slice(record.value.unwrap_or_default());
-        describe(&mut headers, record);
+    let end = fill_page(&mut value, fetched, bounds, |buf, record, _| {
+        buf.put_slice(record.value.unwrap_or_default());
+        add_record_headers(&mut headers, record);
     })?;
-    let mut response = typed(Media::Octets.name(), value.finish());
+    let mut response = with_content_type(MediaType::Octets.name(), value.finish());
     if end.records == 0 {
         *response.status_mut() = StatusCode::NO_CONTENT;
         response.headers_mut().remove(header::CONTENT_TYPE);
@@ -327,35 +342,35 @@ fn one_value(
 
 /// Adds a record's metadata to the response headers: its key as text or base64, its timestamp, and those record headers
 /// whose names and values are valid in HTTP.
-fn describe(to: &mut HeaderMap, record: &RecordRef<'_>) {
-    to.insert("record-offset", record.offset.into());
-    to.insert("record-timestamp", record.timestamp.into());
+fn add_record_headers(headers: &mut HeaderMap, record: &RecordRef<'_>) {
+    headers.insert("record-offset", record.offset.into());
+    headers.insert("record-timestamp", record.timestamp.into());
     if record.value.is_none() {
-        to.insert("record-tombstone", HeaderValue::from_static("true"));
+        headers.insert("record-tombstone", HeaderValue::from_static("true"));
     }
     if let Some(key) = record.key {
         let plain = std::str::from_utf8(key).ok().and_then(|_| HeaderValue::from_bytes(key).ok());
         // HTTP strips leading and trailing whitespace from header values.
         let plain = plain.filter(|_| key.trim_ascii() == key);
         if let Some(value) = plain {
-            to.insert("record-key", value);
+            headers.insert("record-key", value);
         } else if let Ok(value) = HeaderValue::from_str(&BASE64.encode(key)) {
-            to.insert("record-key", value);
-            to.insert("record-key-encoding", HeaderValue::from_static("base64"));
+            headers.insert("record-key", value);
+            headers.insert("record-key-encoding", HeaderValue::from_static("base64"));
         }
     }
-    let mut left_out = 0_u32;
+    let mut omitted = 0_u32;
     for (name, value) in record.headers() {
         let name = HeaderName::from_bytes(format!("record-header-{name}").as_bytes());
         let value = HeaderValue::from_bytes(value.unwrap_or_default());
         match (name, value) {
             (Ok(name), Ok(value)) => {
-                to.append(name, value);
+                headers.append(name, value);
             }
-            _ => left_out += 1,
+            _ => omitted += 1,
         }
     }
-    if left_out > 0 {
-        to.insert("record-headers-left-out", left_out.into());
+    if omitted > 0 {
+        headers.insert("record-headers-left-out", omitted.into());
     }
 }

@@ -6,13 +6,13 @@ use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, PartitionReadResult, TopicFetch};
 use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{TopicPage, V2Fetched};
 use crate::http::codec::record::{JsonRecordFormat, native, v2};
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::records::{PageBounds, comma, fill};
-use crate::http::response::typed;
+use crate::http::records::{PageBounds, fill_page, write_separator};
+use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -23,13 +23,13 @@ use serde::Deserialize;
 use serde_json::json;
 use utoipa::IntoParams;
 
-const OFFERED: &[Media] = &[
-    Media::Json,
-    Media::Ndjson,
-    Media::EventStream,
-    Media::V2Json,
-    Media::V2Binary,
-    Media::V2Text,
+const OFFERED: &[MediaType] = &[
+    MediaType::Json,
+    MediaType::Ndjson,
+    MediaType::EventStream,
+    MediaType::V2Json,
+    MediaType::V2Binary,
+    MediaType::V2Text,
 ];
 
 /// The query parameters of a multi-partition fetch.
@@ -93,87 +93,98 @@ pub(super) struct TopicParams {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     TopicPath(topic): TopicPath,
-    QueryParams(asks): QueryParams<TopicParams>,
+    QueryParams(query): QueryParams<TopicParams>,
     ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let media = Media::accepted(&headers, OFFERED)?;
+    let media = MediaType::negotiate(&headers, OFFERED)?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
-    let places = places(asks.offsets.as_deref(), asks.offset.as_deref(), &topic, partitions)?;
-    let each = FetchParams {
+    let starts =
+        start_positions(query.offsets.as_deref(), query.offset.as_deref(), &topic, partitions)?;
+    let per_partition = FetchParams {
         offset: None,
-        max_bytes: asks.max_bytes,
-        max_records: asks.max_records,
-        wait_ms: asks.wait_ms,
+        max_bytes: query.max_bytes,
+        max_records: query.max_records,
+        wait_ms: query.wait_ms,
         min_bytes: None,
-        read: asks.read,
+        read: query.read,
         follow: None,
         last_event_id: None,
     };
-    let most = asks.max_records_each.unwrap_or(u64::MAX);
-    if most == 0 {
+    let records_max_each = query.max_records_each.unwrap_or(u64::MAX);
+    if records_max_each == 0 {
         let message = "max_records_each 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let mut fetches = Vec::with_capacity(places.len());
-    for (partition, from) in places {
-        fetches.push(Fetch { from, ..each.fetch(&state, topic.clone(), partition)? });
+    let mut fetches = Vec::with_capacity(starts.len());
+    for (partition, from) in starts {
+        fetches.push(Fetch { from, ..per_partition.to_fetch(&state, topic.clone(), partition)? });
     }
-    if let Some(framing) = follow::asked(media, asks.follow)? {
-        let whole = asks.offsets.is_none();
-        let seen = StreamPosition::of(&headers, asks.last_event_id.as_deref())?;
-        let records_max = each.bounds_of_stream();
-        let wanted = FollowStreamOptions { framing, fetches, whole, seen, records_max, budget };
-        return wanted.start(state).await;
+    if let Some(framing) = follow::requested_framing(media, query.follow)? {
+        let all_partitions = query.offsets.is_none();
+        let resume_from = StreamPosition::from_request(&headers, query.last_event_id.as_deref())?;
+        let records_max = per_partition.stream_records_max();
+        let options = FollowStreamOptions {
+            framing,
+            fetches,
+            all_partitions,
+            resume_from,
+            records_max,
+            budget,
+        };
+        return options.start(state).await;
     }
     let available = TopicFetch::start(state.broker.replicas(), &fetches).await?;
     let reads = tokio::select! {
         biased;
         reads = available.finish() => reads?,
-        () = state.stopping.cancelled() => return Err(HttpState::closing()),
+        () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
-    Ok(answer(&state, media, &budget, &topic, &reads, &each, most))
+    Ok(build_response(&state, media, &budget, &topic, &reads, &per_partition, records_max_each))
 }
 
-fn answer(
+fn build_response(
     state: &HttpState,
-    media: Media,
+    media: MediaType,
     budget: &Budget,
     topic: &TopicName,
     reads: &[PartitionReadResult],
-    asks: &FetchParams,
-    of_each: u64,
+    params: &FetchParams,
+    records_max_each: u64,
 ) -> Response {
-    let to = ResponseBuffer::new(budget);
-    let mut page = TopicResponseBuilder { topic, media, to, places: Vec::new(), records: 0 };
-    page.to.put_slice(match media {
-        Media::Ndjson | Media::EventStream => b"".as_slice(),
-        Media::V2Json | Media::V2Binary | Media::V2Text => b"[",
-        Media::Json | Media::V2 | Media::Octets | Media::Batches => b"{\"records\":[",
+    let buf = ResponseBuffer::new(budget);
+    let mut page = TopicResponseBuilder { topic, media, buf, partitions: Vec::new(), records: 0 };
+    page.buf.put_slice(match media {
+        MediaType::Ndjson | MediaType::EventStream => b"".as_slice(),
+        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => b"[",
+        MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+            b"{\"records\":["
+        }
     });
     for PartitionReadResult { partition, result } in reads {
-        let mut bounds = asks.bounds(state);
-        bounds.records_max = bounds.records_max.saturating_sub(page.records).min(of_each);
-        if page.to.len() >= bounds.page_bytes_max {
+        let mut bounds = params.page_bounds(state);
+        bounds.records_max = bounds.records_max.saturating_sub(page.records).min(records_max_each);
+        if page.buf.len() >= bounds.page_bytes_max {
             bounds.records_max = 0;
         }
         page.add(*partition, result, bounds);
     }
-    let TopicResponseBuilder { mut to, places, records, .. } = page;
+    let TopicResponseBuilder { mut buf, partitions, records, .. } = page;
     match media {
-        Media::Ndjson | Media::EventStream => {}
-        Media::V2Json | Media::V2Binary | Media::V2Text => to.put_u8(b']'),
-        Media::Json | Media::V2 | Media::Octets | Media::Batches => {
-            to.put_slice(b"],\"partitions\":");
-            serde_json::to_writer((&mut *to).writer(), &places).expect("JSON values serialize");
-            to.put_u8(b'}');
+        MediaType::Ndjson | MediaType::EventStream => {}
+        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => buf.put_u8(b']'),
+        MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+            buf.put_slice(b"],\"partitions\":");
+            serde_json::to_writer((&mut *buf).writer(), &partitions)
+                .expect("JSON values serialize");
+            buf.put_u8(b'}');
         }
     }
-    state.metrics.fetched(records, to.len());
-    let mut response = typed(media.name(), to.finish());
+    state.metrics.record_fetch(records, buf.len());
+    let mut response = with_content_type(media.name(), buf.finish());
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if let Ok(value) = HeaderValue::from_str(&next_offsets(&places)) {
+    if let Ok(value) = HeaderValue::from_str(&next_offsets(&partitions)) {
         headers.insert("next-offsets", value);
     }
     response
@@ -182,39 +193,40 @@ fn answer(
 /// A multi-partition response under construction.
 struct TopicResponseBuilder<'a> {
     topic: &'a TopicName,
-    media: Media,
-    to: ResponseBuffer,
+    media: MediaType,
+    buf: ResponseBuffer,
     /// The offsets or the error of each partition.
-    places: Vec<serde_json::Value>,
+    partitions: Vec<serde_json::Value>,
     records: u64,
 }
 
 impl TopicResponseBuilder<'_> {
     fn add(&mut self, partition: PartitionId, result: &Result<Fetched, Error>, bounds: PageBounds) {
         let PartitionId(partition) = partition;
-        let (media, topic, before) = (self.media, self.topic.as_str(), self.records);
-        let whole = self.to.len();
+        let (media, topic, preceding) = (self.media, self.topic.as_str(), self.records);
+        let start_len = self.buf.len();
         let filled = result.as_ref().map_err(Clone::clone).and_then(|fetched| {
-            let end = fill(&mut self.to, fetched, bounds, |to, record, number| match media {
-                Media::Ndjson | Media::EventStream => {
-                    native(to, partition, record);
-                    to.put_u8(b'\n');
-                }
-                Media::V2Json | Media::V2Binary | Media::V2Text => {
-                    comma(to, before + number);
-                    v2(to, JsonRecordFormat::of(media), topic, partition, record);
-                }
-                Media::Json | Media::V2 | Media::Octets | Media::Batches => {
-                    comma(to, before + number);
-                    native(to, partition, record);
-                }
-            })?;
+            let end =
+                fill_page(&mut self.buf, fetched, bounds, |buf, record, index| match media {
+                    MediaType::Ndjson | MediaType::EventStream => {
+                        native(buf, partition, record);
+                        buf.put_u8(b'\n');
+                    }
+                    MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+                        write_separator(buf, preceding + index);
+                        v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
+                    }
+                    MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+                        write_separator(buf, preceding + index);
+                        native(buf, partition, record);
+                    }
+                })?;
             Ok((end, fetched.tail))
         });
         match filled {
             Ok((end, tail)) => {
                 self.records += end.records;
-                self.places.push(json!({
+                self.partitions.push(json!({
                     "partition": partition,
                     "next_offset": end.next,
                     "high_watermark": tail.high_watermark,
@@ -222,8 +234,8 @@ impl TopicResponseBuilder<'_> {
                 }));
             }
             Err(error) => {
-                self.to.truncate(whole);
-                self.places.push(json!({
+                self.buf.truncate(start_len);
+                self.partitions.push(json!({
                     "partition": partition,
                     "error_code": error.row().code,
                     "message": error.message,
@@ -234,49 +246,51 @@ impl TopicResponseBuilder<'_> {
 }
 
 /// Formats the next offsets in the syntax of the `offsets` parameter, such as `0:15,1:9`.
-fn next_offsets(places: &[serde_json::Value]) -> String {
-    let pairs = places.iter().filter_map(|place| {
-        let next = place.get("next_offset")?;
-        Some(format!("{}:{next}", place.get("partition")?))
+fn next_offsets(partitions: &[serde_json::Value]) -> String {
+    let pairs = partitions.iter().filter_map(|partition| {
+        let next = partition.get("next_offset")?;
+        Some(format!("{}:{next}", partition.get("partition")?))
     });
     pairs.collect::<Vec<_>>().join(",")
 }
 
 /// Returns the partitions to read and the start position of each.
-pub(super) fn places(
+pub(super) fn start_positions(
     offsets: Option<&str>,
     offset: Option<&str>,
     topic: &TopicName,
     partitions: u32,
 ) -> Result<Vec<(PartitionId, FetchFrom)>, Error> {
-    let base = offset.map_or(Ok(FetchFrom::Earliest), offset::read)?;
+    let default_start = offset.map_or(Ok(FetchFrom::Earliest), offset::parse)?;
     let Some(offsets) = offsets else {
-        return Ok((0..partitions).map(|partition| (PartitionId(partition), base)).collect());
+        return Ok((0..partitions)
+            .map(|partition| (PartitionId(partition), default_start))
+            .collect());
     };
-    let mut places: Vec<(PartitionId, FetchFrom)> = Vec::new();
+    let mut starts: Vec<(PartitionId, FetchFrom)> = Vec::new();
     for pair in offsets.split(',').filter(|pair| !pair.is_empty()) {
-        let refuse = |kind, why: &str| Error::new(kind, format!("offsets: {pair:?} {why}"));
+        let invalid = |kind, reason: &str| Error::new(kind, format!("offsets: {pair:?} {reason}"));
         let (partition, from) = match pair.split_once(':') {
-            Some((partition, from)) => (partition, offset::read(from)?),
-            None => (pair, base),
+            Some((partition, from)) => (partition, offset::parse(from)?),
+            None => (pair, default_start),
         };
         let partition: u32 = partition.parse().map_err(|_not_a_number| {
-            refuse(ErrorKind::InvalidRequest, "is not partition:offset")
+            invalid(ErrorKind::InvalidRequest, "is not partition:offset")
         })?;
         if partition >= partitions {
-            let why =
+            let reason =
                 format!("names a partition that topic {topic} does not have: it has {partitions}");
-            return Err(refuse(ErrorKind::UnknownPartition, &why));
+            return Err(invalid(ErrorKind::UnknownPartition, &reason));
         }
-        if places.iter().any(|(named, _)| named.0 == partition) {
-            return Err(refuse(ErrorKind::InvalidRequest, "repeats a partition"));
+        if starts.iter().any(|(existing, _)| existing.0 == partition) {
+            return Err(invalid(ErrorKind::InvalidRequest, "repeats a partition"));
         }
-        places.push((PartitionId(partition), from));
+        starts.push((PartitionId(partition), from));
     }
-    if places.is_empty() {
+    if starts.is_empty() {
         return Err(Error::new(ErrorKind::InvalidRequest, "offsets names no partition"));
     }
-    Ok(places)
+    Ok(starts)
 }
 
 #[cfg(test)]
@@ -286,13 +300,17 @@ mod tests {
     #[test]
     fn per_partition_fetch_positions_are_parsed() {
         let topic = TopicName::new("t").unwrap();
-        let read = |offsets, offset| places(offsets, offset, &topic, 3);
-        let at = |partition, from| (PartitionId(partition), from);
+        let parse = |offsets, offset| start_positions(offsets, offset, &topic, 3);
+        let start = |partition, from| (PartitionId(partition), from);
         assert_eq!(
-            read(Some("2:12,0:latest,1"), Some("-4")).unwrap(),
-            [at(2, FetchFrom::Offset(12)), at(0, FetchFrom::Latest), at(1, FetchFrom::Last(4))]
+            parse(Some("2:12,0:latest,1"), Some("-4")).unwrap(),
+            [
+                start(2, FetchFrom::Offset(12)),
+                start(0, FetchFrom::Latest),
+                start(1, FetchFrom::Last(4))
+            ]
         );
-        assert_eq!(read(None, None).unwrap().len(), 3);
+        assert_eq!(parse(None, None).unwrap().len(), 3);
         for (offsets, kind) in [
             ("", ErrorKind::InvalidRequest),
             ("0:", ErrorKind::InvalidRequest),
@@ -300,7 +318,7 @@ mod tests {
             ("0:1,0:2", ErrorKind::InvalidRequest),
             ("3:0", ErrorKind::UnknownPartition),
         ] {
-            assert_eq!(read(Some(offsets), None).unwrap_err().kind, kind, "{offsets}");
+            assert_eq!(parse(Some(offsets), None).unwrap_err().kind, kind, "{offsets}");
         }
     }
 }

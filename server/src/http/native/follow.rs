@@ -15,9 +15,9 @@ use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::record::native;
-use crate::http::records::{PageBounds, fill};
+use crate::http::records::{PageBounds, fill_page};
 use crate::http::state::HttpState;
 use crate::http::streaming::shared_chunks::{Chunk, ChunkKey};
 use axum::response::Response;
@@ -35,7 +35,7 @@ use uuid::Uuid;
 pub(super) const PARTITIONS_MAX: usize = 256;
 /// The fetch size per partition while waiting on all of them. Only the first result is used; the rest are fetched
 /// again.
-const NEWS_BYTES_MAX: usize = 64 * 1024;
+const LONG_POLL_BYTES_MAX: usize = 64 * 1024;
 
 /// The parameters of a follow stream.
 pub(super) struct FollowStreamOptions {
@@ -44,9 +44,9 @@ pub(super) struct FollowStreamOptions {
     /// One fetch per partition, all of one topic.
     pub(super) fetches: Vec<Fetch>,
     /// Whether to follow all partitions of the topic, including those added later.
-    pub(super) whole: bool,
+    pub(super) all_partitions: bool,
     /// The position to resume from, taken from the client's last event id.
-    pub(super) seen: Option<StreamPosition<u32>>,
+    pub(super) resume_from: Option<StreamPosition<u32>>,
     /// The number of records after which the stream ends.
     pub(super) records_max: u64,
     /// The memory budget that the stream's pages are charged to.
@@ -59,15 +59,15 @@ pub(super) struct FollowStream {
     framing: Framing,
     topic_id: Uuid,
     /// One entry per partition, in round-robin order.
-    lanes: Vec<FollowedPartition>,
-    whole: bool,
+    partitions: Vec<FollowedPartition>,
+    all_partitions: bool,
     /// The number of pages sent since all partitions were last checked for new records.
-    pages_since_news: usize,
+    pages_since_refresh: usize,
     /// The number of records that the stream may still send.
-    left: u64,
+    records_left: u64,
     retry: StreamRetry,
     budget: Budget,
-    _place: ConcurrencyPermit,
+    _permit: ConcurrencyPermit,
 }
 
 /// The read state of one partition in a stream.
@@ -77,12 +77,15 @@ struct FollowedPartition {
     /// The next offset to read.
     next: u64,
     /// The last known high watermark.
-    end: u64,
+    high_watermark: u64,
 }
 
 /// Returns the stream format that a request asks for, or `None` if it asks for a single page.
-pub(super) fn asked(media: Media, follow: Option<bool>) -> Result<Option<Framing>, Error> {
-    match (Framing::of(media), follow.unwrap_or(false)) {
+pub(super) fn requested_framing(
+    media: MediaType,
+    follow: Option<bool>,
+) -> Result<Option<Framing>, Error> {
+    match (Framing::from_media_type(media), follow.unwrap_or(false)) {
         // Server-sent events always stream.
         (Some(Framing::Events), _) => Ok(Some(Framing::Events)),
         (framing, true) => framing.map(Some).ok_or_else(|| {
@@ -96,8 +99,8 @@ pub(super) fn asked(media: Media, follow: Option<bool>) -> Result<Option<Framing
 impl FollowStreamOptions {
     /// Starts the stream. A failure at this point is returned as a normal error response with its status code.
     pub(super) async fn start(self, state: HttpState) -> Result<Response, Error> {
-        let Self { framing, mut fetches, whole, seen, records_max, budget } = self;
-        let place = budget.follow()?;
+        let Self { framing, mut fetches, all_partitions, resume_from, records_max, budget } = self;
+        let permit = budget.try_acquire_stream()?;
         if fetches.len() > PARTITIONS_MAX {
             let message = format!(
                 "{} partitions in one stream; the limit is {PARTITIONS_MAX}",
@@ -105,37 +108,37 @@ impl FollowStreamOptions {
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        if let Some(seen) = seen {
-            go_on(&mut fetches, &seen)?;
+        if let Some(resume_from) = resume_from {
+            resume(&mut fetches, &resume_from)?;
         }
         let topic_id = match fetches.first() {
             Some(fetch) => state.broker.cluster().topic(&fetch.topic)?.id,
             None => Uuid::nil(),
         };
         let opening = fetches.into_iter().map(|fetch| FollowedPartition::open(&state, fetch));
-        let lanes = futures::future::try_join_all(opening).await?;
+        let partitions = futures::future::try_join_all(opening).await?;
         let follow = FollowStream {
             state,
             framing,
             topic_id,
-            lanes,
-            whole,
-            pages_since_news: 0,
-            left: records_max,
-            retry: StreamRetry::Well,
+            partitions,
+            all_partitions,
+            pages_since_refresh: 0,
+            records_left: records_max,
+            retry: StreamRetry::Healthy,
             budget,
-            _place: place,
+            _permit: permit,
         };
-        let head = framing.begin(follow.seen());
+        let preamble = framing.preamble(follow.position());
         let rest = stream::unfold(follow, FollowStream::step);
-        let chunks = stream::iter((!head.is_empty()).then_some(head)).chain(rest);
-        Ok(framing.answer(chunks.map(Ok::<_, Infallible>)))
+        let chunks = stream::iter((!preamble.is_empty()).then_some(preamble)).chain(rest);
+        Ok(framing.response(chunks.map(Ok::<_, Infallible>)))
     }
 }
 
 /// Moves the fetches to the position that the client resumes from.
-fn go_on(fetches: &mut [Fetch], seen: &StreamPosition<u32>) -> Result<(), Error> {
-    for (partition, next) in &seen.0 {
+fn resume(fetches: &mut [Fetch], position: &StreamPosition<u32>) -> Result<(), Error> {
+    for (partition, next) in &position.0 {
         let fetch = fetches.iter_mut().find(|fetch| fetch.partition.0 == *partition);
         let fetch = fetch.ok_or_else(|| {
             let message = format!(
@@ -150,11 +153,11 @@ fn go_on(fetches: &mut [Fetch], seen: &StreamPosition<u32>) -> Result<(), Error>
 
 impl FollowedPartition {
     async fn open(state: &HttpState, mut fetch: Fetch) -> Result<Self, Error> {
-        let look = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
-        let opened = state.broker.replicas().fetch(look).await?;
+        let probe = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
+        let opened = state.broker.replicas().fetch(probe).await?;
         fetch.from = FetchFrom::Offset(opened.from);
         fetch.bytes_min = 1;
-        Ok(Self { fetch, next: opened.from, end: opened.tail.high_watermark })
+        Ok(Self { fetch, next: opened.from, high_watermark: opened.tail.high_watermark })
     }
 }
 
@@ -164,10 +167,10 @@ impl FollowStream {
         if self.retry.is_ended() {
             return None;
         }
-        if self.left == 0 {
-            return self.end(StreamEndReason::Full);
+        if self.records_left == 0 {
+            return self.end(StreamEndReason::MaxRecords);
         }
-        let read = match self.grow() {
+        let read = match self.add_new_partitions() {
             Ok(()) => match self.shared_chunk().await {
                 Some(chunk) => return Some((chunk, self)),
                 None => self.read().await,
@@ -175,29 +178,29 @@ impl FollowStream {
             Err(error) => Some(Err(error)),
         };
         let Some(read) = read else { return self.end(StreamEndReason::ShuttingDown) };
-        let chunk = match read.and_then(|(at, fetched)| self.chunk(at, fetched)) {
+        let chunk = match read.and_then(|(index, fetched)| self.render_chunk(index, fetched)) {
             Ok(chunk) => chunk,
-            Err(error) if self.retry.bears(&error).await => self.framing.alive(),
-            Err(error) => self.framing.failed(&error),
+            Err(error) if self.retry.back_off(&error).await => self.framing.heartbeat(),
+            Err(error) => self.framing.error_chunk(&error),
         };
         Some((chunk, self))
     }
 
-    fn end(mut self, ending: StreamEndReason) -> Option<(Bytes, Self)> {
+    fn end(mut self, reason: StreamEndReason) -> Option<(Bytes, Self)> {
         self.retry = StreamRetry::Ended;
-        self.framing.ended(ending).map(|last| (last, self))
+        self.framing.end_chunk(reason).map(|last| (last, self))
     }
 
     /// Starts following partitions that were added to the topic, from their beginning.
-    fn grow(&mut self) -> Result<(), Error> {
-        let Some(lane) = self.lanes.first() else { return Ok(()) };
-        let topic = self.state.broker.cluster().topic(&lane.fetch.topic)?;
+    fn add_new_partitions(&mut self) -> Result<(), Error> {
+        let Some(followed) = self.partitions.first() else { return Ok(()) };
+        let topic = self.state.broker.cluster().topic(&followed.fetch.topic)?;
         if topic.id != self.topic_id {
             let message = format!("topic {} was deleted and recreated", topic.name);
             return Err(Error::new(ErrorKind::UnknownTopic, message));
         }
-        let known = u32::try_from(self.lanes.len()).unwrap_or(u32::MAX);
-        if !self.whole || topic.partitions <= known {
+        let known = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
+        if !self.all_partitions || topic.partitions <= known {
             return Ok(());
         }
         if topic.partitions > u32::try_from(PARTITIONS_MAX).unwrap_or(u32::MAX) {
@@ -207,13 +210,13 @@ impl FollowStream {
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        let template = lane.fetch.clone();
-        self.lanes.extend((known..topic.partitions).map(|partition| {
+        let template = followed.fetch.clone();
+        self.partitions.extend((known..topic.partitions).map(|partition| {
             let (partition, from) = (PartitionId(partition), FetchFrom::Offset(0));
             FollowedPartition {
                 fetch: Fetch { partition, from, ..template.clone() },
                 next: 0,
-                end: 0,
+                high_watermark: 0,
             }
         }));
         Ok(())
@@ -223,53 +226,55 @@ impl FollowStream {
     async fn read(&mut self) -> Option<Result<(usize, Fetched), Error>> {
         let stopping = self.state.stopping.clone();
         let reading = async {
-            if self.lanes.len() > 1 && self.pages_since_news >= self.lanes.len() {
-                self.pages_since_news = 0;
-                self.look().await;
+            if self.partitions.len() > 1 && self.pages_since_refresh >= self.partitions.len() {
+                self.pages_since_refresh = 0;
+                self.refresh_high_watermarks().await;
             }
-            if let Some(at) = self.lanes.iter().position(|lane| lane.next < lane.end) {
-                self.pages_since_news += 1;
-                return self.page_of(at).await;
+            if let Some(index) =
+                self.partitions.iter().position(|followed| followed.next < followed.high_watermark)
+            {
+                self.pages_since_refresh += 1;
+                return self.read_backlog(index).await;
             }
-            self.pages_since_news = 0;
+            self.pages_since_refresh = 0;
             self.state.stream_pace.next_chunk().await;
-            self.news().await
+            self.wait_for_records().await
         };
         stopping.run_until_cancelled(reading).await
     }
 
     /// Refreshes the high watermarks of all partitions, so that a busy partition cannot starve the others.
-    async fn look(&mut self) {
+    async fn refresh_high_watermarks(&mut self) {
         let broker = &self.state.broker;
-        let looks = self.lanes.iter_mut().map(|lane| async {
-            let Fetch { topic, partition, .. } = &lane.fetch;
+        let queries = self.partitions.iter_mut().map(|followed| async {
+            let Fetch { topic, partition, .. } = &followed.fetch;
             // A partition that fails here is queried again when the stream waits on all partitions.
             if let Ok(tail) = broker.replicas().tail(topic, *partition, Freshness::Leader).await {
-                lane.end = tail.high_watermark;
+                followed.high_watermark = tail.high_watermark;
             }
         });
-        futures::future::join_all(looks).await;
+        futures::future::join_all(queries).await;
     }
 
-    async fn page_of(&mut self, at: usize) -> Result<(usize, Fetched), Error> {
-        let lane = self.lanes.get_mut(at).expect("the index was just found");
-        let fetched = self.state.broker.replicas().fetch(lane.at_once()).await;
+    async fn read_backlog(&mut self, index: usize) -> Result<(usize, Fetched), Error> {
+        let followed = self.partitions.get_mut(index).expect("the index was just found");
+        let fetched = self.state.broker.replicas().fetch(followed.immediate_fetch()).await;
         if fetched.is_err() {
             // The other partitions continue. This one is retried when the stream waits on all partitions.
-            lane.end = lane.next;
+            followed.high_watermark = followed.next;
         }
-        Ok((at, fetched?))
+        Ok((index, fetched?))
     }
 
     /// Waits for the first partition that has new records. Returns an empty page when a heartbeat is due.
-    async fn news(&self) -> Result<(usize, Fetched), Error> {
+    async fn wait_for_records(&self) -> Result<(usize, Fetched), Error> {
         let mut reads: FuturesUnordered<_> = self
-            .lanes
+            .partitions
             .iter()
             .enumerate()
-            .map(|(at, lane)| async move {
-                let fetch = lane.waiting(self.state.limits.heartbeat);
-                Ok((at, self.state.broker.replicas().fetch(fetch).await?))
+            .map(|(index, followed)| async move {
+                let fetch = followed.long_poll_fetch(self.state.limits.heartbeat);
+                Ok((index, self.state.broker.replicas().fetch(fetch).await?))
             })
             .collect();
         // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
@@ -281,100 +286,106 @@ impl FollowStream {
     /// Returns the next chunk for a stream at the end of a single partition, shared with other streams at the same
     /// position. Returns `None` if no shared chunk is usable, in which case the stream fetches for itself.
     async fn shared_chunk(&mut self) -> Option<Bytes> {
-        let [lane] = self.lanes.as_slice() else { return None };
-        let is_waiting = lane.next >= lane.end && matches!(self.retry, StreamRetry::Well);
-        if !is_waiting || lane.fetch.freshness != Freshness::Leader {
+        let [followed] = self.partitions.as_slice() else { return None };
+        let is_waiting =
+            followed.next >= followed.high_watermark && matches!(self.retry, StreamRetry::Healthy);
+        if !is_waiting || followed.fetch.freshness != Freshness::Leader {
             return None;
         }
         let key = ChunkKey {
             topic: self.topic_id,
-            partition: lane.fetch.partition.0,
-            from: lane.next,
-            bytes_max: lane.fetch.bytes_max,
+            partition: followed.fetch.partition.0,
+            from: followed.next,
+            bytes_max: followed.fetch.bytes_max,
             is_events: self.framing == Framing::Events,
         };
         let pause = self.state.stream_pace.next_chunk();
-        let shared = self.state.shared_chunks.get(key, || {
-            let (state, render) = (self.state.clone(), self.renderer(lane, u64::MAX));
-            let fetch = lane.waiting(state.limits.heartbeat);
-            let making = async move {
+        let shared = self.state.shared_chunks.get_or_start(key, || {
+            let (state, render) = (self.state.clone(), self.renderer(followed, u64::MAX));
+            let fetch = followed.long_poll_fetch(state.limits.heartbeat);
+            let building = async move {
                 pause.await;
                 state.broker.replicas().fetch(fetch).await.and_then(render).ok().map(Arc::new)
             };
-            making.boxed()
+            building.boxed()
         });
         let chunk = self.state.stopping.run_until_cancelled(shared).await??;
-        if chunk.records > self.left {
+        if chunk.records > self.records_left {
             return None;
         }
         // Each client holds a copy, charged to its own budget, until it has read the chunk.
-        let mut to = ResponseBuffer::new(&self.budget);
-        to.share().cover(chunk.bytes.len()).ok()?;
-        to.extend_from_slice(&chunk.bytes);
+        let mut buf = ResponseBuffer::new(&self.budget);
+        buf.reservation().grow_to(chunk.bytes.len()).ok()?;
+        buf.extend_from_slice(&chunk.bytes);
         if chunk.is_sent.swap(true, Ordering::Relaxed) {
-            self.state.broker.replicas().count_further_reader(self.topic_id, &chunk.fetched);
+            self.state.broker.replicas().record_shared_fetch(self.topic_id, &chunk.fetched);
         }
-        Some(self.advance(0, &chunk, to.finish()))
+        Some(self.advance(0, &chunk, buf.finish()))
     }
 
-    fn chunk(&mut self, at: usize, fetched: Fetched) -> Result<Bytes, Error> {
-        let Some(lane) = self.lanes.get(at) else { return Ok(Bytes::new()) };
-        let chunk = self.renderer(lane, self.left)(fetched)?;
-        Ok(self.advance(at, &chunk, chunk.bytes.clone()))
+    fn render_chunk(&mut self, index: usize, fetched: Fetched) -> Result<Bytes, Error> {
+        let Some(followed) = self.partitions.get(index) else { return Ok(Bytes::new()) };
+        let chunk = self.renderer(followed, self.records_left)(fetched)?;
+        Ok(self.advance(index, &chunk, chunk.bytes.clone()))
     }
 
     /// Returns a function that renders a partition's fetched batches as its next chunk.
     fn renderer(
         &self,
-        lane: &FollowedPartition,
+        followed: &FollowedPartition,
         records_max: u64,
     ) -> impl FnOnce(Fetched) -> Result<Chunk, Error> + use<> {
         let bounds = PageBounds {
             records_max,
-            page_bytes_max: lane.fetch.bytes_max,
+            page_bytes_max: followed.fetch.bytes_max,
             inflated_bytes_max: self.state.limits.inflated_bytes_max,
         };
-        let PartitionId(partition) = lane.fetch.partition;
-        let (before, after) = self.seen().around(&partition);
+        let PartitionId(partition) = followed.fetch.partition;
+        let (id_prefix, id_suffix) = self.position().id_affixes(&partition);
         let (framing, budget) = (self.framing, self.budget.clone());
         move |fetched| {
-            let mut to = ResponseBuffer::new(&budget);
-            let end = fill(&mut to, &fetched, bounds, |to, record, _| {
-                let id = format_args!("{before}{}{after}", record.offset);
-                framing.record(to, id, |to| native(to, partition, record));
+            let mut buf = ResponseBuffer::new(&budget);
+            let end = fill_page(&mut buf, &fetched, bounds, |buf, record, _| {
+                let id = format_args!("{id_prefix}{}{id_suffix}", record.offset);
+                framing.write_record(buf, id, |buf| native(buf, partition, record));
             })?;
-            let (bytes, is_sent) = (to.finish(), false.into());
+            let (bytes, is_sent) = (buf.finish(), false.into());
             Ok(Chunk { bytes, records: end.records, next: end.next, fetched, is_sent })
         }
     }
 
     /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no records.
-    fn advance(&mut self, at: usize, chunk: &Chunk, bytes: Bytes) -> Bytes {
-        let lane = self.lanes.get_mut(at).expect("the chunk belongs to this partition");
-        lane.next = chunk.next;
-        lane.fetch.from = FetchFrom::Offset(chunk.next);
-        lane.end = chunk.fetched.tail.high_watermark;
-        self.left = self.left.saturating_sub(chunk.records);
-        self.retry = StreamRetry::Well;
-        self.state.metrics.fetched(chunk.records, bytes.len());
+    fn advance(&mut self, index: usize, chunk: &Chunk, bytes: Bytes) -> Bytes {
+        let followed = self.partitions.get_mut(index).expect("the chunk belongs to this partition");
+        followed.next = chunk.next;
+        followed.fetch.from = FetchFrom::Offset(chunk.next);
+        followed.high_watermark = chunk.fetched.tail.high_watermark;
+        self.records_left = self.records_left.saturating_sub(chunk.records);
+        self.retry = StreamRetry::Healthy;
+        self.state.metrics.record_fetch(chunk.records, bytes.len());
         // The partition just served moves to the back of the queue.
-        self.lanes.rotate_left(at + 1);
-        if chunk.records == 0 { self.framing.alive() } else { bytes }
+        self.partitions.rotate_left(index + 1);
+        if chunk.records == 0 { self.framing.heartbeat() } else { bytes }
     }
 
     /// Returns the client's position once it has received all chunks so far.
-    fn seen(&self) -> StreamPosition<u32> {
-        StreamPosition(self.lanes.iter().map(|lane| (lane.fetch.partition.0, lane.next)).collect())
+    fn position(&self) -> StreamPosition<u32> {
+        StreamPosition(
+            self.partitions
+                .iter()
+                .map(|followed| (followed.fetch.partition.0, followed.next))
+                .collect(),
+        )
     }
 }
 
 impl FollowedPartition {
-    fn at_once(&self) -> Fetch {
+    fn immediate_fetch(&self) -> Fetch {
         Fetch { wait: Duration::ZERO, ..self.fetch.clone() }
     }
 
-    fn waiting(&self, wait: Duration) -> Fetch {
-        let bytes_max = self.fetch.bytes_max.min(NEWS_BYTES_MAX);
+    fn long_poll_fetch(&self, wait: Duration) -> Fetch {
+        let bytes_max = self.fetch.bytes_max.min(LONG_POLL_BYTES_MAX);
         Fetch { bytes_max, wait, ..self.fetch.clone() }
     }
 }

@@ -14,8 +14,8 @@
 //! resumes with the next record.
 
 use crate::error::Error;
-use crate::http::codec::media::Media;
-use crate::http::response::{ErrorBody, typed};
+use crate::http::codec::media::MediaType;
+use crate::http::response::{ErrorBody, with_content_type};
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::Response;
@@ -41,7 +41,7 @@ pub(in crate::http) enum Framing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StreamEndReason {
     /// The stream has delivered the requested number of records.
-    Full,
+    MaxRecords,
     /// The node is shutting down. The client can resume on another node.
     ShuttingDown,
 }
@@ -49,7 +49,7 @@ pub(super) enum StreamEndReason {
 impl StreamEndReason {
     const fn name(self) -> &'static str {
         match self {
-            Self::Full => "max_records",
+            Self::MaxRecords => "max_records",
             Self::ShuttingDown => "shutting_down",
         }
     }
@@ -57,30 +57,30 @@ impl StreamEndReason {
 
 impl Framing {
     /// Returns the stream format of a media type, or `None` if the type cannot stream.
-    pub(super) const fn of(media: Media) -> Option<Self> {
+    pub(super) const fn from_media_type(media: MediaType) -> Option<Self> {
         match media {
-            Media::Ndjson => Some(Self::Lines),
-            Media::EventStream => Some(Self::Events),
-            Media::Json
-            | Media::Octets
-            | Media::Batches
-            | Media::V2Json
-            | Media::V2Binary
-            | Media::V2Text
-            | Media::V2 => None,
+            MediaType::Ndjson => Some(Self::Lines),
+            MediaType::EventStream => Some(Self::Events),
+            MediaType::Json
+            | MediaType::Octets
+            | MediaType::Batches
+            | MediaType::V2Json
+            | MediaType::V2Binary
+            | MediaType::V2Text
+            | MediaType::V2 => None,
         }
     }
 
     /// Builds the streaming response.
-    pub(in crate::http) fn answer(
+    pub(in crate::http) fn response(
         self,
         chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
     ) -> Response {
         let media = match self {
-            Self::Lines => Media::Ndjson,
-            Self::Events => Media::EventStream,
+            Self::Lines => MediaType::Ndjson,
+            Self::Events => MediaType::EventStream,
         };
-        let mut response = typed(media.name(), Body::from_stream(chunks));
+        let mut response = with_content_type(media.name(), Body::from_stream(chunks));
         let headers = response.headers_mut();
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         // Ask reverse proxies not to buffer the response.
@@ -91,7 +91,7 @@ impl Framing {
 
     /// Returns the preamble with the start position, from which a client resumes if it is disconnected before the first
     /// record.
-    pub(super) fn begin(self, id: impl fmt::Display) -> Bytes {
+    pub(super) fn preamble(self, id: impl fmt::Display) -> Bytes {
         match self {
             Self::Lines => Bytes::new(),
             Self::Events => format!("retry: {RETRY_MS}\nid: {id}\n\n").into(),
@@ -99,27 +99,27 @@ impl Framing {
     }
 
     /// Writes a record with its event id. The JSON must not contain line breaks.
-    pub(super) fn record(
+    pub(super) fn write_record(
         self,
-        to: &mut BytesMut,
+        buf: &mut BytesMut,
         id: impl fmt::Display,
-        json: impl FnOnce(&mut BytesMut),
+        write_json: impl FnOnce(&mut BytesMut),
     ) {
         match self {
             Self::Lines => {
-                json(to);
-                to.put_u8(b'\n');
+                write_json(buf);
+                buf.put_u8(b'\n');
             }
             Self::Events => {
-                write!(to.writer(), "id: {id}\ndata: ").expect("writing to a buffer cannot fail");
-                json(to);
-                to.put_slice(b"\n\n");
+                write!(buf.writer(), "id: {id}\ndata: ").expect("writing to a buffer cannot fail");
+                write_json(buf);
+                buf.put_slice(b"\n\n");
             }
         }
     }
 
     /// Returns a named event that is not a record, or `None` if the format has no such events.
-    pub(super) fn aside(self, event: &str, json: &str) -> Option<Bytes> {
+    pub(super) fn named_event(self, event: &str, json: &str) -> Option<Bytes> {
         match self {
             Self::Lines => None,
             Self::Events => Some(format!("event: {event}\ndata: {json}\n\n").into()),
@@ -127,7 +127,7 @@ impl Framing {
     }
 
     /// Returns a heartbeat chunk.
-    pub(super) const fn alive(self) -> Bytes {
+    pub(super) const fn heartbeat(self) -> Bytes {
         match self {
             Self::Lines => Bytes::from_static(b"\n"),
             Self::Events => Bytes::from_static(b": hb\n\n"),
@@ -135,7 +135,7 @@ impl Framing {
     }
 
     /// Returns the final chunk of a stream that failed.
-    pub(in crate::http) fn failed(self, error: &Error) -> Bytes {
+    pub(in crate::http) fn error_chunk(self, error: &Error) -> Bytes {
         let row = error.row();
         let body = ErrorBody {
             error_code: row.code,
@@ -150,12 +150,12 @@ impl Framing {
             producer_epoch: None,
         };
         let json = serde_json::to_string(&body).expect("an error body serializes to JSON");
-        self.aside("error", &json).unwrap_or_else(|| format!("{json}\n").into())
+        self.named_event("error", &json).unwrap_or_else(|| format!("{json}\n").into())
     }
 
     /// Returns the final chunk of a stream that ended normally, if the format has one.
-    pub(super) fn ended(self, ending: StreamEndReason) -> Option<Bytes> {
-        self.aside("end", &format!("{{\"reason\":\"{}\"}}", ending.name()))
+    pub(super) fn end_chunk(self, reason: StreamEndReason) -> Option<Bytes> {
+        self.named_event("end", &format!("{{\"reason\":\"{}\"}}", reason.name()))
     }
 }
 
@@ -169,19 +169,19 @@ mod tests {
     }
 
     fn record(framing: Framing) -> String {
-        let mut to = BytesMut::new();
-        framing.record(&mut to, "0:7", |to| to.put_slice(b"{}"));
-        text(&to)
+        let mut buf = BytesMut::new();
+        framing.write_record(&mut buf, "0:7", |buf| buf.put_slice(b"{}"));
+        text(&buf)
     }
 
     #[test]
     fn ndjson_stream_lines_are_json_or_empty() {
         let lines = Framing::Lines;
         assert_eq!(record(lines), "{}\n");
-        assert_eq!(text(&lines.begin("0:6")), "");
-        assert_eq!(text(&lines.alive()), "\n");
-        assert_eq!(lines.ended(StreamEndReason::Full), None);
-        let failed = lines.failed(&Error::new(ErrorKind::NoLeader, "t-0 has no leader"));
+        assert_eq!(text(&lines.preamble("0:6")), "");
+        assert_eq!(text(&lines.heartbeat()), "\n");
+        assert_eq!(lines.end_chunk(StreamEndReason::MaxRecords), None);
+        let failed = lines.error_chunk(&Error::new(ErrorKind::NoLeader, "t-0 has no leader"));
         let failed: serde_json::Value = serde_json::from_slice(&failed).unwrap();
         assert_eq!(failed["error_code"], ErrorKind::NoLeader.row().code);
     }
@@ -190,14 +190,14 @@ mod tests {
     fn sse_events_have_ids_and_report_why_the_stream_ended() {
         let events = Framing::Events;
         assert_eq!(record(events), "id: 0:7\ndata: {}\n\n");
-        assert_eq!(text(&events.begin("0:6")), "retry: 1000\nid: 0:6\n\n");
-        assert_eq!(text(&events.alive()), ": hb\n\n");
+        assert_eq!(text(&events.preamble("0:6")), "retry: 1000\nid: 0:6\n\n");
+        assert_eq!(text(&events.heartbeat()), ": hb\n\n");
         assert_eq!(
-            text(&events.ended(StreamEndReason::ShuttingDown).unwrap()),
+            text(&events.end_chunk(StreamEndReason::ShuttingDown).unwrap()),
             "event: end\ndata: {\"reason\":\"shutting_down\"}\n\n"
         );
         let error = Error::new(ErrorKind::OffsetOutOfRange, "offset 1: 2..5").with_range(2, 5);
-        let failed = text(&events.failed(&error));
+        let failed = text(&events.error_chunk(&error));
         let json = failed.strip_prefix("event: error\ndata: ").unwrap();
         let failed: serde_json::Value = serde_json::from_str(json).unwrap();
         assert_eq!(

@@ -19,22 +19,23 @@ use protocol::api::{Inventory, PartitionHistory};
 )]
 pub(super) async fn inventory(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
 ) -> Result<Json<Inventory>, Error> {
     let mut inventory = state.broker.cluster().inventory().await?;
     let topics = &mut inventory.topics;
-    let hidden = topics.extract_if(.., |topic| !who.sees(ResourceKind::Topic, &topic.name)).count();
+    let hidden =
+        topics.extract_if(.., |topic| !principal.sees(ResourceKind::Topic, &topic.name)).count();
     for topic in topics {
-        if who.check_topic(Operation::DescribeConfigs, &topic.name).is_err() {
+        if principal.check_topic(Operation::DescribeConfigs, &topic.name).is_err() {
             topic.config = None;
         }
     }
-    inventory.hidden_topics = who.hidden_count(hidden);
+    inventory.hidden_topics = principal.hidden_count(hidden);
     if state.broker.access().policy() != LoginPolicy::Open {
-        inventory.user = Some(who.identity.user.to_string());
+        inventory.user = Some(principal.identity.user.to_string());
     }
     let operations = [(Operation::Alter, "alter"), (Operation::AlterConfigs, "alter-configs")];
-    let denied = operations.into_iter().filter(|(operation, _)| !who.may_cluster(*operation));
+    let denied = operations.into_iter().filter(|(operation, _)| !principal.may_cluster(*operation));
     inventory.denied = denied.map(|(_, name)| name.to_owned()).collect();
     Ok(Json(inventory))
 }

@@ -4,8 +4,8 @@ use super::topic::TimeParams;
 use crate::broker::{MoveRequest, PartitionMove};
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
-use crate::http::response::in_body;
+use crate::http::extract::document::JsonBody;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::metadata::MoveCause;
 use axum::Json;
@@ -109,37 +109,37 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
 )]
 pub(super) async fn begin(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<MovesWanted>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(body): JsonBody<MovesWanted>,
 ) -> Result<Json<Planned>, Error> {
-    if let Some(version) = wanted.version.filter(|version| *version != 1) {
+    if let Some(version) = body.version.filter(|version| *version != 1) {
         let message = format!("the plan has version {version}; only version 1 is supported");
-        return Err(in_body(Error::new(ErrorKind::InvalidRequest, message)));
+        return Err(as_body_error(Error::new(ErrorKind::InvalidRequest, message)));
     }
-    let dry_run = wanted.dry_run;
-    let request = request(wanted).map_err(in_body)?;
+    let dry_run = body.dry_run;
+    let request = move_request(body).map_err(as_body_error)?;
     let cluster = state.broker.cluster();
     let moves = if dry_run {
-        cluster.plan_moves(&request).map_err(in_body)?
+        cluster.plan_moves(&request).map_err(as_body_error)?
     } else {
-        let deadline = state.deadline(asks.timeout_ms)?;
-        cluster.move_replicas(request, deadline).await.map_err(in_body)?
+        let deadline = state.deadline(query.timeout_ms)?;
+        cluster.move_replicas(request, deadline).await.map_err(as_body_error)?
     };
     Ok(Json(Planned { moves }))
 }
 
-fn request(wanted: MovesWanted) -> Result<MoveRequest, Error> {
-    let MovesWanted { partitions, away_from, to, topic, replication_factor, .. } = wanted;
-    let partition = |wanted: PartitionWanted| {
+fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
+    let MovesWanted { partitions, away_from, to, topic, replication_factor, .. } = body;
+    let to_move = |body: PartitionWanted| {
         Ok(PartitionMove {
-            topic: TopicName::new(&wanted.topic)?,
-            partition: PartitionId(wanted.partition),
-            replicas: wanted.replicas.into_iter().map(NodeId).collect(),
+            topic: TopicName::new(&body.topic)?,
+            partition: PartitionId(body.partition),
+            replicas: body.replicas.into_iter().map(NodeId).collect(),
         })
     };
     match (partitions.is_empty(), away_from.is_empty(), topic, replication_factor) {
         (_, true, None, None) if to.is_none() => {
-            let partitions: Result<_, Error> = partitions.into_iter().map(partition).collect();
+            let partitions: Result<_, Error> = partitions.into_iter().map(to_move).collect();
             partitions.map(MoveRequest::Partitions)
         }
         (true, false, None, None) => {
@@ -166,15 +166,15 @@ fn request(wanted: MovesWanted) -> Result<MoveRequest, Error> {
 )]
 pub(super) async fn balance(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<BalanceWanted>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(body): JsonBody<BalanceWanted>,
 ) -> Result<Json<Planned>, Error> {
     let cluster = state.broker.cluster();
     let request = cluster.plan_balance().await;
-    let moves = if wanted.dry_run {
+    let moves = if body.dry_run {
         cluster.plan_moves(&request)?
     } else {
-        cluster.move_replicas(request, state.deadline(asks.timeout_ms)?).await?
+        cluster.move_replicas(request, state.deadline(query.timeout_ms)?).await?
     };
     Ok(Json(Planned { moves }))
 }
@@ -186,9 +186,9 @@ pub(super) async fn balance(
 )]
 pub(super) async fn call_off(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<CancelMovesParams>,
+    QueryParams(query): QueryParams<CancelMovesParams>,
 ) -> Result<Json<Planned>, Error> {
-    let partitions = match (asks.topic, asks.partition) {
+    let partitions = match (query.topic, query.partition) {
         (Some(topic), Some(partition)) => vec![(TopicName::new(&topic)?, PartitionId(partition))],
         (None, None) => Vec::new(),
         (Some(_), None) | (None, Some(_)) => {
@@ -196,7 +196,7 @@ pub(super) async fn call_off(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let request = MoveRequest::CallOff(partitions);
     let moves = state.broker.cluster().move_replicas(request, deadline).await?;
     Ok(Json(Planned { moves }))

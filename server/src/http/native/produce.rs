@@ -13,10 +13,10 @@
 //! 207 with a result per record. A request that cannot be parsed completely appends nothing.
 
 use super::redirect;
-use crate::broker::{AppendResult, AppendTerms, RecordResult};
+use crate::broker::{AppendOptions, AppendResult, RecordResult};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::idempotence;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::{Offsets, Records, V2Records};
 use crate::http::extract::body;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
@@ -39,17 +39,23 @@ const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
 const DURABILITY: HeaderName = HeaderName::from_static("durability");
 
 /// The content types accepted on a topic's URL.
-const OF_TOPIC: &[Media] =
-    &[Media::Json, Media::Ndjson, Media::Octets, Media::V2Json, Media::V2Binary, Media::V2Text];
+const TOPIC_CONTENT_TYPES: &[MediaType] = &[
+    MediaType::Json,
+    MediaType::Ndjson,
+    MediaType::Octets,
+    MediaType::V2Json,
+    MediaType::V2Binary,
+    MediaType::V2Text,
+];
 /// The content types accepted on a partition's URL.
-const OF_PARTITION: &[Media] = &[
-    Media::Json,
-    Media::Ndjson,
-    Media::Octets,
-    Media::V2Json,
-    Media::V2Binary,
-    Media::V2Text,
-    Media::Batches,
+const PARTITION_CONTENT_TYPES: &[MediaType] = &[
+    MediaType::Json,
+    MediaType::Ndjson,
+    MediaType::Octets,
+    MediaType::V2Json,
+    MediaType::V2Binary,
+    MediaType::V2Text,
+    MediaType::Batches,
 ];
 
 /// The query parameters of a produce request.
@@ -104,11 +110,15 @@ pub(in crate::http) struct ProduceParams {
 pub(super) async fn to_topic(
     State(state): State<HttpState>,
     TopicPath(topic): TopicPath,
-    QueryParams(asks): QueryParams<ProduceParams>,
+    QueryParams(query): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
-    let to = ProduceTarget { topic, partition: asks.partition.map(PartitionId), taken: OF_TOPIC };
-    produce(&state, to, &asks, request).await
+    let target = ProduceTarget {
+        topic,
+        partition: query.partition.map(PartitionId),
+        content_types: TOPIC_CONTENT_TYPES,
+    };
+    produce(&state, target, &query, request).await
 }
 
 /// Appends records to a partition.
@@ -156,68 +166,71 @@ pub(super) async fn to_topic(
 pub(super) async fn to_partition(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<ProduceParams>,
+    QueryParams(query): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
-    if asks.partition.is_some_and(|named| named != partition.0) {
+    if query.partition.is_some_and(|requested| requested != partition.0) {
         let message = "the path and ?partition= name different partitions";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let to = ProduceTarget { topic, partition: Some(partition), taken: OF_PARTITION };
-    produce(&state, to, &asks, request).await
+    let target =
+        ProduceTarget { topic, partition: Some(partition), content_types: PARTITION_CONTENT_TYPES };
+    produce(&state, target, &query, request).await
 }
 
 /// The destination of a request's records, and the content types accepted for it.
 struct ProduceTarget {
     topic: TopicName,
     partition: Option<PartitionId>,
-    taken: &'static [Media],
+    content_types: &'static [MediaType],
 }
 
 async fn produce(
     state: &HttpState,
-    to: ProduceTarget,
-    wishes: &ProduceParams,
+    target: ProduceTarget,
+    query: &ProduceParams,
     request: Request,
 ) -> Result<Response, Error> {
-    let (head, body) = request.into_parts();
-    let Parts { headers, .. } = &head;
-    let media = Media::of_body(headers, to.taken)?;
-    let acks = read_acks(wishes.acks.as_deref())?;
+    let (parts, body) = request.into_parts();
+    let Parts { headers, .. } = &parts;
+    let media = MediaType::from_content_type(headers, target.content_types)?;
+    let acks = parse_acks(query.acks.as_deref())?;
     let expected_end = expected_end(headers)?;
-    if expected_end.is_some() && to.partition.is_none() {
+    if expected_end.is_some() && target.partition.is_none() {
         let message = "If-Match needs a partition: POST to …/partitions/{partition}/records";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let terms = AppendTerms { acks, expected_end, deadline: state.deadline(wishes.timeout_ms)? };
-    if let Some(partition) = to.partition
-        && let Some(elsewhere) = redirect::wanted(state, &head, &to.topic, partition).await?
+    let terms = AppendOptions { acks, expected_end, deadline: state.deadline(query.timeout_ms)? };
+    if let Some(partition) = target.partition
+        && let Some(redirection) =
+            redirect::to_leader(state, &parts, &target.topic, partition).await?
     {
-        return Ok(elsewhere);
+        return Ok(redirection);
     }
-    let idempotence = idempotence::of(headers, to.partition.is_some())?;
+    let idempotence = idempotence::parse(headers, target.partition.is_some())?;
     let replicas = state.broker.replicas();
-    let append = replicas.append(to.topic, to.partition, compression(wishes)?, idempotence)?;
-    let received = body::receive(state, &head, body).await?;
+    let append =
+        replicas.append(target.topic, target.partition, parse_compression(query)?, idempotence)?;
+    let received = body::receive(state, &parts, body).await?;
     let (append, counts) = read_records(state, append, media, headers, &received)?;
     drop(received);
-    let sent = append.send(terms).await?;
-    state.metrics.produced(sent.record_count(), sent.bytes);
-    answer(state, &sent, acks, &counts)
+    let result = append.send(terms).await?;
+    state.metrics.record_produce(result.record_count(), result.bytes);
+    build_response(state, &result, acks, &counts)
 }
 
 /// Builds the produce response. For pre-built batches, `counts` holds the number of records in each batch.
-fn answer(
+fn build_response(
     state: &HttpState,
-    sent: &AppendResult,
+    result: &AppendResult,
     acks: Acks,
     counts: &[u32],
 ) -> Result<Response, Error> {
-    if let Some(error) = sent.failed() {
+    if let Some(error) = result.common_error() {
         return Err(error.clone());
     }
-    let mut response = json(offsets(sent, acks, counts).freeze());
-    *response.status_mut() = if sent.is_mixed() {
+    let mut response = json(render_offsets(result, acks, counts).freeze());
+    *response.status_mut() = if result.has_failures() {
         StatusCode::MULTI_STATUS
     } else if acks == Acks::None {
         StatusCode::ACCEPTED
@@ -225,57 +238,57 @@ fn answer(
         StatusCode::OK
     };
     let headers = response.headers_mut();
-    if let Some(durability) = sent.durability() {
+    if let Some(durability) = result.durability() {
         let name = serde_json::to_string(&durability).expect("a durability serializes to its name");
         if let Ok(value) = HeaderValue::from_str(name.trim_matches('"')) {
             headers.insert(DURABILITY, value);
         }
     }
-    if sent.is_duplicate() {
+    if result.is_duplicate() {
         headers.insert(DUPLICATE, HeaderValue::from_static("true"));
     }
-    let mut produced = sent.produced();
+    let mut produced = result.produced();
     if let (Some(only), None) = (produced.next(), produced.next()) {
-        state.name_leader(headers, only.leader, only.leader_epoch);
+        state.add_leader_headers(headers, only.leader, only.leader_epoch);
     }
     Ok(response)
 }
 
-fn offsets(sent: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut {
-    const ABOUT_BYTES_EACH: usize = 32;
-    let mut to = BytesMut::with_capacity(16 + sent.record_count() * ABOUT_BYTES_EACH);
+fn render_offsets(result: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut {
+    const ESTIMATED_BYTES_PER_RECORD: usize = 32;
+    let mut buf = BytesMut::with_capacity(16 + result.record_count() * ESTIMATED_BYTES_PER_RECORD);
     let mut counts = counts.iter();
-    to.put_slice(b"{\"offsets\":[");
-    for (number, RecordResult { partition, offset, duplicate }) in sent.records(acks).enumerate() {
-        if number > 0 {
-            to.put_u8(b',');
+    buf.put_slice(b"{\"offsets\":[");
+    for (index, RecordResult { partition, offset, duplicate }) in result.records(acks).enumerate() {
+        if index > 0 {
+            buf.put_u8(b',');
         }
         let count = counts.next();
-        let mut put = (&mut to).writer();
+        let mut writer = (&mut buf).writer();
         let written = match offset {
-            Ok(Some(offset)) => write!(put, "{{\"partition\":{partition},\"offset\":{offset}"),
-            Ok(None) => write!(put, "{{\"partition\":{partition},\"offset\":null"),
+            Ok(Some(offset)) => write!(writer, "{{\"partition\":{partition},\"offset\":{offset}"),
+            Ok(None) => write!(writer, "{{\"partition\":{partition},\"offset\":null"),
             Err(error) => {
-                serde_json::to_writer(put, &RecordError::of(partition, error))
+                serde_json::to_writer(writer, &RecordError::new(partition, error))
                     .expect("a record error serializes to JSON");
                 continue;
             }
         };
         written.expect("writing to a buffer cannot fail");
         if let Some(count) = count {
-            write!((&mut to).writer(), ",\"records\":{count}")
+            write!((&mut buf).writer(), ",\"records\":{count}")
                 .expect("writing to a buffer cannot fail");
         }
         if duplicate {
-            to.put_slice(b",\"duplicate\":true");
+            buf.put_slice(b",\"duplicate\":true");
         }
-        to.put_u8(b'}');
+        buf.put_u8(b'}');
     }
-    to.put_slice(b"]}");
-    to
+    buf.put_slice(b"]}");
+    buf
 }
 
-fn read_acks(text: Option<&str>) -> Result<Acks, Error> {
+fn parse_acks(text: Option<&str>) -> Result<Acks, Error> {
     match text {
         None | Some("quorum" | "all" | "-1") => Ok(Acks::Quorum),
         Some("leader" | "1") => Ok(Acks::Leader),
@@ -287,8 +300,8 @@ fn read_acks(text: Option<&str>) -> Result<Acks, Error> {
     }
 }
 
-fn compression(wishes: &ProduceParams) -> Result<Compression, Error> {
-    wishes.compression.as_deref().map_or(Ok(Compression::None), |name| {
+fn parse_compression(query: &ProduceParams) -> Result<Compression, Error> {
+    query.compression.as_deref().map_or(Ok(Compression::None), |name| {
         name.parse().map_err(|error: protocol::batch::UnknownCompression| {
             Error::new(ErrorKind::InvalidRequest, error.to_string())
         })
@@ -321,7 +334,7 @@ mod tests {
 
     #[test]
     fn if_match_specifies_the_expected_last_offset() {
-        let rows: [(&'static str, Option<Option<u64>>); 9] = [
+        let cases: [(&'static str, Option<Option<u64>>); 9] = [
             ("\"41\"", Some(Some(42))),
             ("\"-1\"", Some(Some(0))),
             ("\"0\"", Some(Some(1))),
@@ -332,11 +345,11 @@ mod tests {
             ("\"9223372036854775807\"", None),
             ("\"x\"", None),
         ];
-        for (text, expected) in rows {
+        for (text, expected) in cases {
             let mut headers = HeaderMap::new();
             headers.insert(header::IF_MATCH, HeaderValue::from_static(text));
-            let found = expected_end(&headers).ok().map(|end| end.map(Offset::get));
-            assert_eq!(found, expected, "{text}");
+            let actual = expected_end(&headers).ok().map(|end| end.map(Offset::get));
+            assert_eq!(actual, expected, "{text}");
         }
     }
 }

@@ -32,8 +32,8 @@ pub(super) struct Producer {
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<(StatusCode, Json<Producer>), Error> {
-    let id = state.broker.cluster().new_producer(state.deadline(asks.timeout_ms)?).await?;
+    let id = state.broker.cluster().new_producer(state.deadline(query.timeout_ms)?).await?;
     Ok((StatusCode::CREATED, Json(Producer { producer_id: id.get(), epoch: 0 })))
 }

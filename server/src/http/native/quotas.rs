@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use crate::error::Error;
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::state::HttpState;
 use crate::security::quota::{Quota, QuotaOwner};
 use axum::Json;
@@ -49,10 +49,10 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Quotas> {
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(OwnedQuota { owner, quota }): Document<OwnedQuota>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(OwnedQuota { owner, quota }): JsonBody<OwnedQuota>,
 ) -> Result<Json<Quotas>, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     state.broker.access().set_quota(owner, quota, deadline).await?;
     Ok(list(State(state)).await)
 }

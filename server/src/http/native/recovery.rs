@@ -3,8 +3,8 @@
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
-use crate::http::response::in_body;
+use crate::http::extract::document::JsonBody;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -37,19 +37,23 @@ pub(super) struct Losses {
 )]
 pub(super) async fn recover(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Losses { lost, cluster_id }): Document<Losses>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Losses { lost, cluster_id }): JsonBody<Losses>,
 ) -> Result<Json<RecoveryView>, Error> {
     let (cluster, lost) =
         (state.broker.cluster(), lost.into_iter().map(NodeId).collect::<Vec<_>>());
     let Some(confirmed) = cluster_id else {
-        return cluster.plan_recovery(&lost).await.map(|plan| Json(plan.view)).map_err(in_body);
+        return cluster
+            .plan_recovery(&lost)
+            .await
+            .map(|plan| Json(plan.view))
+            .map_err(as_body_error);
     };
-    let here = cluster.metadata().cluster();
-    if confirmed != here {
-        let message = format!("this is cluster {here}, not {confirmed}");
-        return Err(in_body(Error::new(ErrorKind::PolicyViolation, message)));
+    let actual = cluster.metadata().cluster();
+    if confirmed != actual {
+        let message = format!("this is cluster {actual}, not {confirmed}");
+        return Err(as_body_error(Error::new(ErrorKind::PolicyViolation, message)));
     }
-    let deadline = state.deadline(asks.timeout_ms)?;
-    cluster.recover(&lost, deadline).await.map(Json).map_err(in_body)
+    let deadline = state.deadline(query.timeout_ms)?;
+    cluster.recover(&lost, deadline).await.map(Json).map_err(as_body_error)
 }

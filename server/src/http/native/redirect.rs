@@ -14,15 +14,15 @@ const PREFER: HeaderName = HeaderName::from_static("prefer");
 const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 
 /// Returns a redirect to the partition's leader if the client prefers one and another node is the leader.
-pub(super) async fn wanted(
+pub(super) async fn to_leader(
     state: &HttpState,
     Parts { headers, uri, extensions, .. }: &Parts,
     topic: &TopicName,
     partition: PartitionId,
 ) -> Result<Option<Response>, Error> {
     let prefers = |value: &HeaderValue| {
-        let mut wishes = value.to_str().unwrap_or("").split([',', ';']);
-        wishes.any(|wish| wish.trim().eq_ignore_ascii_case("redirect"))
+        let mut preferences = value.to_str().unwrap_or("").split([',', ';']);
+        preferences.any(|preference| preference.trim().eq_ignore_ascii_case("redirect"))
     };
     if !headers.get_all(PREFER).iter().any(prefers) {
         return Ok(None);
@@ -43,6 +43,6 @@ pub(super) async fn wanted(
     let headers = response.headers_mut();
     headers.insert(header::LOCATION, location);
     headers.insert(PREFERENCE_APPLIED, HeaderValue::from_static("redirect"));
-    state.name_leader(headers, tail.leader, tail.leader_epoch);
+    state.add_leader_headers(headers, tail.leader, tail.leader_epoch);
     Ok(Some(response))
 }

@@ -3,7 +3,7 @@
 //! The response is a finite stream. Each page that is read adds its matching records and a progress line. The search
 //! stops when the client stops reading.
 
-use super::fetch_topic::places;
+use super::fetch_topic::start_positions;
 use super::framing::Framing;
 use super::stream_retry::StreamRetry;
 use crate::broker::{
@@ -13,7 +13,7 @@ use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::record::native;
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::records::{PageBounds, fill};
+use crate::http::records::{PageBounds, fill_page};
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::response::Response;
@@ -26,9 +26,9 @@ use std::io::Write;
 use utoipa::{IntoParams, ToSchema};
 
 /// The default number of matches after which a search ends.
-const FOUND_DEFAULT: u64 = 500;
+const DEFAULT_MATCHES: u64 = 500;
 /// The maximum number of matches that one search may request.
-const FOUND_MAX: u64 = 100_000;
+const MATCHES_MAX: u64 = 100_000;
 
 /// The query parameters of a search. A record matches if it meets all given conditions.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -109,20 +109,20 @@ pub(super) async fn search(
     let SearchParams { contains, key, header, json, since, until, offsets, max_found } = params;
     let filter =
         RecordFilter::new(&SearchConditions { contains, key, header, json, since, until })?;
-    let found_max = max_found.unwrap_or(FOUND_DEFAULT);
-    if found_max == 0 || found_max > FOUND_MAX {
-        let message = format!("max_found {found_max}: must be from 1 to {FOUND_MAX}");
+    let found_max = max_found.unwrap_or(DEFAULT_MATCHES);
+    if found_max == 0 || found_max > MATCHES_MAX {
+        let message = format!("max_found {found_max}: must be from 1 to {MATCHES_MAX}");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let permit = budget.follow()?;
+    let permit = budget.try_acquire_stream()?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
     let since = filter.since.map(|since| format!("@{since}"));
-    let starts = places(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
+    let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
     let search =
         TopicSearch::open(state.broker.replicas(), &topic, starts, filter, found_max).await?;
     let response =
-        SearchStream { state, search, retry: StreamRetry::Well, budget, _permit: permit };
-    Ok(Framing::Lines.answer(stream::unfold(response, SearchStream::next_chunk)))
+        SearchStream { state, search, retry: StreamRetry::Healthy, budget, _permit: permit };
+    Ok(Framing::Lines.response(stream::unfold(response, SearchStream::next_chunk)))
 }
 
 impl SearchStream {
@@ -145,20 +145,20 @@ impl SearchStream {
         let chunk = match step.await {
             Ok(SearchStep::Scanned) => {
                 let end = self.search.has_reached_limit().then_some("found");
-                self.retry = if end.is_some() { StreamRetry::Ended } else { StreamRetry::Well };
+                self.retry = if end.is_some() { StreamRetry::Ended } else { StreamRetry::Healthy };
                 self.write_progress((&mut *page).writer(), end);
                 page.finish()
             }
-            Ok(SearchStep::Skipped) => Framing::Lines.alive(),
+            Ok(SearchStep::Skipped) => Framing::Lines.heartbeat(),
             Ok(SearchStep::Complete) => self.last_line("all"),
             Ok(SearchStep::Cancelled) => self.last_line("shutting_down"),
             Err(error) => {
                 // Return the memory of a partial page to the budget before waiting to retry.
                 drop(page);
-                if self.retry.bears(&error).await {
-                    Framing::Lines.alive()
+                if self.retry.back_off(&error).await {
+                    Framing::Lines.heartbeat()
                 } else {
-                    Framing::Lines.failed(&error)
+                    Framing::Lines.error_chunk(&error)
                 }
             }
         };
@@ -199,7 +199,7 @@ fn write_matches(
     matcher: &mut PageMatcher<'_>,
 ) -> Result<u64, Error> {
     let PartitionId(partition) = matcher.partition();
-    let end = fill(to, fetched, bounds, |to, record, _| {
+    let end = fill_page(to, fetched, bounds, |to, record, _| {
         if matcher.accept(record) {
             native(to, partition, record);
             to.put_u8(b'\n');

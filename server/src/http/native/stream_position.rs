@@ -34,32 +34,37 @@ impl<P> Default for StreamPosition<P> {
 impl<P: Ord + fmt::Display + FromStr> StreamPosition<P> {
     /// Parses the position that a request resumes from. The header takes precedence over the query, because a
     /// reconnecting client sends the header with its original URL.
-    pub(super) fn of(headers: &HeaderMap, query: Option<&str>) -> Result<Option<Self>, Error> {
-        said(headers, query).map(Self::read).transpose()
+    pub(super) fn from_request(
+        headers: &HeaderMap,
+        query: Option<&str>,
+    ) -> Result<Option<Self>, Error> {
+        last_event_id(headers, query).map(Self::parse).transpose()
     }
 
-    fn read(text: &str) -> Result<Self, Error> {
-        let refuse = |why: &str| {
-            let message = format!("Last-Event-ID {text:?}: {why}; expected the id of an event");
+    fn parse(text: &str) -> Result<Self, Error> {
+        let invalid = |reason: &str| {
+            let message = format!("Last-Event-ID {text:?}: {reason}; expected the id of an event");
             Error::new(ErrorKind::InvalidRequest, message)
         };
-        let mut seen = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
         for pair in text.split(',') {
             let (partition, next) = pair
                 .rsplit_once(':')
-                .and_then(|(partition, last)| Some((partition.parse().ok()?, after(last)?)))
-                .ok_or_else(|| refuse("not partition:offset"))?;
-            if seen.insert(partition, next).is_some() {
-                return Err(refuse("repeats a partition"));
+                .and_then(|(partition, last)| {
+                    Some((partition.parse().ok()?, parse_next_offset(last)?))
+                })
+                .ok_or_else(|| invalid("not partition:offset"))?;
+            if offsets.insert(partition, next).is_some() {
+                return Err(invalid("repeats a partition"));
             }
         }
-        Ok(Self(seen))
+        Ok(Self(offsets))
     }
 
     /// Returns the text before and after the offset of `partition` in an event id. Together they form the ids of that
     /// partition's next records, with all other partitions unchanged.
-    pub(super) fn around(&self, partition: &P) -> (String, String) {
-        let pair = |(each, next): (&P, &u64)| format!("{each}:{}", EventIdOffset(*next));
+    pub(super) fn id_affixes(&self, partition: &P) -> (String, String) {
+        let pair = |(key, next): (&P, &u64)| format!("{key}:{}", EventIdOffset(*next));
         let before = self.0.range((Bound::Unbounded, Bound::Excluded(partition))).map(pair);
         let before: Vec<String> = before.chain([format!("{partition}:")]).collect();
         // The empty first element produces the leading comma.
@@ -71,10 +76,10 @@ impl<P: Ord + fmt::Display + FromStr> StreamPosition<P> {
 
 impl<P: fmt::Display> fmt::Display for StreamPosition<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut comma = "";
+        let mut separator = "";
         for (partition, next) in &self.0 {
-            write!(f, "{comma}{partition}:{}", EventIdOffset(*next))?;
-            comma = ",";
+            write!(f, "{separator}{partition}:{}", EventIdOffset(*next))?;
+            separator = ",";
         }
         Ok(())
     }
@@ -111,18 +116,18 @@ impl fmt::Display for EventIdOffset {
 }
 
 /// Returns the event id from the header, or else from the query.
-fn said<'a>(headers: &'a HeaderMap, query: Option<&'a str>) -> Option<&'a str> {
+fn last_event_id<'a>(headers: &'a HeaderMap, query: Option<&'a str>) -> Option<&'a str> {
     let header = headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok());
     header.filter(|id| !id.is_empty()).or(query).filter(|id| !id.is_empty())
 }
 
 /// Parses the last seen offset and returns the offset after it.
-fn after(last: &str) -> Option<u64> {
+fn parse_next_offset(last: &str) -> Option<u64> {
     if last == "-1" {
         return Some(0);
     }
-    let digits = !last.is_empty() && last.bytes().all(|byte| byte.is_ascii_digit());
-    let last: i64 = digits.then(|| last.parse().ok()).flatten()?;
+    let is_digits = !last.is_empty() && last.bytes().all(|byte| byte.is_ascii_digit());
+    let last: i64 = is_digits.then(|| last.parse().ok()).flatten()?;
     u64::try_from(last).ok()?.checked_add(1).filter(|next| i64::try_from(*next).is_ok())
 }
 
@@ -133,12 +138,12 @@ mod tests {
     #[test]
     fn an_event_id_round_trips() {
         for id in ["0:12", "0:-1", "0:12,1:9,17:-1", "3:9223372036854775806"] {
-            assert_eq!(StreamPosition::<u32>::read(id).unwrap().to_string(), id);
+            assert_eq!(StreamPosition::<u32>::parse(id).unwrap().to_string(), id);
         }
         let id = "orders/0:12,orders/1:-1,users.x-y/0:7";
-        assert_eq!(StreamPosition::<EventIdPartition>::read(id).unwrap().to_string(), id);
-        let seen = StreamPosition::<u32>::read("4:0,2:7").unwrap();
-        assert_eq!(seen.0, BTreeMap::from([(2, 8), (4, 1)]));
+        assert_eq!(StreamPosition::<EventIdPartition>::parse(id).unwrap().to_string(), id);
+        let position = StreamPosition::<u32>::parse("4:0,2:7").unwrap();
+        assert_eq!(position.0, BTreeMap::from([(2, 8), (4, 1)]));
     }
 
     #[test]
@@ -158,7 +163,7 @@ mod tests {
             "0:9223372036854775807",
         ] {
             assert_eq!(
-                StreamPosition::<u32>::read(id).unwrap_err().kind,
+                StreamPosition::<u32>::parse(id).unwrap_err().kind,
                 ErrorKind::InvalidRequest,
                 "{id}"
             );
@@ -167,11 +172,11 @@ mod tests {
 
     #[test]
     fn updating_one_partition_in_an_event_id_keeps_the_others() {
-        let seen = StreamPosition::<u32>::read("0:1,3:-1,5:2").unwrap();
+        let position = StreamPosition::<u32>::parse("0:1,3:-1,5:2").unwrap();
         for (partition, expected) in
             [(0, "0:9,3:-1,5:2"), (3, "0:1,3:9,5:2"), (5, "0:1,3:-1,5:9"), (4, "0:1,3:-1,4:9,5:2")]
         {
-            let (before, after) = seen.around(&partition);
+            let (before, after) = position.id_affixes(&partition);
             assert_eq!(format!("{before}9{after}"), expected);
         }
     }
@@ -179,18 +184,18 @@ mod tests {
     #[test]
     fn the_last_event_id_header_overrides_the_query_parameter() {
         let mut headers = HeaderMap::new();
-        assert_eq!(said(&headers, Some("0:1")), Some("0:1"));
+        assert_eq!(last_event_id(&headers, Some("0:1")), Some("0:1"));
         headers.insert(LAST_EVENT_ID, "".parse().unwrap());
-        assert_eq!(said(&headers, Some("0:1")), Some("0:1"));
+        assert_eq!(last_event_id(&headers, Some("0:1")), Some("0:1"));
         headers.insert(LAST_EVENT_ID, "0:2".parse().unwrap());
-        assert_eq!(said(&headers, Some("0:1")), Some("0:2"));
-        assert_eq!(said(&HeaderMap::new(), Some("")), None);
+        assert_eq!(last_event_id(&headers, Some("0:1")), Some("0:2"));
+        assert_eq!(last_event_id(&HeaderMap::new(), Some("")), None);
     }
 
     proptest::proptest! {
         #[test]
         fn parsing_an_arbitrary_event_id_never_panics(id in "[0-9:,-]{0,40}") {
-            let _either = StreamPosition::<u32>::read(&id);
+            let _result = StreamPosition::<u32>::parse(&id);
         }
     }
 }

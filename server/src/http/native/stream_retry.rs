@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a transient failure is retried.
-const PATIENCE: Duration = Duration::from_mins(1);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 /// The delay between retries.
-const BREATH: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The retry state of a stream.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) enum StreamRetry {
     /// The stream is healthy.
     #[default]
-    Well,
+    Healthy,
     /// The stream has been failing since this time.
     Failing(Instant),
     /// The stream has sent its final chunk.
@@ -29,22 +29,22 @@ impl StreamRetry {
     }
 
     /// Waits briefly and returns true if `error` should be retried. Otherwise ends the stream and returns false.
-    pub(super) async fn bears(&mut self, error: &Error) -> bool {
-        *self = self.after(error, Instant::now());
+    pub(super) async fn back_off(&mut self, error: &Error) -> bool {
+        *self = self.after_error(error, Instant::now());
         if self.is_ended() {
             return false;
         }
-        tokio::time::sleep(BREATH).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
         true
     }
 
     /// Returns the state after `error` occurs at `now`.
-    fn after(self, error: &Error, now: Instant) -> Self {
+    fn after_error(self, error: &Error, now: Instant) -> Self {
         let since = match self {
             Self::Failing(since) => since,
-            Self::Well | Self::Ended => now,
+            Self::Healthy | Self::Ended => now,
         };
-        if error.row().retriable && now.duration_since(since) < PATIENCE {
+        if error.row().retriable && now.duration_since(since) < RETRY_TIMEOUT {
             Self::Failing(since)
         } else {
             Self::Ended
@@ -59,20 +59,20 @@ mod tests {
 
     #[test]
     fn a_persistent_failure_ends_the_stream_after_the_retry_timeout() {
-        let (error, began) = (Error::new(ErrorKind::NoLeader, "t-0 has no leader"), Instant::now());
+        let (error, start) = (Error::new(ErrorKind::NoLeader, "t-0 has no leader"), Instant::now());
         let mut retry = StreamRetry::default();
         for seconds in [0, 30, 59] {
-            retry = retry.after(&error, began + Duration::from_secs(seconds));
+            retry = retry.after_error(&error, start + Duration::from_secs(seconds));
             assert!(!retry.is_ended(), "after {seconds} s");
         }
-        assert!(retry.after(&error, began + PATIENCE).is_ended());
+        assert!(retry.after_error(&error, start + RETRY_TIMEOUT).is_ended());
         // A stream that has recovered gets the full retry period again.
-        assert!(!StreamRetry::Well.after(&error, began + PATIENCE).is_ended());
+        assert!(!StreamRetry::Healthy.after_error(&error, start + RETRY_TIMEOUT).is_ended());
     }
 
     #[test]
     fn a_non_retriable_error_ends_the_stream_immediately() {
         let error = Error::new(ErrorKind::UnknownTopic, "no topic t");
-        assert!(StreamRetry::Well.after(&error, Instant::now()).is_ended());
+        assert!(StreamRetry::Healthy.after_error(&error, Instant::now()).is_ended());
     }
 }

@@ -42,9 +42,9 @@ pub(super) struct TailParams {
 pub(super) async fn tail(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<TailParams>,
+    QueryParams(query): QueryParams<TailParams>,
 ) -> Result<Response, Error> {
-    let freshness = match asks.read.as_deref() {
+    let freshness = match query.read.as_deref() {
         None | Some("leader") => Freshness::Leader,
         Some("linearizable") => Freshness::Linearizable,
         Some(other) => {
@@ -55,13 +55,13 @@ pub(super) async fn tail(
     let tail = state.broker.replicas().tail(&topic, partition, freshness).await?;
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
-    state.name_tail(headers, &tail);
+    state.add_partition_headers(headers, &tail);
     headers.insert("next-offset", tail.high_watermark.into());
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let last = tail.high_watermark.checked_sub(1);
-    let tag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));
-    if let Ok(tag) = HeaderValue::from_str(&tag) {
-        headers.insert(header::ETAG, tag);
+    let etag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));
+    if let Ok(etag) = HeaderValue::from_str(&etag) {
+        headers.insert(header::ETAG, etag);
     }
     Ok(response)
 }

@@ -4,9 +4,9 @@ use crate::broker::{Created, MoveRequest, NewTopic};
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::strict_json::SettingText;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::response::in_body;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::security::Operation;
 use axum::Json;
@@ -70,10 +70,10 @@ pub(in crate::http) struct TimeParams {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<TopicView>, Error> {
-    who.topic(&state, &topic).await.map(Json)
+    principal.describe_topic(&state, &topic).await.map(Json)
 }
 
 /// Creates a topic.
@@ -90,17 +90,17 @@ pub(super) async fn describe(
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<TopicToMake>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(request): JsonBody<TopicToMake>,
 ) -> Result<(StatusCode, Json<TopicSummary>), Error> {
-    let TopicToMake { partitions, replication_factor, config, validate_only } = wanted;
+    let TopicToMake { partitions, replication_factor, config, validate_only } = request;
     let config = config.into_iter().map(|(name, SettingText(value))| (name, value)).collect();
     let topic = NewTopic { name, partitions, replication_factor, config, validate_only };
-    let deadline = state.deadline(asks.timeout_ms)?;
-    let created = state.broker.access().create_topic(who.requester(), topic, deadline).await;
-    Ok(match created.map_err(in_body)? {
+    let deadline = state.deadline(query.timeout_ms)?;
+    let created = state.broker.access().create_topic(principal.requester(), topic, deadline).await;
+    Ok(match created.map_err(as_body_error)? {
         Created::New(summary) if validate_only => (StatusCode::OK, Json(summary)),
         Created::New(summary) => (StatusCode::CREATED, Json(summary)),
         Created::Existed(summary) => (StatusCode::OK, Json(summary)),
@@ -116,32 +116,37 @@ pub(super) async fn create(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(change): Document<TopicChange>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(change): JsonBody<TopicChange>,
 ) -> Result<Json<TopicSummary>, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     if !change.config.is_empty() {
-        who.check_topics(Operation::AlterConfigs, [&name])?;
-        let changes = plain(change.config);
-        state.broker.cluster().alter_topic(&name, changes, deadline).await.map_err(in_body)?;
+        principal.check_topics(Operation::AlterConfigs, [&name])?;
+        let changes = settings_as_strings(change.config);
+        state
+            .broker
+            .cluster()
+            .alter_topic(&name, changes, deadline)
+            .await
+            .map_err(as_body_error)?;
     }
     if let Some(factor) = change.replication_factor {
         let request = MoveRequest::ReplicationFactor { topic: name.clone(), factor };
-        state.broker.cluster().move_replicas(request, deadline).await.map_err(in_body)?;
+        state.broker.cluster().move_replicas(request, deadline).await.map_err(as_body_error)?;
     }
     match change.partitions {
         Some(count) => {
             let access = state.broker.access();
-            access.add_partitions(who.requester(), (&name, count), deadline).await.map(Json)
+            access.add_partitions(principal.requester(), (&name, count), deadline).await.map(Json)
         }
         None => state.broker.cluster().topic(&name).map(Json),
     }
 }
 
 /// Converts the values of setting changes to strings.
-pub(super) fn plain(
+pub(super) fn settings_as_strings(
     changes: BTreeMap<String, Option<SettingText>>,
 ) -> BTreeMap<String, Option<String>> {
     let text = |value: Option<SettingText>| value.map(|SettingText(text)| text);
@@ -156,11 +161,11 @@ pub(super) fn plain(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(name): TopicPath,
-    QueryParams(asks): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.access().delete_topic(who.requester(), &name, deadline).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.access().delete_topic(principal.requester(), &name, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }

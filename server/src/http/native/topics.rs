@@ -24,9 +24,9 @@ pub(super) struct Topics {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
 ) -> Result<Json<Topics>, Error> {
     let mut topics = state.broker.cluster().topics()?;
-    topics.retain(|topic| who.sees(ResourceKind::Topic, &topic.name));
+    topics.retain(|topic| principal.sees(ResourceKind::Topic, &topic.name));
     Ok(Json(Topics { topics }))
 }

@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use crate::broker::LogEnds;
 use crate::error::Error;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
@@ -30,7 +30,7 @@ pub(super) struct Ends {
 
 impl Ends {
     /// Converts the offsets that the partition's leader reported.
-    pub(super) fn of(ends: LogEnds) -> Self {
+    pub(super) fn from_log_ends(ends: LogEnds) -> Self {
         Self { log_start_offset: ends.log_start, high_watermark: ends.high_watermark }
     }
 }
@@ -49,10 +49,10 @@ impl Ends {
 pub(super) async fn trim(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Trim { offset }): Document<Trim>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Trim { offset }): JsonBody<Trim>,
 ) -> Result<Json<Ends>, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let tail = state.broker.replicas().trim(&topic, partition, offset, deadline).await?;
-    Ok(Json(Ends::of(tail)))
+    Ok(Json(Ends::from_log_ends(tail)))
 }

@@ -1,9 +1,9 @@
 //! `/v1/users` and `/v1/acls`: management of users, tokens and ACLs.
 
 use super::topic::TimeParams;
-use crate::broker::hashed;
+use crate::broker::hash_password;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{NamedPathParams, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
@@ -115,8 +115,8 @@ pub(super) struct Checked {
 /// The maximum length of a token's name, in bytes.
 const TOKEN_NAME_BYTES_MAX: usize = 255;
 
-fn user(named: &NamedPathParams) -> Result<UserName, Error> {
-    UserName::external(named.get("user")?)
+fn user_name(path: &NamedPathParams) -> Result<UserName, Error> {
+    UserName::external(path.get("user")?)
 }
 
 /// Checks role names, which follow the rules of user names.
@@ -164,30 +164,32 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Users> {
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<UserWanted>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(request): JsonBody<UserWanted>,
 ) -> Result<StatusCode, Error> {
     state.check_secured()?;
-    let (name, access) = (user(&named)?, state.broker.access());
-    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
-    match (&wanted.password, wanted.no_password) {
-        (Some(_), true) => return refuse("password and no_password are mutually exclusive".into()),
+    let (name, access) = (user_name(&path)?, state.broker.access());
+    let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    match (&request.password, request.no_password) {
+        (Some(_), true) => {
+            return invalid("password and no_password are mutually exclusive".into());
+        }
         // A name that is sent with a password has stricter rules.
         (Some(_), false) => drop(UserName::new(name.as_str())?),
         (None, true) => drop(UserName::referenced(name.as_str())?),
         (None, false) if access.table().user(&name).is_none() => {
-            return refuse(format!("user {name} is new: specify a password, or no_password"));
+            return invalid(format!("user {name} is new: specify a password, or no_password"));
         }
         (None, false) => {}
     }
-    let password = match wanted.password {
-        Some(password) => Some(hashed(password).await?),
-        None => wanted.no_password.then(Password::default),
+    let password = match request.password {
+        Some(password) => Some(hash_password(password).await?),
+        None => request.no_password.then(Password::default),
     };
-    wanted.roles.iter().try_for_each(check_roles)?;
-    let deadline = state.deadline(asks.timeout_ms)?;
-    let change = UserChange { password, is_admin: wanted.admin, roles: wanted.roles };
+    request.roles.iter().try_for_each(check_roles)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    let change = UserChange { password, is_admin: request.admin, roles: request.roles };
     access.set_user(name, change, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -201,18 +203,18 @@ pub(super) async fn set(
 )]
 pub(super) async fn make_token(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(wanted): Document<TokenWanted>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(request): JsonBody<TokenWanted>,
 ) -> Result<(StatusCode, Json<TokenMade>), Error> {
     state.check_secured()?;
-    let TokenWanted { name, expires_in_seconds } = wanted;
+    let TokenWanted { name, expires_in_seconds } = request;
     check_token_name(&name)?;
     let now = Timestamp::now().as_second();
     let expires = expires_in_seconds.map(|seconds| now + i64::from(seconds));
     let (token, deadline) =
-        (Token { user: user(&named)?, name, expires }, state.deadline(asks.timeout_ms)?);
-    let token = state.broker.access().make_token(token, deadline).await?;
+        (Token { user: user_name(&path)?, name, expires }, state.deadline(query.timeout_ms)?);
+    let token = state.broker.access().create_token(token, deadline).await?;
     Ok((StatusCode::CREATED, Json(TokenMade { token })))
 }
 
@@ -228,12 +230,12 @@ pub(super) async fn make_token(
 )]
 pub(super) async fn remove_token(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     let access = state.broker.access();
-    access.remove_token(&user(&named)?, named.get("token")?, deadline).await?;
+    access.remove_token(&user_name(&path)?, path.get("token")?, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -250,11 +252,11 @@ fn token_view((_, token): (&TokenHash, &Token)) -> TokenView {
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
-    named: NamedPathParams,
-    QueryParams(asks): QueryParams<TimeParams>,
+    path: NamedPathParams,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.access().remove_user(user(&named)?, deadline).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.access().remove_user(user_name(&path)?, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -276,12 +278,12 @@ pub(super) async fn rules(State(state): State<HttpState>) -> Json<Rules> {
 )]
 pub(super) async fn change_rules(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(RulesWanted { add, remove }): Document<RulesWanted>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(RulesWanted { add, remove }): JsonBody<RulesWanted>,
 ) -> Result<Json<Rules>, Error> {
     state.check_secured()?;
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.access().change_rules(add, remove, deadline).await?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.access().alter_acls(add, remove, deadline).await?;
     Ok(rules(State(state)).await)
 }
 
@@ -293,34 +295,34 @@ pub(super) async fn change_rules(
 )]
 pub(super) async fn check(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<CheckParams>,
+    QueryParams(query): QueryParams<CheckParams>,
 ) -> Result<Json<Checked>, Error> {
-    let CheckParams { user, operation, resource, name, host } = asks;
+    let CheckParams { user, operation, resource, name, host } = query;
     let (user, host) =
         (UserName::external(&user)?, host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     let access = state.broker.access();
-    let rights = access.rights(&user, host);
+    let permissions = access.permissions(&user, host);
     let table = access.table();
     let principals = table.principals(&user);
     let creates_topic = (operation, resource) == (Operation::Create, ResourceKind::Topic);
     let on_cluster = (Operation::Create, ResourceKind::Cluster, CLUSTER);
-    let decides = |rule: &&Rule| {
+    let applies = |rule: &&Rule| {
         rule.decides(&principals, host, (operation, resource, &name))
             || (creates_topic && rule.decides(&principals, host, on_cluster))
     };
     // Clients with the certificate or the tokens of a deleted user cannot authenticate.
-    if table.is_deleted(&user) && !rights.is_admin() {
+    if table.is_deleted(&user) && !permissions.is_admin() {
         return Ok(Json(Checked { allowed: false, by: "default", rules: Vec::new() }));
     }
     let allowed = if creates_topic {
-        rights.may_create_topic(&name)
+        permissions.may_create_topic(&name)
     } else {
-        rights.may(operation, resource, &name)
+        permissions.may(operation, resource, &name)
     };
-    let rules = table.rules().filter(decides).cloned();
+    let rules = table.rules().filter(applies).cloned();
     // A deny ACL takes precedence over any allow ACL.
     let mut rules: Vec<Rule> = rules.filter(|rule| rule.allows() == allowed).collect();
-    let by = match (rights.is_admin(), rules.is_empty()) {
+    let by = match (permissions.is_admin(), rules.is_empty()) {
         (true, _) => {
             rules.clear();
             "administrator"

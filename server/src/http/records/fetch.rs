@@ -1,21 +1,24 @@
 //! Fetching from one partition, and rendering the records in the REST Proxy v2 format.
 
-use super::page::{PageBounds, PageEnd, comma, fill};
+use super::page::{PageBounds, PageEnd, fill_page, write_separator};
 use crate::broker::{Fetch, Fetched};
 use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::record::{JsonRecordFormat, v2};
 use crate::http::state::HttpState;
 use bytes::BufMut;
 use protocol::{PartitionId, TopicName};
 
 /// Runs a fetch, and stops waiting for it when the node shuts down.
-pub(in crate::http) async fn wait(state: &HttpState, fetch: Fetch) -> Result<Fetched, Error> {
+pub(in crate::http) async fn fetch_until_shutdown(
+    state: &HttpState,
+    fetch: Fetch,
+) -> Result<Fetched, Error> {
     tokio::select! {
         biased;
         fetched = state.broker.replicas().fetch(fetch) => fetched,
-        () = state.stopping.cancelled() => Err(HttpState::closing()),
+        () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }
 
@@ -32,17 +35,17 @@ pub(in crate::http) struct PartitionRecords<'a> {
 
 /// Writes the records as a REST Proxy v2 array.
 pub(in crate::http) fn v2_page(
-    to: &mut ResponseBuffer,
-    media: Media,
+    buf: &mut ResponseBuffer,
+    media: MediaType,
     source: PartitionRecords<'_>,
     bounds: PageBounds,
 ) -> Result<PageEnd, Error> {
     let PartitionRecords { topic, partition, fetched } = source;
-    to.put_u8(b'[');
-    let end = fill(to, fetched, bounds, |to, record, number| {
-        comma(to, number);
-        v2(to, JsonRecordFormat::of(media), topic.as_str(), partition.0, record);
+    buf.put_u8(b'[');
+    let end = fill_page(buf, fetched, bounds, |buf, record, index| {
+        write_separator(buf, index);
+        v2(buf, JsonRecordFormat::from_media_type(media), topic.as_str(), partition.0, record);
     })?;
-    to.put_u8(b']');
+    buf.put_u8(b']');
     Ok(end)
 }

@@ -14,8 +14,11 @@ mod poll;
 mod produce;
 mod selection;
 
-pub(super) use fetch::{PartitionRecords, v2_page, wait};
-pub(super) use page::{PageBounds, PageEnd, comma, fill};
-pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, next_of};
+pub(super) use fetch::{PartitionRecords, fetch_until_shutdown, v2_page};
+pub(super) use page::{PageBounds, PageEnd, fill_page, write_separator};
+pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};
 pub(super) use produce::read_records;
-pub(super) use selection::{except, few, place_at, places, query_places, subscription};
+pub(super) use selection::{
+    apply_exclusion, check_selection_size, parse_partition_list, subscription, topic_partition,
+    topic_partitions,
+};

@@ -31,7 +31,7 @@ pub(in crate::http) struct PageEnd {
 
 impl PageEnd {
     /// Converts an exhausted budget into an empty page if the response already has records from other partitions.
-    pub(in crate::http) fn unless_busy(
+    pub(in crate::http) fn empty_if_busy(
         filled: Result<Self, Error>,
         from: u64,
         records_before: u64,
@@ -46,49 +46,50 @@ impl PageEnd {
 }
 
 /// The factor by which a typical record grows at most when rendered as JSON, allowing for base64 and some escapes.
-const USUAL_GROWTH: usize = 2;
+const JSON_GROWTH_FACTOR: usize = 2;
 
-/// Renders fetched records into a response with `put`, within `bounds` and the memory budget.
-pub(in crate::http) fn fill(
-    to: &mut ResponseBuffer,
+/// Renders fetched records into a response with `render`, within `bounds` and the memory budget.
+pub(in crate::http) fn fill_page(
+    buf: &mut ResponseBuffer,
     fetched: &Fetched,
     bounds: PageBounds,
-    mut put: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
+    mut render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
 ) -> Result<PageEnd, Error> {
     let mut end = PageEnd { next: fetched.from, records: 0 };
-    let start = to.len();
+    let start = buf.len();
     let from = i64::try_from(fetched.from).unwrap_or(i64::MAX);
     for batch in &fetched.batches {
         let unreadable = |error: protocol::batch::BatchError| {
             let message = format!("the batch at offset {}: {error}", batch.base_offset());
             Error::new(ErrorKind::PartitionBroken, message)
         };
-        let budget = to.share().budget().clone();
-        let (records, _share) = match decompress::records(batch, bounds.inflated_bytes_max, &budget)
-        {
-            Ok(read) => read,
-            Err(RecordDecodeError::Busy(_)) if end.records > 0 => return Ok(end),
-            Err(RecordDecodeError::Busy(busy)) => return Err(busy),
-            Err(RecordDecodeError::Batch(error)) => return Err(unreadable(error)),
-        };
+        let budget = buf.reservation().budget().clone();
+        let (records, _reservation) =
+            match decompress::records(batch, bounds.inflated_bytes_max, &budget) {
+                Ok(decoded) => decoded,
+                Err(RecordDecodeError::Busy(_)) if end.records > 0 => return Ok(end),
+                Err(RecordDecodeError::Busy(busy)) => return Err(busy),
+                Err(RecordDecodeError::Batch(error)) => return Err(unreadable(error)),
+            };
         for record in records.iter_from(from) {
-            let full = end.records > 0 && to.len() - start >= bounds.page_bytes_max;
-            if full || end.records >= bounds.records_max {
+            let is_full = end.records > 0 && buf.len() - start >= bounds.page_bytes_max;
+            if is_full || end.records >= bounds.records_max {
                 return Ok(end);
             }
             let record = record.map_err(unreadable)?;
-            let room = to.len().saturating_add(bytes_of(&record).saturating_mul(USUAL_GROWTH));
-            match to.share().cover(room) {
+            let needed =
+                buf.len().saturating_add(record_bytes(&record).saturating_mul(JSON_GROWTH_FACTOR));
+            match buf.reservation().grow_to(needed) {
                 Ok(()) => {}
                 Err(_busy) if end.records > 0 => return Ok(end),
                 Err(busy) => return Err(busy),
             }
-            let before = to.len();
-            put(to, &record, end.records);
+            let record_start = buf.len();
+            render(buf, &record, end.records);
             // A string of control characters grows sixfold.
-            let room = to.len();
-            if let Err(busy) = to.share().cover(room) {
-                to.truncate(before);
+            let needed = buf.len();
+            if let Err(busy) = buf.reservation().grow_to(needed) {
+                buf.truncate(record_start);
                 return if end.records > 0 { Ok(end) } else { Err(busy) };
             }
             end.records += 1;
@@ -101,13 +102,13 @@ pub(in crate::http) fn fill(
 }
 
 /// Writes a comma before every array element except the first.
-pub(in crate::http) fn comma(to: &mut BytesMut, number: u64) {
-    if number > 0 {
-        to.put_u8(b',');
+pub(in crate::http) fn write_separator(buf: &mut BytesMut, index: u64) {
+    if index > 0 {
+        buf.put_u8(b',');
     }
 }
 
-fn bytes_of(record: &RecordRef<'_>) -> usize {
+fn record_bytes(record: &RecordRef<'_>) -> usize {
     let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
     record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + headers.sum::<usize>()
 }
@@ -118,15 +119,15 @@ mod tests {
     use crate::broker::LogEnds;
     use crate::client_limits::DecompressionLimiter;
     use crate::client_limits::{Budget, MemoryPool};
-    use protocol::batch::{BatchBuilder, Compression, RecordBatch, stamped_head};
+    use protocol::batch::{BatchBuilder, Compression, RecordBatch, stamped_prefix};
     use std::sync::Arc;
     use std::time::Duration;
 
-    fn answer(bytes_max: usize) -> ResponseBuffer {
-        let turns = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
+    fn buffer(bytes_max: usize) -> ResponseBuffer {
+        let limiter = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
         ResponseBuffer::new(&Budget::new(
             vec![MemoryPool::new(bytes_max, "the test's bytes")],
-            turns,
+            limiter,
         ))
     }
 
@@ -137,7 +138,7 @@ mod tests {
         }
         let built = builder.finish(Compression::Lz4).into_bytes();
         let mut bytes = BytesMut::from(&built[..]);
-        bytes[..16].copy_from_slice(&stamped_head(&built, base_offset, 1));
+        bytes[..16].copy_from_slice(&stamped_prefix(&built, base_offset, 1));
         RecordBatch::stored(bytes.freeze()).unwrap()
     }
 
@@ -146,24 +147,25 @@ mod tests {
         let tail =
             LogEnds { log_start: 0, high_watermark: 7, leader: raft::NodeId(1), leader_epoch: 1 };
         let batches = vec![batch(2, &["a", "b", "c"]), batch(5, &["d", "e"])];
-        let whole = PageBounds { records_max: 100, page_bytes_max: 100, inflated_bytes_max: 1000 };
-        let rows = [
-            (2, whole, "abcde", 7),
-            (4, whole, "cde", 7),
-            (4, PageBounds { records_max: 2, ..whole }, "cd", 6),
-            (4, PageBounds { records_max: 0, ..whole }, "", 4),
-            (2, PageBounds { page_bytes_max: 3, ..whole }, "abc", 5),
-            (2, PageBounds { page_bytes_max: 0, ..whole }, "a", 3),
-            (7, whole, "", 7),
+        let generous =
+            PageBounds { records_max: 100, page_bytes_max: 100, inflated_bytes_max: 1000 };
+        let cases = [
+            (2, generous, "abcde", 7),
+            (4, generous, "cde", 7),
+            (4, PageBounds { records_max: 2, ..generous }, "cd", 6),
+            (4, PageBounds { records_max: 0, ..generous }, "", 4),
+            (2, PageBounds { page_bytes_max: 3, ..generous }, "abc", 5),
+            (2, PageBounds { page_bytes_max: 0, ..generous }, "a", 3),
+            (7, generous, "", 7),
         ];
-        for (from, bounds, expected, next) in rows {
+        for (from, bounds, expected, next) in cases {
             let fetched = Fetched { from, batches: batches.clone(), tail };
-            let mut to = answer(1 << 20);
-            let end = fill(&mut to, &fetched, bounds, |to, record, _| {
-                to.put_slice(record.value.unwrap());
+            let mut buf = buffer(1 << 20);
+            let end = fill_page(&mut buf, &fetched, bounds, |buf, record, _| {
+                buf.put_slice(record.value.unwrap());
             })
             .unwrap();
-            assert_eq!(&to[..], expected.as_bytes(), "from {from} {bounds:?}");
+            assert_eq!(&buf[..], expected.as_bytes(), "from {from} {bounds:?}");
             assert_eq!(end, PageEnd { next, records: u64::try_from(expected.len()).unwrap() });
         }
     }
@@ -172,20 +174,20 @@ mod tests {
     fn a_page_continues_past_compacted_offsets() {
         let tail =
             LogEnds { log_start: 0, high_watermark: 9, leader: raft::NodeId(1), leader_epoch: 1 };
-        let holes = batch(2, &["a", "b", "c"]).retain(1000, |record| record.offset == 3);
+        let sparse = batch(2, &["a", "b", "c"]).retain(1000, |record| record.offset == 3);
         let empty = batch(5, &["d", "e"]).retain(1000, |_| false);
-        let batches = vec![holes.unwrap().unwrap(), empty.unwrap().unwrap()];
+        let batches = vec![sparse.unwrap().unwrap(), empty.unwrap().unwrap()];
         let bounds = PageBounds { records_max: 9, page_bytes_max: 100, inflated_bytes_max: 1000 };
         for (from, records_max, expected, next) in
             [(2, 9, "b", 7), (4, 9, "", 7), (2, 1, "b", 7), (6, 9, "", 7), (2, 0, "", 2)]
         {
             let fetched = Fetched { from, batches: batches.clone(), tail };
-            let mut to = answer(1 << 20);
+            let mut buf = buffer(1 << 20);
             let bounds = PageBounds { records_max, ..bounds };
-            let end = fill(&mut to, &fetched, bounds, |to, record, _| {
-                to.put_slice(record.value.unwrap());
+            let end = fill_page(&mut buf, &fetched, bounds, |buf, record, _| {
+                buf.put_slice(record.value.unwrap());
             });
-            assert_eq!(&to[..], expected.as_bytes(), "from {from}");
+            assert_eq!(&buf[..], expected.as_bytes(), "from {from}");
             assert_eq!(end.unwrap().next, next, "from {from}");
         }
     }
@@ -197,7 +199,7 @@ mod tests {
         let long = "x".repeat(100);
         let fetched = Fetched { from: 9, batches: vec![batch(9, &[&long])], tail };
         let bounds = PageBounds { records_max: 1, page_bytes_max: 1, inflated_bytes_max: 10 };
-        let error = fill(&mut answer(1 << 20), &fetched, bounds, |_, _, _| {}).unwrap_err();
+        let error = fill_page(&mut buffer(1 << 20), &fetched, bounds, |_, _, _| {}).unwrap_err();
         assert_eq!(error.kind, ErrorKind::PartitionBroken);
         assert!(error.message.contains("offset 9"), "{error}");
     }
@@ -211,7 +213,7 @@ mod tests {
         let fetched = Fetched { from: 0, batches, tail };
         let bounds = PageBounds { records_max: 9, page_bytes_max: 9999, inflated_bytes_max: 4096 };
         let filled = |bytes_max| {
-            fill(&mut answer(bytes_max), &fetched, bounds, |to, record, _| {
+            fill_page(&mut buffer(bytes_max), &fetched, bounds, |to, record, _| {
                 to.put_slice(record.value.unwrap());
             })
         };

@@ -1,13 +1,13 @@
 //! The response to a poll: records of several topics, in any format. Each partition contributes as many records as fit.
 //! The rest do not count as delivered, and are returned by the next poll.
 
-use super::page::{PageBounds, PageEnd, comma, fill};
+use super::page::{PageBounds, PageEnd, fill_page, write_separator};
 use crate::broker::{Delivered, Poll, Polled, PolledPartition};
 use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
-use crate::http::codec::media::Media;
-use crate::http::codec::record::{JsonRecordFormat, native_of, v2};
+use crate::http::codec::media::MediaType;
+use crate::http::codec::record::{JsonRecordFormat, native_with_topic, v2};
 use crate::http::state::HttpState;
 use bytes::BufMut;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone)]
 pub(in crate::http) struct PageLimits {
     /// The media type of the records.
-    pub(in crate::http) media: Media,
+    pub(in crate::http) media: MediaType,
     /// The limits at which the page ends.
     pub(in crate::http) bounds: PageBounds,
     /// The memory budget that the page is charged to.
@@ -42,8 +42,8 @@ pub(in crate::http) struct PartitionPosition {
 /// The records of one delivery, and the offsets of each partition after it.
 #[derive(Debug)]
 pub(in crate::http) struct GroupPage {
-    pub(in crate::http) to: ResponseBuffer,
-    pub(in crate::http) stands: Vec<PartitionPosition>,
+    pub(in crate::http) buf: ResponseBuffer,
+    pub(in crate::http) positions: Vec<PartitionPosition>,
     pub(in crate::http) records: u64,
     /// The generation of the group.
     pub(in crate::http) generation: u32,
@@ -54,48 +54,48 @@ impl GroupPage {
     /// `polled`.
     pub(in crate::http) fn fill(
         polled: &Polled,
-        room: &PageLimits,
+        limits: &PageLimits,
     ) -> Result<(Self, Vec<u64>), Error> {
         let generation = polled.assignment.generation;
-        let to = ResponseBuffer::new(&room.budget);
-        let mut page = Self { to, stands: Vec::new(), records: 0, generation };
-        let mut ends = Vec::with_capacity(polled.partitions.len());
+        let buf = ResponseBuffer::new(&limits.budget);
+        let mut page = Self { buf, positions: Vec::new(), records: 0, generation };
+        let mut next_offsets = Vec::with_capacity(polled.partitions.len());
         for partition in &polled.partitions {
-            let mut bounds = room.bounds;
+            let mut bounds = limits.bounds;
             bounds.records_max = bounds.records_max.saturating_sub(page.records);
-            if page.to.len() >= bounds.page_bytes_max {
+            if page.buf.len() >= bounds.page_bytes_max {
                 bounds.records_max = 0;
             }
-            bounds.page_bytes_max = bounds.page_bytes_max.saturating_sub(page.to.len());
-            ends.push(page.add(room.media, partition, bounds)?);
+            bounds.page_bytes_max = bounds.page_bytes_max.saturating_sub(page.buf.len());
+            next_offsets.push(page.add(limits.media, partition, bounds)?);
         }
-        Ok((page, ends))
+        Ok((page, next_offsets))
     }
 
     fn add(
         &mut self,
-        media: Media,
+        media: MediaType,
         PolledPartition { at, found }: &PolledPartition,
         bounds: PageBounds,
     ) -> Result<u64, Error> {
-        let (topic, partition, before) = (at.topic.as_str(), at.partition.0, self.records);
-        let filled = fill(&mut self.to, found, bounds, |to, record, number| match media {
-            Media::V2Json | Media::V2Binary | Media::V2Text => {
-                comma(to, before + number);
-                v2(to, JsonRecordFormat::of(media), topic, partition, record);
+        let (topic, partition, preceding) = (at.topic.as_str(), at.partition.0, self.records);
+        let filled = fill_page(&mut self.buf, found, bounds, |buf, record, index| match media {
+            MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+                write_separator(buf, preceding + index);
+                v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
             }
-            Media::Ndjson | Media::EventStream => {
-                native_of(to, topic, partition, record);
-                to.put_u8(b'\n');
+            MediaType::Ndjson | MediaType::EventStream => {
+                native_with_topic(buf, topic, partition, record);
+                buf.put_u8(b'\n');
             }
-            Media::Json | Media::V2 | Media::Octets | Media::Batches => {
-                comma(to, before + number);
-                native_of(to, topic, partition, record);
+            MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+                write_separator(buf, preceding + index);
+                native_with_topic(buf, topic, partition, record);
             }
         });
-        let end = PageEnd::unless_busy(filled, found.from, before)?;
+        let end = PageEnd::empty_if_busy(filled, found.from, preceding)?;
         self.records += end.records;
-        self.stands.push(PartitionPosition {
+        self.positions.push(PartitionPosition {
             topic: topic.to_owned(),
             partition,
             next_offset: end.next,
@@ -107,19 +107,19 @@ impl GroupPage {
 }
 
 /// Polls for a member's next records, and stops waiting when the node shuts down.
-pub(in crate::http) async fn next_of(
+pub(in crate::http) async fn poll_page(
     state: &HttpState,
-    who: &RequestPrincipal,
+    principal: &RequestPrincipal,
     poll: Poll,
-    room: PageLimits,
+    limits: PageLimits,
 ) -> Result<Delivered<GroupPage>, Error> {
-    let page = |polled: &Polled| {
-        who.check_polled(state, polled)?;
-        GroupPage::fill(polled, &room)
+    let render = |polled: &Polled| {
+        principal.check_polled(state, polled)?;
+        GroupPage::fill(polled, &limits)
     };
     tokio::select! {
         biased;
-        polled = state.broker.groups().poll(poll, page) => polled,
-        () = state.stopping.cancelled() => Err(HttpState::closing()),
+        polled = state.broker.groups().poll(poll, render) => polled,
+        () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }

@@ -5,10 +5,10 @@ use crate::client_limits;
 use crate::client_limits::Budget;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::decompress::{self, RecordDecodeError};
-use crate::http::codec::media::Media;
-use crate::http::codec::record::{BASE64, Headers, IncomingRecord, JsonRecordFormat, Reader};
+use crate::http::codec::media::MediaType;
+use crate::http::codec::record::{BASE64, Headers, IncomingRecord, JsonRecordFormat, RecordParser};
 use crate::http::extract::body::ReceivedBody;
-use crate::http::extract::document::text;
+use crate::http::extract::document::check_utf8;
 use crate::http::state::HttpState;
 use axum::http::{HeaderMap, HeaderName};
 use base64::Engine;
@@ -20,25 +20,25 @@ use std::borrow::Cow;
 const RECORD_KEY: HeaderName = HeaderName::from_static("record-key");
 const RECORD_KEY_ENCODING: HeaderName = HeaderName::from_static("record-key-encoding");
 const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp");
-const RECORD_HEADER: &str = "record-header-";
+const RECORD_HEADER_PREFIX: &str = "record-header-";
 
 /// Parses the records of a body into `append`. For pre-built batches, also returns the number of records in each.
 pub(in crate::http) fn read_records<'a>(
     state: &HttpState,
     append: Append<'a>,
-    media: Media,
+    media: MediaType,
     headers: &HeaderMap,
     received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
-    client_limits::beside(received.bytes.len(), || {
-        read_now(state, append, media, headers, received)
+    client_limits::block_if_large(received.bytes.len(), || {
+        parse_records(state, append, media, headers, received)
     })
 }
 
-fn read_now<'a>(
+fn parse_records<'a>(
     state: &HttpState,
     mut append: Append<'a>,
-    media: Media,
+    media: MediaType,
     headers: &HeaderMap,
     received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
@@ -47,24 +47,24 @@ fn read_now<'a>(
     let mut counts = Vec::new();
     let push = |record: IncomingRecord<'_>| record.push_into(&mut append);
     match media {
-        Media::Json
-        | Media::V2
-        | Media::EventStream
-        | Media::V2Json
-        | Media::V2Binary
-        | Media::V2Text => {
-            Reader::new(JsonRecordFormat::of(media), depth_max, push).document(text(body)?)?
+        MediaType::Json
+        | MediaType::V2
+        | MediaType::EventStream
+        | MediaType::V2Json
+        | MediaType::V2Binary
+        | MediaType::V2Text => {
+            RecordParser::new(JsonRecordFormat::from_media_type(media), depth_max, push)
+                .parse_document(check_utf8(body)?)?
         }
-        Media::Ndjson => {
-            Reader::new(JsonRecordFormat::Native, depth_max, push).lines(text(body)?)?
-        }
-        Media::Octets => {
-            one_record(headers, body, push)?;
+        MediaType::Ndjson => RecordParser::new(JsonRecordFormat::Native, depth_max, push)
+            .parse_lines(check_utf8(body)?)?,
+        MediaType::Octets => {
+            parse_raw_record(headers, body, push)?;
             1
         }
-        Media::Batches => {
-            let most = state.limits.inflated_bytes_max;
-            let batches = batches(body.clone(), most, received.share().budget())?;
+        MediaType::Batches => {
+            let bytes_max = state.limits.inflated_bytes_max;
+            let batches = parse_batches(body.clone(), bytes_max, received.reservation().budget())?;
             counts = batches.iter().map(RecordBatch::record_count).collect();
             append.push_batches(batches)?;
             counts.len()
@@ -74,12 +74,12 @@ fn read_now<'a>(
 }
 
 /// Parses a single record whose value is the body and whose other fields are in request headers.
-fn one_record(
+fn parse_raw_record(
     headers: &HeaderMap,
     body: &Bytes,
     mut push: impl FnMut(IncomingRecord<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+    let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
     let key = match (headers.get(RECORD_KEY), headers.get(RECORD_KEY_ENCODING)) {
         (None, _) => None,
         (Some(key), None) => Some(Cow::Borrowed(key.as_bytes())),
@@ -94,19 +94,19 @@ fn one_record(
             headers.get(RECORD_KEY).map(|key| Cow::Borrowed(key.as_bytes()))
         }
         (Some(_), Some(other)) => {
-            return Err(refuse(format!("Record-Key-Encoding {other:?}: expected utf8 or base64")));
+            return Err(invalid(format!("Record-Key-Encoding {other:?}: expected utf8 or base64")));
         }
     };
     let timestamp = match headers.get(RECORD_TIMESTAMP) {
         None => None,
         Some(text) => Some(
             timestamp::parse(text.to_str().unwrap_or_default())
-                .map_err(|why| refuse(format!("Record-Timestamp {text:?}: {why}")))?,
+                .map_err(|reason| invalid(format!("Record-Timestamp {text:?}: {reason}")))?,
         ),
     };
     let mut record_headers = Headers::new();
     for (name, value) in headers {
-        if let Some(name) = name.as_str().strip_prefix(RECORD_HEADER) {
+        if let Some(name) = name.as_str().strip_prefix(RECORD_HEADER_PREFIX) {
             record_headers.push(Cow::Borrowed(name), Some(Cow::Borrowed(value.as_bytes())));
         }
     }
@@ -122,27 +122,27 @@ fn one_record(
 
 /// Splits a body into pre-built batches and validates every record, because all nodes must be able to read what one
 /// accepts.
-fn batches(
+fn parse_batches(
     body: Bytes,
     inflated_bytes_max: usize,
     budget: &Budget,
 ) -> Result<Vec<RecordBatch>, Error> {
-    let batches = RecordBatch::split(body).map_err(|error| refused(&error))?;
+    let batches = RecordBatch::split(body).map_err(|error| invalid_batch(&error))?;
     let validate = |batch: RecordBatch| {
         if batch.compression() == Compression::None {
             return Ok(batch);
         }
-        let read = decompress::records(&batch, inflated_bytes_max, budget);
-        let (records, _share) = read.map_err(|unreadable| match unreadable {
+        let decoded = decompress::records(&batch, inflated_bytes_max, budget);
+        let (records, _reservation) = decoded.map_err(|failure| match failure {
             RecordDecodeError::Busy(busy) => busy,
-            RecordDecodeError::Batch(error) => refused(&error),
+            RecordDecodeError::Batch(error) => invalid_batch(&error),
         })?;
-        batch.validated_with(&records).map_err(|error| refused(&error))
+        batch.validated_with(&records).map_err(|error| invalid_batch(&error))
     };
     batches.into_iter().map(validate).collect()
 }
 
-fn refused(error: &BatchError) -> Error {
+fn invalid_batch(error: &BatchError) -> Error {
     Error::new(error.into(), error.to_string())
 }
 
@@ -158,24 +158,24 @@ mod tests {
         headers.insert(RECORD_KEY_ENCODING, HeaderValue::from_static("base64"));
         headers.insert(RECORD_TIMESTAMP, HeaderValue::from_static("1970-01-01T00:00:01Z"));
         headers.insert("Record-Header-Trace", HeaderValue::from_static("abc"));
-        let mut seen = 0;
-        one_record(&headers, &Bytes::from_static(b"value"), |record| {
-            seen += 1;
+        let mut count = 0;
+        parse_raw_record(&headers, &Bytes::from_static(b"value"), |record| {
+            count += 1;
             assert_eq!((record.key, record.value), (Some(&[0xff][..]), Some(&b"value"[..])));
             assert_eq!(record.timestamp, Some(1000));
             assert_eq!(record.headers.iter().collect::<Vec<_>>(), [("trace", Some(&b"abc"[..]))]);
             Ok(())
         })
         .unwrap();
-        assert_eq!(seen, 1);
+        assert_eq!(count, 1);
     }
 
     proptest::proptest! {
         #[test]
-        fn no_batch_body_panics(body in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
-            let turns = crate::client_limits::DecompressionLimiter::new(1, std::time::Duration::ZERO);
-            let budget = Budget::new(Vec::new(), std::sync::Arc::new(turns));
-            let _either = batches(body.into(), 1000, &budget);
+        fn parsing_an_arbitrary_batch_body_never_panics(body in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
+            let limiter = crate::client_limits::DecompressionLimiter::new(1, std::time::Duration::ZERO);
+            let budget = Budget::new(Vec::new(), std::sync::Arc::new(limiter));
+            let _result = parse_batches(body.into(), 1000, &budget);
         }
     }
 }

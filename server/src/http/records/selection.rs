@@ -23,7 +23,7 @@ pub(in crate::http) fn subscription(
             TopicPattern::new(pattern).map(|pattern| Some(Subscription::Pattern(pattern)))
         }
         (None, None, Some(partitions)) => {
-            Ok(Some(Subscription::Manual(places(partitions)?.into_iter().collect())))
+            Ok(Some(Subscription::Manual(topic_partitions(partitions)?.into_iter().collect())))
         }
         _ => {
             let message = "specify only one of topics, topic_pattern and partitions";
@@ -33,12 +33,12 @@ pub(in crate::http) fn subscription(
 }
 
 /// Removes the topics that match `exclude` from a pattern subscription.
-pub(in crate::http) fn except(
-    wants: Option<Subscription>,
+pub(in crate::http) fn apply_exclusion(
+    requested: Option<Subscription>,
     exclude: Option<&str>,
 ) -> Result<Option<Subscription>, Error> {
-    match (wants, exclude) {
-        (wants, None) => Ok(wants),
+    match (requested, exclude) {
+        (requested, None) => Ok(requested),
         (Some(Subscription::Pattern(pattern)), Some(exclude)) => {
             let exclude = TopicPattern::new(exclude)?;
             Ok(Some(Subscription::PatternExcept(pattern, exclude)))
@@ -51,7 +51,7 @@ pub(in crate::http) fn except(
 }
 
 /// Rejects a request that names too many topics or partitions, because each may require a call to its leader.
-pub(in crate::http) fn few(count: usize) -> Result<(), Error> {
+pub(in crate::http) fn check_selection_size(count: usize) -> Result<(), Error> {
     if count <= SUBSCRIBED_MAX {
         return Ok(());
     }
@@ -61,28 +61,31 @@ pub(in crate::http) fn few(count: usize) -> Result<(), Error> {
 }
 
 /// Validates and converts the partitions listed in a request body.
-pub(in crate::http) fn places(named: &[PlaceView]) -> Result<Vec<TopicPartition>, Error> {
-    few(named.len())?;
-    named.iter().map(|place| place_at(&place.topic, place.partition)).collect()
+pub(in crate::http) fn topic_partitions(views: &[PlaceView]) -> Result<Vec<TopicPartition>, Error> {
+    check_selection_size(views.len())?;
+    views.iter().map(|view| topic_partition(&view.topic, view.partition)).collect()
 }
 
 /// Validates the topic name and returns the topic and partition.
-pub(in crate::http) fn place_at(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
+pub(in crate::http) fn topic_partition(
+    topic: &str,
+    partition: u32,
+) -> Result<TopicPartition, Error> {
     Ok(TopicPartition::new(TopicName::new(topic)?, PartitionId(partition)))
 }
 
 /// Parses the partitions in a query parameter, such as `orders:0,orders:1`.
-pub(in crate::http) fn query_places(text: &str) -> Result<Vec<TopicPartition>, Error> {
+pub(in crate::http) fn parse_partition_list(text: &str) -> Result<Vec<TopicPartition>, Error> {
     let pairs = text.split(',').filter(|pair| !pair.is_empty());
     pairs
         .map(|pair| {
-            let named = pair.rsplit_once(':');
-            let named = named.and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
-            let (topic, partition) = named.ok_or_else(|| {
+            let parsed = pair.rsplit_once(':');
+            let parsed = parsed.and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
+            let (topic, partition) = parsed.ok_or_else(|| {
                 let message = format!("partitions: {pair:?} is not topic:partition");
                 Error::new(ErrorKind::InvalidRequest, message)
             })?;
-            place_at(topic, partition)
+            topic_partition(topic, partition)
         })
         .collect()
 }
@@ -93,11 +96,14 @@ mod tests {
 
     #[test]
     fn the_partition_list_in_a_query_is_parsed() {
-        let read = query_places("orders:0,a.b-c:17").unwrap();
-        assert_eq!(read, [place_at("orders", 0).unwrap(), place_at("a.b-c", 17).unwrap()]);
-        assert_eq!(query_places("").unwrap(), []);
-        for wrong in ["orders", "orders:", "orders:x", ":1", "orders:-1"] {
-            assert!(query_places(wrong).is_err(), "{wrong}");
+        let parsed = parse_partition_list("orders:0,a.b-c:17").unwrap();
+        assert_eq!(
+            parsed,
+            [topic_partition("orders", 0).unwrap(), topic_partition("a.b-c", 17).unwrap()]
+        );
+        assert_eq!(parse_partition_list("").unwrap(), []);
+        for invalid in ["orders", "orders:", "orders:x", ":1", "orders:-1"] {
+            assert!(parse_partition_list(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -115,13 +121,13 @@ mod tests {
     #[test]
     fn topics_are_excluded_from_a_pattern_only() {
         let pattern = || subscription(None, Some("t.*"), None).unwrap();
-        let wanted = except(pattern(), Some("tt")).unwrap();
-        assert!(matches!(wanted, Some(Subscription::PatternExcept(..))), "{wanted:?}");
-        assert_eq!(except(pattern(), None).unwrap(), pattern());
+        let actual = apply_exclusion(pattern(), Some("tt")).unwrap();
+        assert!(matches!(actual, Some(Subscription::PatternExcept(..))), "{actual:?}");
+        assert_eq!(apply_exclusion(pattern(), None).unwrap(), pattern());
         let topics = subscription(Some(&["t".to_owned()]), None, None).unwrap();
-        for (wants, exclude) in [(topics, "tt"), (None, "tt"), (pattern(), "(")] {
-            let refused = except(wants, Some(exclude)).unwrap_err();
-            assert_eq!(refused.kind, ErrorKind::InvalidRequest);
+        for (requested, exclude) in [(topics, "tt"), (None, "tt"), (pattern(), "(")] {
+            let error = apply_exclusion(requested, Some(exclude)).unwrap_err();
+            assert_eq!(error.kind, ErrorKind::InvalidRequest);
         }
     }
 }

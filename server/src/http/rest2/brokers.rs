@@ -1,6 +1,6 @@
 //! `GET /brokers`.
 
-use super::answer;
+use super::respond;
 use crate::error::Error;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -28,5 +28,5 @@ pub(super) async fn brokers(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let brokers = state.broker.cluster().view().brokers.iter().map(|broker| broker.id).collect();
-    answer(&headers, &Brokers { brokers })
+    respond(&headers, &Brokers { brokers })
 }

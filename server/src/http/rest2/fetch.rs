@@ -5,12 +5,12 @@ use super::fetch_limits;
 use crate::broker::{Fetch, FetchFrom, Freshness};
 use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::V2Fetched;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
-use crate::http::records::{PageBounds, PartitionRecords, v2_page, wait};
-use crate::http::response::typed;
+use crate::http::records::{PageBounds, PartitionRecords, fetch_until_shutdown, v2_page};
+use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -20,7 +20,8 @@ use utoipa::IntoParams;
 
 /// The available types. Base64 is the default, as in the Confluent REST Proxy. `application/json` selects the v2 JSON
 /// format.
-const OFFERED: &[Media] = &[Media::V2Binary, Media::V2Json, Media::V2Text, Media::Json];
+const OFFERED: &[MediaType] =
+    &[MediaType::V2Binary, MediaType::V2Json, MediaType::V2Text, MediaType::Json];
 
 /// The query parameters of a fetch. Values above the node's limits are clamped, because existing clients send very
 /// large ones.
@@ -54,32 +55,32 @@ pub(super) struct FetchParams {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     PartitionPath(topic, partition): PartitionPath,
-    QueryParams(asks): QueryParams<FetchParams>,
+    QueryParams(query): QueryParams<FetchParams>,
     ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let answered_as = Media::accepted(&headers, OFFERED)?;
-    let form = if answered_as == Media::Json { Media::V2Json } else { answered_as };
+    let response_type = MediaType::negotiate(&headers, OFFERED)?;
+    let format = if response_type == MediaType::Json { MediaType::V2Json } else { response_type };
     let fetch = Fetch {
         topic: topic.clone(),
         partition,
-        from: asks.offset.as_deref().map_or(Ok(FetchFrom::Earliest), offset::read)?,
-        bytes_max: fetch_limits::bytes_max(&state, asks.max_bytes),
+        from: query.offset.as_deref().map_or(Ok(FetchFrom::Earliest), offset::parse)?,
+        bytes_max: fetch_limits::bytes_max(&state, query.max_bytes),
         bytes_min: 1,
-        wait: fetch_limits::wait(&state, &[asks.timeout]),
+        wait: fetch_limits::wait(&state, &[query.timeout]),
         freshness: Freshness::Leader,
     };
-    let fetched = wait(&state, fetch).await?;
+    let fetched = fetch_until_shutdown(&state, fetch).await?;
     let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
-    let mut to = ResponseBuffer::new(&budget);
+    let mut buf = ResponseBuffer::new(&budget);
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
-    let end = v2_page(&mut to, form, source, bounds)?;
-    state.metrics.fetched(end.records, to.len());
-    let mut response = typed(answered_as.name(), to.finish());
-    state.name_tail(response.headers_mut(), &fetched.tail);
+    let end = v2_page(&mut buf, format, source, bounds)?;
+    state.metrics.record_fetch(end.records, buf.len());
+    let mut response = with_content_type(response_type.name(), buf.finish());
+    state.add_partition_headers(response.headers_mut(), &fetched.tail);
     Ok(response)
 }

@@ -12,8 +12,8 @@ mod root;
 mod topics;
 
 use super::boxed::routes;
-use super::codec::media::Media;
-use super::response::typed;
+use super::codec::media::MediaType;
+use super::response::with_content_type;
 use super::state::HttpState;
 use crate::error::Error;
 use axum::http::HeaderMap;
@@ -36,12 +36,16 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
 }
 
 /// Builds a JSON response with the content type that the client prefers, or the v2 type by default.
-fn answer<T: Serialize>(headers: &HeaderMap, body: &T) -> Result<Response, Error> {
-    let media = media(headers)?;
-    Ok(typed(media.name(), serde_json::to_vec(body).expect("a response body serializes to JSON")))
+fn respond<T: Serialize>(headers: &HeaderMap, body: &T) -> Result<Response, Error> {
+    let media = negotiate(headers)?;
+    Ok(with_content_type(
+        media.name(),
+        serde_json::to_vec(body).expect("a response body serializes to JSON"),
+    ))
 }
 
-fn media(headers: &HeaderMap) -> Result<Media, Error> {
-    let offered = [Media::V2, Media::Json, Media::V2Json, Media::V2Binary, Media::V2Text];
-    Media::accepted(headers, &offered)
+fn negotiate(headers: &HeaderMap) -> Result<MediaType, Error> {
+    let offered =
+        [MediaType::V2, MediaType::Json, MediaType::V2Json, MediaType::V2Binary, MediaType::V2Text];
+    MediaType::negotiate(headers, &offered)
 }

@@ -1,6 +1,6 @@
 //! `GET /topics/{topic}/partitions`, `…/{partition}` and `…/{partition}/offsets`.
 
-use super::answer;
+use super::respond;
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{PartitionPath, TopicPath};
@@ -69,7 +69,7 @@ pub(super) async fn list(
 ) -> Result<Response, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
     let partitions: Vec<Partition> = partitions.into_iter().map(Partition::from).collect();
-    answer(&headers, &partitions)
+    respond(&headers, &partitions)
 }
 
 /// Describes a partition.
@@ -94,7 +94,7 @@ pub(super) async fn describe(
         let message = format!("topic {topic} has no partition {partition}");
         Error::new(ErrorKind::UnknownPartition, message)
     })?;
-    answer(&headers, &Partition::from(found))
+    respond(&headers, &Partition::from(found))
 }
 
 /// Returns the start and end offsets of a partition.
@@ -115,5 +115,5 @@ pub(super) async fn offsets(
 ) -> Result<Response, Error> {
     let tail = state.broker.replicas().tail(&topic, partition, Freshness::Linearizable).await?;
     let ends = Ends { beginning_offset: tail.log_start, end_offset: tail.high_watermark };
-    answer(&headers, &ends)
+    respond(&headers, &ends)
 }

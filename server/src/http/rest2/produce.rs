@@ -3,15 +3,15 @@
 //! As in the Confluent REST Proxy, the status is 200 even if records failed, and each record carries its own error. An
 //! error that rejects the whole request, such as an unknown topic or invalid JSON, has its own status.
 
-use super::media;
-use crate::broker::{AppendTerms, Idempotence};
+use super::negotiate;
+use crate::broker::{AppendOptions, Idempotence};
 use crate::error::Error;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::{V2Offsets, V2Records};
 use crate::http::extract::body;
 use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::records::read_records;
-use crate::http::response::typed;
+use crate::http::response::with_content_type;
 use crate::http::state::HttpState;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -22,7 +22,8 @@ use serde::Serialize;
 
 /// The accepted content types. They include `application/json`, which many clients send and the Confluent REST Proxy
 /// rejects.
-const TAKEN: &[Media] = &[Media::V2Json, Media::V2Binary, Media::V2Text, Media::Json];
+const CONTENT_TYPES: &[MediaType] =
+    &[MediaType::V2Json, MediaType::V2Binary, MediaType::V2Text, MediaType::Json];
 /// The v2 code of a non-retriable Kafka error. It applies to a record, not to a request.
 const NOT_RETRIABLE: u32 = 50002;
 const RETRIABLE: u32 = 50003;
@@ -95,20 +96,20 @@ async fn produce(
     partition: Option<PartitionId>,
     request: Request,
 ) -> Result<Response, Error> {
-    let (head, body) = request.into_parts();
-    let answered_as = media(&head.headers)?;
-    let sent_as = Media::of_body(&head.headers, TAKEN)?;
-    let form = if sent_as == Media::Json { Media::V2Json } else { sent_as };
+    let (parts, body) = request.into_parts();
+    let response_type = negotiate(&parts.headers)?;
+    let request_type = MediaType::from_content_type(&parts.headers, CONTENT_TYPES)?;
+    let format = if request_type == MediaType::Json { MediaType::V2Json } else { request_type };
     let replicas = state.broker.replicas();
     let append = replicas.append(topic, partition, Compression::None, Idempotence::None)?;
-    let received = body::receive(state, &head, body).await?;
-    let (append, _) = read_records(state, append, form, &head.headers, &received)?;
+    let received = body::receive(state, &parts, body).await?;
+    let (append, _) = read_records(state, append, format, &parts.headers, &received)?;
     drop(received);
     let acks = Acks::Quorum;
-    let terms = AppendTerms { acks, expected_end: None, deadline: state.deadline(None)? };
-    let sent = append.send(terms).await?;
-    state.metrics.produced(sent.record_count(), sent.bytes);
-    let offsets = sent.records(acks).map(|record| {
+    let terms = AppendOptions { acks, expected_end: None, deadline: state.deadline(None)? };
+    let result = append.send(terms).await?;
+    state.metrics.record_produce(result.record_count(), result.bytes);
+    let offsets = result.records(acks).map(|record| {
         let (partition, error) = (record.partition, record.offset.err());
         let code = |error: &Error| if error.row().retriable { RETRIABLE } else { NOT_RETRIABLE };
         RecordOutcome {
@@ -118,13 +119,13 @@ async fn produce(
             error: error.map(|error| error.message.as_str()),
         }
     });
-    let answer = V2ProduceResponse {
+    let response = V2ProduceResponse {
         offsets: offsets.collect(),
         key_schema_id: None,
         value_schema_id: None,
     };
-    Ok(typed(
-        answered_as.name(),
-        serde_json::to_vec(&answer).expect("a response body serializes to JSON"),
+    Ok(with_content_type(
+        response_type.name(),
+        serde_json::to_vec(&response).expect("a response body serializes to JSON"),
     ))
 }

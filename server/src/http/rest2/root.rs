@@ -1,6 +1,6 @@
 //! `GET` and `POST /`: the connectivity check of v2 clients. A browser gets the console.
 
-use super::answer;
+use super::respond;
 use crate::error::Error;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -24,7 +24,7 @@ pub(super) async fn get(
     State(state): State<HttpState>,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    state.console.index(&headers).map_or_else(|| answer(&headers, &Nothing {}), Ok)
+    state.console.index(&headers).map_or_else(|| respond(&headers, &Nothing {}), Ok)
 }
 
 /// Returns an empty object as a connectivity check.
@@ -35,5 +35,5 @@ pub(super) async fn get(
     )))
 )]
 pub(super) async fn post(headers: HeaderMap) -> Result<Response, Error> {
-    answer(&headers, &Nothing {})
+    respond(&headers, &Nothing {})
 }

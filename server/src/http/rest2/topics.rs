@@ -1,7 +1,7 @@
 //! `GET /topics` and `GET /topics/{topic}`.
 
-use super::answer;
 use super::partitions::Partition;
+use super::respond;
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::TopicPath;
@@ -32,13 +32,13 @@ pub(super) struct Topic {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let topics = state.broker.cluster().topics()?.into_iter();
-    let names = topics.map(|topic| topic.name).filter(|it| who.sees(ResourceKind::Topic, it));
+    let names = topics.map(|topic| topic.name).filter(|it| principal.sees(ResourceKind::Topic, it));
     let names: Vec<String> = names.collect();
-    answer(&headers, &names)
+    respond(&headers, &names)
 }
 
 /// Describes a topic.
@@ -51,15 +51,15 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     TopicPath(topic): TopicPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let view = who.topic(&state, &topic).await?;
+    let view = principal.describe_topic(&state, &topic).await?;
     let topic = Topic {
         name: view.name,
         configs: view.config.into_iter().map(|setting| (setting.name, setting.value)).collect(),
         partitions: view.partitions.into_iter().map(Partition::from).collect(),
     };
-    answer(&headers, &topic)
+    respond(&headers, &topic)
 }

@@ -3,7 +3,7 @@
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::state::HttpState;
 use crate::security::filter::{ANY, LITERAL, MATCH, PREFIXED, RuleFilter};
 use crate::security::{Operation, Permission, ResourceKind, Rule};
@@ -29,17 +29,18 @@ const OPERATIONS: AclEnumField = AclEnumField(
 
 impl AclEnumField {
     /// Returns the Kafka code of a value. A missing value means `ANY`.
-    fn number(&self, word: Option<&str>) -> Result<i8, Error> {
-        let (Self(field, words), word) = (self, word.unwrap_or("ANY"));
-        let found = words.split(' ').zip(ANY..).find(|(each, _)| each.eq_ignore_ascii_case(word));
-        let unknown = || invalid(format!("{field} {word:?}: expected one of {words}"));
-        found.map(|(_, number)| number).ok_or_else(unknown)
+    fn code(&self, name: Option<&str>) -> Result<i8, Error> {
+        let (Self(field, names), name) = (self, name.unwrap_or("ANY"));
+        let entry =
+            names.split(' ').zip(ANY..).find(|(candidate, _)| candidate.eq_ignore_ascii_case(name));
+        let unknown = || invalid(format!("{field} {name:?}: expected one of {names}"));
+        entry.map(|(_, number)| number).ok_or_else(unknown)
     }
 
     /// Returns the field name and the name of the value with this Kafka code.
-    fn field(&self, number: i8) -> (&'static str, &'static str) {
-        let found = self.1.split(' ').zip(ANY..).find(|(_, each)| *each == number);
-        (self.0, found.map_or("UNKNOWN", |(word, _)| word))
+    fn field(&self, code: i8) -> (&'static str, &'static str) {
+        let found = self.1.split(' ').zip(ANY..).find(|(_, candidate)| *candidate == code);
+        (self.0, found.map_or("UNKNOWN", |(name, _)| name))
     }
 }
 
@@ -72,40 +73,42 @@ pub(super) struct AclBatch {
 }
 
 impl Acl {
-    fn filter(self) -> Result<RuleFilter, Error> {
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+    fn into_filter(self) -> Result<RuleFilter, Error> {
+        let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         Ok(RuleFilter {
-            resource: RESOURCES.number(self.resource_type.as_deref())?,
-            name: given(self.resource_name),
-            pattern: PATTERNS.number(self.pattern_type.as_deref())?,
-            principal: given(self.principal),
-            host: given(self.host),
-            operation: OPERATIONS.number(self.operation.as_deref())?,
-            permission: PERMISSIONS.number(self.permission.as_deref())?,
+            resource: RESOURCES.code(self.resource_type.as_deref())?,
+            name: non_empty(self.resource_name),
+            pattern: PATTERNS.code(self.pattern_type.as_deref())?,
+            principal: non_empty(self.principal),
+            host: non_empty(self.host),
+            operation: OPERATIONS.code(self.operation.as_deref())?,
+            permission: PERMISSIONS.code(self.permission.as_deref())?,
         })
     }
 
-    fn rule(self) -> Result<Rule, Error> {
-        let filter = self.filter()?;
-        let needs = |field: &str| invalid(format!("an ACL needs a specific {field}"));
+    fn into_rule(self) -> Result<Rule, Error> {
+        let filter = self.into_filter()?;
+        let missing = |field: &str| invalid(format!("an ACL needs a specific {field}"));
         if [ANY, MATCH].contains(&filter.pattern) {
-            return Err(needs(PATTERNS.0));
+            return Err(missing(PATTERNS.0));
         }
         Ok(Rule {
-            resource: ResourceKind::numbered(filter.resource).ok_or_else(|| needs(RESOURCES.0))?,
-            name: filter.name.ok_or_else(|| needs("resource_name"))?,
+            resource: ResourceKind::numbered(filter.resource)
+                .ok_or_else(|| missing(RESOURCES.0))?,
+            name: filter.name.ok_or_else(|| missing("resource_name"))?,
             is_prefix: filter.pattern == PREFIXED,
-            principal: filter.principal.ok_or_else(|| needs("principal"))?,
-            host: filter.host.ok_or_else(|| needs("host"))?,
-            operation: Operation::numbered(filter.operation).ok_or_else(|| needs(OPERATIONS.0))?,
+            principal: filter.principal.ok_or_else(|| missing("principal"))?,
+            host: filter.host.ok_or_else(|| missing("host"))?,
+            operation: Operation::numbered(filter.operation)
+                .ok_or_else(|| missing(OPERATIONS.0))?,
             permission: Permission::numbered(filter.permission)
-                .ok_or_else(|| needs(PERMISSIONS.0))?,
+                .ok_or_else(|| missing(PERMISSIONS.0))?,
         })
     }
 
-    fn selected(self, state: &HttpState) -> Result<Vec<Rule>, Error> {
-        let (filter, table) = (self.filter()?, state.broker.access().table());
-        Ok(table.rules().filter(|rule| filter.has(rule)).cloned().collect())
+    fn matching_acls(self, state: &HttpState) -> Result<Vec<Rule>, Error> {
+        let (filter, table) = (self.into_filter()?, state.broker.access().table());
+        Ok(table.rules().filter(|rule| filter.matches(rule)).cloned().collect())
     }
 }
 
@@ -113,8 +116,8 @@ fn invalid(message: String) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
 }
 
-fn things(links: &Links, rules: &[Rule]) -> Vec<Value> {
-    let thing = |rule: &Rule| {
+fn acl_resources(links: &Links, rules: &[Rule]) -> Vec<Value> {
+    let resource = |rule: &Rule| {
         let fields = [
             RESOURCES.field(rule.resource.number()),
             ("resource_name", rule.name.as_str()),
@@ -125,15 +128,15 @@ fn things(links: &Links, rules: &[Rule]) -> Vec<Value> {
             PERMISSIONS.field(rule.permission.number()),
         ];
         let query = fields.map(|(name, value)| format!("{name}={}", segment(value))).join("&");
-        links.thing("KafkaAcl", &format!("/acls?{query}"), fields.into_iter().collect())
+        links.resource("KafkaAcl", &format!("/acls?{query}"), fields.into_iter().collect())
     };
-    rules.iter().map(thing).collect()
+    rules.iter().map(resource).collect()
 }
 
-async fn add(state: &HttpState, acls: Vec<Acl>) -> Result<StatusCode, Error> {
-    let rules = acls.into_iter().map(Acl::rule).collect::<Result<_, _>>()?;
+async fn add_acls(state: &HttpState, acls: Vec<Acl>) -> Result<StatusCode, Error> {
+    let rules = acls.into_iter().map(Acl::into_rule).collect::<Result<_, _>>()?;
     state.check_secured()?;
-    state.broker.access().change_rules(rules, Vec::new(), state.deadline(None)?).await?;
+    state.broker.access().alter_acls(rules, Vec::new(), state.deadline(None)?).await?;
     Ok(StatusCode::CREATED)
 }
 
@@ -148,7 +151,11 @@ pub(super) async fn list(
     links: Links,
     QueryParams(filter): QueryParams<Acl>,
 ) -> Result<Json<Value>, Error> {
-    Ok(Json(links.list("KafkaAclList", "/acls", &things(&links, &filter.selected(&state)?))))
+    Ok(Json(links.list(
+        "KafkaAclList",
+        "/acls",
+        &acl_resources(&links, &filter.matching_acls(&state)?),
+    )))
 }
 
 /// Adds an ACL.
@@ -161,9 +168,9 @@ pub(super) async fn list(
 pub(super) async fn create(
     State(state): State<HttpState>,
     _: Links,
-    Document(acl): Document<Acl>,
+    JsonBody(acl): JsonBody<Acl>,
 ) -> Result<StatusCode, Error> {
-    add(&state, vec![acl]).await
+    add_acls(&state, vec![acl]).await
 }
 
 /// Adds several ACLs atomically.
@@ -176,9 +183,9 @@ pub(super) async fn create(
 pub(super) async fn create_all(
     State(state): State<HttpState>,
     _: Links,
-    Document(AclBatch { data }): Document<AclBatch>,
+    JsonBody(AclBatch { data }): JsonBody<AclBatch>,
 ) -> Result<StatusCode, Error> {
-    add(&state, data).await
+    add_acls(&state, data).await
 }
 
 /// Removes the ACLs that match a filter.
@@ -205,10 +212,10 @@ pub(super) async fn delete(
         return Err(invalid(format!("to remove ACLs, {fields} are required; each may be ANY")));
     };
     state.check_secured()?;
-    let rules = filter.selected(&state)?;
-    let data = things(&links, &rules);
+    let rules = filter.matching_acls(&state)?;
+    let data = acl_resources(&links, &rules);
     if !rules.is_empty() {
-        state.broker.access().change_rules(Vec::new(), rules, state.deadline(None)?).await?;
+        state.broker.access().alter_acls(Vec::new(), rules, state.deadline(None)?).await?;
     }
     Ok(Json(json!({ "data": data })))
 }

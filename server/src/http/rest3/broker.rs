@@ -9,18 +9,18 @@ use axum::extract::State;
 use protocol::api::BrokerView;
 use serde_json::{Value, json};
 
-fn thing(links: &Links, broker: &BrokerView) -> Value {
-    let below = format!("/brokers/{}", broker.id);
+fn broker_resource(links: &Links, broker: &BrokerView) -> Value {
+    let subpath = format!("/brokers/{}", broker.id);
     let (host, port) = broker.http.rsplit_once(':').unwrap_or((&broker.http, ""));
     let fields = json!({
         "broker_id": broker.id,
         "host": host,
         "port": port.parse::<u16>().ok(),
         "rack": broker.rack,
-        "configs": links.related(&format!("{below}/configs")),
-        "partition_replicas": links.related(&format!("{below}/partition-replicas")),
+        "configs": links.related(&format!("{subpath}/configs")),
+        "partition_replicas": links.related(&format!("{subpath}/partition-replicas")),
     });
-    links.thing("KafkaBroker", &below, fields)
+    links.resource("KafkaBroker", &subpath, fields)
 }
 
 /// Lists the brokers.
@@ -31,8 +31,9 @@ fn thing(links: &Links, broker: &BrokerView) -> Value {
 )]
 pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<Value> {
     let brokers = state.broker.cluster().view().brokers;
-    let things = brokers.iter().map(|broker| thing(&links, broker)).collect::<Vec<_>>();
-    Json(links.list("KafkaBrokerList", "/brokers", &things))
+    let resources =
+        brokers.iter().map(|broker| broker_resource(&links, broker)).collect::<Vec<_>>();
+    Json(links.list("KafkaBrokerList", "/brokers", &resources))
 }
 
 /// Describes a broker.
@@ -47,13 +48,13 @@ pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<V
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: NamedPathParams,
+    path: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let id = named.get("broker")?;
+    let id = path.get("broker")?;
     let brokers = state.broker.cluster().view().brokers;
     let found = brokers.iter().find(|broker| broker.id.to_string() == id);
     let found = found.ok_or_else(|| {
         Error::new(ErrorKind::UnknownBroker, format!("no broker {id:?} in this cluster"))
     })?;
-    Ok(Json(thing(&links, found)))
+    Ok(Json(broker_resource(&links, found)))
 }

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde_json::{Value, json};
 
-fn thing(state: &HttpState, links: &Links) -> Value {
+fn cluster_resource(state: &HttpState, links: &Links) -> Value {
     let controller = state.broker.cluster().view().controller;
     let controller = controller.map(|node| links.related(&format!("/brokers/{node}")));
     let mut fields = json!({
@@ -20,7 +20,7 @@ fn thing(state: &HttpState, links: &Links) -> Value {
     if let (Some(controller), Value::Object(fields)) = (controller, &mut fields) {
         fields.insert("controller".to_owned(), controller);
     }
-    links.thing("KafkaCluster", "", fields)
+    links.resource("KafkaCluster", "", fields)
 }
 
 /// Lists the clusters; the list always contains only this cluster.
@@ -29,11 +29,11 @@ fn thing(state: &HttpState, links: &Links) -> Value {
     responses((status = 200, description = "A KafkaClusterList", body = Value))
 )]
 pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<Value> {
-    let thing = thing(&state, &links);
-    let mut list = links.list("KafkaClusterList", "", &[thing]);
-    let itself = links.to("").rsplit_once('/').map(|(path, _)| path.to_owned());
-    if let Some(place) = list.pointer_mut("/metadata/self") {
-        *place = itself.into();
+    let resource = cluster_resource(&state, &links);
+    let mut list = links.list("KafkaClusterList", "", &[resource]);
+    let self_link = links.url("").rsplit_once('/').map(|(path, _)| path.to_owned());
+    if let Some(slot) = list.pointer_mut("/metadata/self") {
+        *slot = self_link.into();
     }
     Json(list)
 }
@@ -45,5 +45,5 @@ pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<V
     responses((status = 200, description = "A KafkaCluster", body = Value))
 )]
 pub(super) async fn show(State(state): State<HttpState>, links: Links) -> Json<Value> {
-    Json(thing(&state, &links))
+    Json(cluster_resource(&state, &links))
 }

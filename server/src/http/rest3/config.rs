@@ -3,9 +3,9 @@
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::strict_json::SettingText;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{NamedPathParams, TopicPath};
-use crate::http::response::in_body;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::metadata::settings::IgnoredSetting;
 use axum::Json;
@@ -59,7 +59,7 @@ enum Operation {
     Delete,
 }
 
-fn thing(links: &Links, topic: &TopicName, setting: &SettingView) -> Value {
+fn config_resource(links: &Links, topic: &TopicName, setting: &SettingView) -> Value {
     let source = if setting.is_default { "DEFAULT_CONFIG" } else { "DYNAMIC_TOPIC_CONFIG" };
     let fields = json!({
         "topic_name": topic.as_str(),
@@ -71,11 +71,11 @@ fn thing(links: &Links, topic: &TopicName, setting: &SettingView) -> Value {
         "source": source,
         "synonyms": [],
     });
-    let below = format!("/topics/{topic}/configs/{}", setting.name);
-    links.thing("KafkaTopicConfig", &below, fields)
+    let subpath = format!("/topics/{topic}/configs/{}", setting.name);
+    links.resource("KafkaTopicConfig", &subpath, fields)
 }
 
-fn find(state: &HttpState, topic: &TopicName, name: &str) -> Result<SettingView, Error> {
+fn find_setting(state: &HttpState, topic: &TopicName, name: &str) -> Result<SettingView, Error> {
     let found =
         state.broker.cluster().settings(topic)?.into_iter().find(|setting| setting.name == name);
     found.ok_or_else(|| {
@@ -98,8 +98,9 @@ pub(super) async fn list(
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     let settings = state.broker.cluster().settings(&topic)?;
-    let things = settings.iter().map(|setting| thing(&links, &topic, setting)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), &things)))
+    let resources =
+        settings.iter().map(|setting| config_resource(&links, &topic, setting)).collect::<Vec<_>>();
+    Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), &resources)))
 }
 
 /// Returns one setting of a topic.
@@ -115,11 +116,11 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: NamedPathParams,
+    path: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let topic = named.topic()?;
-    let setting = find(&state, &topic, named.get("name")?)?;
-    Ok(Json(thing(&links, &topic, &setting)))
+    let topic = path.topic()?;
+    let setting = find_setting(&state, &topic, path.get("name")?)?;
+    Ok(Json(config_resource(&links, &topic, &setting)))
 }
 
 /// Changes a setting.
@@ -136,10 +137,10 @@ pub(super) async fn show(
 pub(super) async fn set(
     State(state): State<HttpState>,
     _links: Links,
-    named: NamedPathParams,
-    Document(change): Document<UpdateConfigRequest>,
+    path: NamedPathParams,
+    JsonBody(change): JsonBody<UpdateConfigRequest>,
 ) -> Result<StatusCode, Error> {
-    change_one(&state, &named, change.value.map(|SettingText(value)| value)).await
+    alter_setting(&state, &path, change.value.map(|SettingText(value)| value)).await
 }
 
 /// Resets a setting to its default.
@@ -155,19 +156,19 @@ pub(super) async fn set(
 pub(super) async fn reset(
     State(state): State<HttpState>,
     _links: Links,
-    named: NamedPathParams,
+    path: NamedPathParams,
 ) -> Result<StatusCode, Error> {
-    change_one(&state, &named, None).await
+    alter_setting(&state, &path, None).await
 }
 
-async fn change_one(
+async fn alter_setting(
     state: &HttpState,
-    named: &NamedPathParams,
+    path: &NamedPathParams,
     value: Option<String>,
 ) -> Result<StatusCode, Error> {
-    let (topic, name) = (named.topic()?, named.get("name")?);
+    let (topic, name) = (path.topic()?, path.get("name")?);
     if IgnoredSetting::named(name).is_none() {
-        find(state, &topic, name)?;
+        find_setting(state, &topic, name)?;
     }
     let changes = BTreeMap::from([(name.to_owned(), value)]);
     state.broker.cluster().alter_topic(&topic, changes, state.deadline(None)?).await?;
@@ -188,7 +189,7 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     _links: Links,
     TopicPath(topic): TopicPath,
-    Document(batch): Document<AlterConfigBatchRequest>,
+    JsonBody(batch): JsonBody<AlterConfigBatchRequest>,
 ) -> Result<StatusCode, Error> {
     if batch.validate_only {
         let message = "validate_only is not supported for settings; omit it";
@@ -214,6 +215,6 @@ pub(super) async fn alter(
         .cluster()
         .alter_topic(&topic, changes, state.deadline(None)?)
         .await
-        .map_err(in_body)?;
+        .map_err(as_body_error)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -8,11 +8,11 @@ use bytes::{Buf, Bytes, BytesMut};
 pub(super) struct DocumentSplitter {
     bytes: BytesMut,
     /// The number of buffered bytes that have been scanned.
-    looked: usize,
+    scanned: usize,
     depth: usize,
-    at: LexerState,
+    state: LexerState,
     /// Whether the check for a leading byte order mark has been done.
-    is_begun: bool,
+    bom_checked: bool,
 }
 
 /// The lexical context of the last scanned byte.
@@ -20,7 +20,7 @@ pub(super) struct DocumentSplitter {
 enum LexerState {
     /// Outside any string.
     #[default]
-    Beside,
+    Outside,
     /// In a string.
     InString,
     /// In a string, after a backslash.
@@ -39,30 +39,30 @@ impl DocumentSplitter {
     }
 
     /// Splits off the next object if it is complete. The caller must still validate it as JSON.
-    pub(super) fn cut(&mut self) -> Result<Option<Bytes>, Error> {
-        const MARK: &[u8] = &[0xef, 0xbb, 0xbf];
-        if !self.is_begun {
-            if self.bytes.len() < MARK.len() && MARK.starts_with(&self.bytes) {
+    pub(super) fn next_document(&mut self) -> Result<Option<Bytes>, Error> {
+        const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
+        if !self.bom_checked {
+            if self.bytes.len() < UTF8_BOM.len() && UTF8_BOM.starts_with(&self.bytes) {
                 return Ok(None);
             }
-            if self.bytes.starts_with(MARK) {
-                self.bytes.advance(MARK.len());
+            if self.bytes.starts_with(UTF8_BOM) {
+                self.bytes.advance(UTF8_BOM.len());
             }
-            self.is_begun = true;
+            self.bom_checked = true;
         }
-        while let Some(byte) = self.bytes.get(self.looked).copied() {
-            self.looked += 1;
+        while let Some(byte) = self.bytes.get(self.scanned).copied() {
+            self.scanned += 1;
             match byte {
-                b'\\' if self.at == LexerState::InString => self.at = LexerState::Escaped,
-                b'"' if self.at == LexerState::InString => self.at = LexerState::Beside,
-                _ if self.at != LexerState::Beside => self.at = LexerState::InString,
-                b'"' if self.depth > 0 => self.at = LexerState::InString,
+                b'\\' if self.state == LexerState::InString => self.state = LexerState::Escaped,
+                b'"' if self.state == LexerState::InString => self.state = LexerState::Outside,
+                _ if self.state != LexerState::Outside => self.state = LexerState::InString,
+                b'"' if self.depth > 0 => self.state = LexerState::InString,
                 b'{' | b'[' if byte == b'{' || self.depth > 0 => self.depth += 1,
                 b'}' | b']' if self.depth > 0 => {
                     self.depth -= 1;
                     if self.depth == 0 {
-                        let document = self.bytes.split_to(self.looked).freeze();
-                        self.looked = 0;
+                        let document = self.bytes.split_to(self.scanned).freeze();
+                        self.scanned = 0;
                         return Ok(Some(document));
                     }
                 }
@@ -93,28 +93,28 @@ impl DocumentSplitter {
 mod tests {
     use super::*;
 
-    fn cut(text: &str, step: usize) -> (Vec<String>, bool) {
-        let (mut documents, mut found) = (DocumentSplitter::default(), Vec::new());
+    fn split(text: &str, step: usize) -> (Vec<String>, bool) {
+        let (mut splitter, mut objects) = (DocumentSplitter::default(), Vec::new());
         for part in text.as_bytes().chunks(step) {
-            documents.extend(part);
+            splitter.extend(part);
             loop {
-                match documents.cut() {
+                match splitter.next_document() {
                     Ok(Some(document)) => {
                         let text = std::str::from_utf8(&document).unwrap();
-                        found.push(text.trim().to_owned());
+                        objects.push(text.trim().to_owned());
                     }
                     Ok(None) => break,
-                    Err(_) => return (found, false),
+                    Err(_) => return (objects, false),
                 }
             }
         }
-        let whole = documents.finish().is_ok();
-        (found, whole)
+        let is_complete = splitter.finish().is_ok();
+        (objects, is_complete)
     }
 
     #[test]
     fn json_objects_are_split_regardless_of_chunk_boundaries() {
-        let rows: &[(&str, &[&str], bool)] = &[
+        let cases: &[(&str, &[&str], bool)] = &[
             ("", &[], true),
             (" \r\n", &[], true),
             ("{}", &["{}"], true),
@@ -128,11 +128,11 @@ mod tests {
             ("[{}]", &[], false),
             ("{},{}", &["{}"], false),
         ];
-        for (text, expected, whole) in rows {
+        for (text, expected, expected_complete) in cases {
             for step in [1, 2, 3, 100] {
-                let (found, found_whole) = cut(text, step);
-                assert_eq!(found, *expected, "{text} by {step}");
-                assert_eq!(found_whole, *whole, "{text} by {step}");
+                let (actual, is_complete) = split(text, step);
+                assert_eq!(actual, *expected, "{text} by {step}");
+                assert_eq!(is_complete, *expected_complete, "{text} by {step}");
             }
         }
     }
@@ -140,7 +140,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn arbitrary_text_does_not_panic_the_json_splitter(text in ".{0,60}", step in 1..20_usize) {
-            let _either = cut(&text, step);
+            let _result = split(&text, step);
         }
     }
 }

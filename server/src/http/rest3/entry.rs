@@ -92,7 +92,7 @@ pub(super) struct RecordDeliveryReport {
 }
 
 impl EntryData {
-    fn kind(&self) -> Result<DataEncoding, Error> {
+    fn encoding(&self) -> Result<DataEncoding, Error> {
         let Some(name) = self.kind.as_deref() else { return Ok(DataEncoding::Binary) };
         match name.to_ascii_uppercase().as_str() {
             "BINARY" => Ok(DataEncoding::Binary),
@@ -108,29 +108,29 @@ impl EntryData {
         }
     }
 
-    fn bytes(&self, depth_max: usize) -> Result<Option<Vec<u8>>, Error> {
-        let kind = self.kind()?;
+    fn decode(&self, depth_max: usize) -> Result<Option<Vec<u8>>, Error> {
+        let encoding = self.encoding()?;
         let Some(data) = &self.data else { return Ok(None) };
-        if kind == DataEncoding::Json {
+        if encoding == DataEncoding::Json {
             return json_bytes(data, depth_max).map(Some);
         }
-        let refuse = |what: &str| {
+        let invalid = |expected: &str| {
             let start: String = data.get().chars().take(40).collect();
-            Error::new(ErrorKind::NotConvertible, format!("data={start} is not {what}"))
+            Error::new(ErrorKind::NotConvertible, format!("data={start} is not {expected}"))
         };
-        let text: String = serde_json::from_str(data.get()).map_err(|_other| match kind {
-            DataEncoding::Binary => refuse("a base64 string"),
-            DataEncoding::String | DataEncoding::Json => refuse("a string"),
+        let text: String = serde_json::from_str(data.get()).map_err(|_other| match encoding {
+            DataEncoding::Binary => invalid("a base64 string"),
+            DataEncoding::String | DataEncoding::Json => invalid("a string"),
         })?;
-        if kind == DataEncoding::String {
+        if encoding == DataEncoding::String {
             return Ok(Some(text.into_bytes()));
         }
-        BASE64.decode(text).map(Some).map_err(|_invalid| refuse("a base64 string"))
+        BASE64.decode(text).map(Some).map_err(|_invalid| invalid("a base64 string"))
     }
 
     /// Returns the description of this key or value for the response, such as `{"type":"JSON","size":15}`.
-    fn told(&self, size: usize) -> Value {
-        let name = match self.kind() {
+    fn summary(&self, size: usize) -> Value {
+        let name = match self.encoding() {
             Ok(DataEncoding::String) => "STRING",
             Ok(DataEncoding::Json) => "JSON",
             Ok(DataEncoding::Binary) | Err(_) => "BINARY",
@@ -158,18 +158,18 @@ impl Entry {
         }
         let timestamp = match &self.timestamp {
             None | Some(Value::Null) => now_ms,
-            Some(said) => {
-                let text = said.as_str().map_or_else(|| said.to_string(), str::to_owned);
-                timestamp::parse(&text).map_err(|why| {
-                    Error::new(ErrorKind::InvalidRequest, format!("timestamp {said}: {why}"))
+            Some(raw) => {
+                let text = raw.as_str().map_or_else(|| raw.to_string(), str::to_owned);
+                timestamp::parse(&text).map_err(|reason| {
+                    Error::new(ErrorKind::InvalidRequest, format!("timestamp {raw}: {reason}"))
                 })?
             }
         };
-        let bytes = |data: &Option<EntryData>| match data {
-            Some(data) => data.bytes(depth_max),
+        let decode = |data: &Option<EntryData>| match data {
+            Some(data) => data.decode(depth_max),
             None => Ok(None),
         };
-        let (key, value) = (bytes(&self.key)?, bytes(&self.value)?);
+        let (key, value) = (decode(&self.key)?, decode(&self.value)?);
         IncomingRecord {
             partition: self.partition_id,
             timestamp: Some(timestamp),
@@ -178,7 +178,7 @@ impl Entry {
             headers: &headers,
         }
         .push_into(append)?;
-        let size = |bytes: Option<Vec<u8>>| bytes.map_or(0, |bytes| bytes.len());
+        let size = |decode: Option<Vec<u8>>| decode.map_or(0, |decode| decode.len());
         self.taken = AcceptedRecord { timestamp, key_bytes: size(key), value_bytes: size(value) };
         Ok(())
     }
@@ -201,8 +201,8 @@ impl RecordDeliveryReport {
             "partition_id": partition,
             "offset": offset,
             "timestamp": timestamp::format(timestamp),
-            "key": entry.key.as_ref().map(|key| key.told(key_bytes)),
-            "value": entry.value.as_ref().map(|value| value.told(value_bytes)),
+            "key": entry.key.as_ref().map(|key| key.summary(key_bytes)),
+            "value": entry.value.as_ref().map(|value| value.summary(value_bytes)),
         });
         Self { value, is_failure: false }
     }
@@ -228,14 +228,14 @@ impl RecordDeliveryReport {
 mod tests {
     use super::*;
 
-    fn bytes(data: &str) -> Result<Option<Vec<u8>>, String> {
+    fn decode(data: &str) -> Result<Option<Vec<u8>>, String> {
         let data: EntryData = serde_json::from_str(data).unwrap();
-        data.bytes(2).map_err(|error| error.message)
+        data.decode(2).map_err(|error| error.message)
     }
 
     #[test]
     fn each_data_type_decodes_to_the_expected_bytes() {
-        let rows: &[(&str, Option<&[u8]>)] = &[
+        let cases: &[(&str, Option<&[u8]>)] = &[
             (r#"{"type":"BINARY","data":"Zm9v"}"#, Some(b"foo")),
             (r#"{"type":"binary","data":"Zm9v"}"#, Some(b"foo")),
             (r#"{"data":"Zm9v"}"#, Some(b"foo")),
@@ -247,18 +247,18 @@ mod tests {
             (r#"{"type":"STRING"}"#, None),
             ("{}", None),
         ];
-        for (data, expected) in rows {
-            assert_eq!(bytes(data).unwrap().as_deref(), *expected, "{data}");
+        for (data, expected) in cases {
+            assert_eq!(decode(data).unwrap().as_deref(), *expected, "{data}");
         }
-        for (data, part) in [
+        for (data, expected) in [
             (r#"{"type":"BINARY","data":1}"#, "data=1 is not a base64 string"),
             (r#"{"type":"BINARY","data":"?"}"#, "not a base64 string"),
             (r#"{"type":"STRING","data":{}}"#, "data={} is not a string"),
             (r#"{"type":"AVRO","data":{}}"#, "no schema registry"),
             (r#"{"type":"JSON","data":[[[]]]}"#, "deeper than 2"),
         ] {
-            let message = bytes(data).unwrap_err();
-            assert!(message.contains(part), "{data}: {message}");
+            let message = decode(data).unwrap_err();
+            assert!(message.contains(expected), "{data}: {message}");
         }
     }
 }

@@ -7,11 +7,11 @@ use crate::http::codec::strict_json;
 /// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed, and the error that
 /// stopped parsing, if any.
 pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
-    let (mut documents, mut count) = (DocumentSplitter::default(), 0);
-    for piece in body.chunks(step) {
-        documents.extend(piece);
+    let (mut splitter, mut count) = (DocumentSplitter::default(), 0);
+    for chunk in body.chunks(step) {
+        splitter.extend(chunk);
         loop {
-            let document = match documents.cut() {
+            let document = match splitter.next_document() {
                 Ok(Some(document)) => document,
                 Ok(None) => break,
                 Err(error) => return (count, Some(error.message)),
@@ -22,5 +22,5 @@ pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
             count += 1;
         }
     }
-    (count, documents.finish().err().map(|error| error.message))
+    (count, splitter.finish().err().map(|error| error.message))
 }

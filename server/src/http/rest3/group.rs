@@ -14,7 +14,7 @@ use protocol::path::segment;
 use serde_json::{Value, json};
 
 /// The fields of a consumer group that v3 returns, both in a list and individually.
-struct Group<'a> {
+struct GroupFields<'a> {
     name: &'a str,
     state: &'a str,
     assignor: &'a str,
@@ -22,7 +22,7 @@ struct Group<'a> {
     is_simple: bool,
 }
 
-impl<'a> From<&'a GroupSummary> for Group<'a> {
+impl<'a> From<&'a GroupSummary> for GroupFields<'a> {
     fn from(summary: &'a GroupSummary) -> Self {
         Self {
             name: &summary.group,
@@ -34,7 +34,7 @@ impl<'a> From<&'a GroupSummary> for Group<'a> {
     }
 }
 
-impl<'a> From<&'a GroupView> for Group<'a> {
+impl<'a> From<&'a GroupView> for GroupFields<'a> {
     fn from(view: &'a GroupView) -> Self {
         Self {
             name: &view.group,
@@ -47,8 +47,8 @@ impl<'a> From<&'a GroupView> for Group<'a> {
 }
 
 /// Maps a group state to Kafka's name for it.
-fn state(ours: &str) -> &'static str {
-    match ours {
+fn kafka_state(state: &str) -> &'static str {
+    match state {
         "empty" => "EMPTY",
         "assigning" => "PREPARING_REBALANCE",
         "reconciling" => "COMPLETING_REBALANCE",
@@ -59,43 +59,43 @@ fn state(ours: &str) -> &'static str {
 }
 
 /// Returns the path of a group, relative to its cluster.
-pub(super) fn path(group: &str) -> String {
+pub(super) fn group_path(group: &str) -> String {
     format!("/consumer-groups/{}", segment(group))
 }
 
-fn thing(links: &Links, group: &Group<'_>) -> Value {
-    let below = path(group.name);
+fn group_resource(links: &Links, group: &GroupFields<'_>) -> Value {
+    let subpath = group_path(group.name);
     let fields = json!({
         "consumer_group_id": group.name,
         "is_simple": group.is_simple,
         "partition_assignor": group.assignor,
-        "state": state(group.state),
+        "state": kafka_state(group.state),
         "type": "CONSUMER",
         "is_mixed_consumer_group": false,
         "coordinator": links.related(&format!("/brokers/{}", group.coordinator)),
-        "consumers": links.related(&format!("{below}/consumers")),
-        "lag_summary": links.related(&format!("{below}/lag-summary")),
+        "consumers": links.related(&format!("{subpath}/consumers")),
+        "lag_summary": links.related(&format!("{subpath}/lag-summary")),
     });
-    links.thing("KafkaConsumerGroup", &below, fields)
+    links.resource("KafkaConsumerGroup", &subpath, fields)
 }
 
-fn consumer(links: &Links, group: &str, member: &MemberView) -> Value {
-    let below = format!("{}/consumers/{}", path(group), segment(&member.member_id));
+fn consumer_resource(links: &Links, group: &str, member: &MemberView) -> Value {
+    let subpath = format!("{}/consumers/{}", group_path(group), segment(&member.member_id));
     let fields = json!({
         "consumer_group_id": group,
         "consumer_id": member.member_id,
         "instance_id": member.instance_id,
         "client_id": member.client_id,
-        "assignments": links.related(&format!("{below}/assignments")),
+        "assignments": links.related(&format!("{subpath}/assignments")),
     });
-    links.thing("KafkaConsumer", &below, fields)
+    links.resource("KafkaConsumer", &subpath, fields)
 }
 
-fn assignment(links: &Links, group: &str, member: &str, place: &PlaceView) -> Value {
-    let PlaceView { topic, partition } = place;
-    let below = format!(
+fn assignment_resource(links: &Links, group: &str, member: &str, assigned: &PlaceView) -> Value {
+    let PlaceView { topic, partition } = assigned;
+    let subpath = format!(
         "{}/consumers/{}/assignments/{topic}/partitions/{partition}",
-        path(group),
+        group_path(group),
         segment(member)
     );
     let fields = json!({
@@ -104,13 +104,13 @@ fn assignment(links: &Links, group: &str, member: &str, place: &PlaceView) -> Va
         "topic_name": topic,
         "partition_id": partition,
         "partition": links.related(&format!("/topics/{topic}/partitions/{partition}")),
-        "lag": links.related(&format!("{}/lags/{topic}/partitions/{partition}", path(group))),
+        "lag": links.related(&format!("{}/lags/{topic}/partitions/{partition}", group_path(group))),
     });
-    links.thing("KafkaConsumerAssignment", &below, fields)
+    links.resource("KafkaConsumerAssignment", &subpath, fields)
 }
 
-fn member<'a>(view: &'a GroupView, named: &NamedPathParams) -> Result<&'a MemberView, Error> {
-    let id = named.get("consumer")?;
+fn find_member<'a>(view: &'a GroupView, params: &NamedPathParams) -> Result<&'a MemberView, Error> {
+    let id = params.get("consumer")?;
     view.members.iter().find(|member| member.member_id == id).ok_or_else(|| {
         let message = format!("group {} has no consumer {id:?}", view.group);
         Error::new(ErrorKind::UnknownMember, message)
@@ -125,13 +125,14 @@ fn member<'a>(view: &'a GroupView, named: &NamedPathParams) -> Result<&'a Member
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
 ) -> Result<Json<Value>, Error> {
     let mut groups = state.broker.groups().list().await?;
-    groups.retain(|group| who.sees(ResourceKind::Group, &group.group));
-    let things = groups.iter().map(|group| thing(&links, &group.into())).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaConsumerGroupList", "/consumer-groups", &things)))
+    groups.retain(|group| principal.sees(ResourceKind::Group, &group.group));
+    let resources =
+        groups.iter().map(|group| group_resource(&links, &group.into())).collect::<Vec<_>>();
+    Ok(Json(links.list("KafkaConsumerGroupList", "/consumer-groups", &resources)))
 }
 
 /// Describes a consumer group.
@@ -145,12 +146,12 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &group).await?;
-    Ok(Json(thing(&links, &(&view).into())))
+    let view = principal.describe_group(&state, &group).await?;
+    Ok(Json(group_resource(&links, &(&view).into())))
 }
 
 /// Lists the consumers of a group.
@@ -164,15 +165,15 @@ pub(super) async fn show(
 )]
 pub(super) async fn consumers(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &group).await?;
-    let things: Vec<Value> =
-        view.members.iter().map(|member| consumer(&links, &view.group, member)).collect();
-    let below = format!("{}/consumers", path(&view.group));
-    Ok(Json(links.list("KafkaConsumerList", &below, &things)))
+    let view = principal.describe_group(&state, &group).await?;
+    let resources: Vec<Value> =
+        view.members.iter().map(|member| consumer_resource(&links, &view.group, member)).collect();
+    let subpath = format!("{}/consumers", group_path(&view.group));
+    Ok(Json(links.list("KafkaConsumerList", &subpath, &resources)))
 }
 
 /// Describes a consumer of a group.
@@ -187,12 +188,12 @@ pub(super) async fn consumers(
 )]
 pub(super) async fn show_consumer(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
-    named: NamedPathParams,
+    params: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &named.group()?).await?;
-    Ok(Json(consumer(&links, &view.group, member(&view, &named)?)))
+    let view = principal.describe_group(&state, &params.group()?).await?;
+    Ok(Json(consumer_resource(&links, &view.group, find_member(&view, &params)?)))
 }
 
 /// Lists the partitions assigned to a consumer.
@@ -208,17 +209,19 @@ pub(super) async fn show_consumer(
 )]
 pub(super) async fn assignments(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
-    named: NamedPathParams,
+    params: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &named.group()?).await?;
-    let (group, member) = (&view.group, member(&view, &named)?);
-    let has = member.assigned.iter();
-    let things: Vec<Value> =
-        has.map(|place| assignment(&links, group, &member.member_id, place)).collect();
-    let below = format!("{}/consumers/{}/assignments", path(group), segment(&member.member_id));
-    Ok(Json(links.list("KafkaConsumerAssignmentList", &below, &things)))
+    let view = principal.describe_group(&state, &params.group()?).await?;
+    let (group, member) = (&view.group, find_member(&view, &params)?);
+    let assigned = member.assigned.iter();
+    let resources: Vec<Value> = assigned
+        .map(|partition| assignment_resource(&links, group, &member.member_id, partition))
+        .collect();
+    let subpath =
+        format!("{}/consumers/{}/assignments", group_path(group), segment(&member.member_id));
+    Ok(Json(links.list("KafkaConsumerAssignmentList", &subpath, &resources)))
 }
 
 /// Describes one partition assigned to a consumer.
@@ -237,17 +240,17 @@ pub(super) async fn assignments(
 )]
 pub(super) async fn show_assignment(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
-    named: NamedPathParams,
+    params: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let (topic, partition) = (named.topic()?, named.partition()?);
-    let view = who.group(&state, &named.group()?).await?;
-    let member = member(&view, &named)?;
-    let place = PlaceView { topic: topic.to_string(), partition: partition.0 };
-    if !member.assigned.contains(&place) {
+    let (topic, partition) = (params.topic()?, params.partition()?);
+    let view = principal.describe_group(&state, &params.group()?).await?;
+    let member = find_member(&view, &params)?;
+    let requested = PlaceView { topic: topic.to_string(), partition: partition.0 };
+    if !member.assigned.contains(&requested) {
         let message = format!("consumer {} is not assigned {topic}-{partition}", member.member_id);
         return Err(Error::new(ErrorKind::UnknownPartition, message));
     }
-    Ok(Json(assignment(&links, &view.group, &member.member_id, &place)))
+    Ok(Json(assignment_resource(&links, &view.group, &member.member_id, &requested)))
 }

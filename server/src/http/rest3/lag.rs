@@ -1,7 +1,7 @@
 //! `GET /v3/clusters/{cluster}/consumer-groups/{group}/lag-summary`, `…/lags` and
 //! `…/lags/{topic}/partitions/{partition}`.
 
-use super::group::path;
+use super::group::group_path;
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
@@ -14,15 +14,15 @@ use protocol::path::segment;
 use serde_json::{Value, json};
 
 /// Returns the member that reads a partition.
-fn reader<'a>(view: &'a GroupView, lag: &LagView) -> Option<&'a MemberView> {
+fn find_owner<'a>(view: &'a GroupView, lag: &LagView) -> Option<&'a MemberView> {
     let id = lag.member_id.as_ref()?;
     view.members.iter().find(|member| member.member_id == *id)
 }
 
-fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
+fn lag_resource(links: &Links, view: &GroupView, lag: &LagView) -> Value {
     let LagView { topic, partition, .. } = lag;
-    let below = format!("{}/lags/{topic}/partitions/{partition}", path(&view.group));
-    let reader = reader(view, lag);
+    let subpath = format!("{}/lags/{topic}/partitions/{partition}", group_path(&view.group));
+    let owner = find_owner(view, lag);
     let fields = json!({
         "consumer_group_id": view.group,
         "topic_name": topic,
@@ -30,11 +30,11 @@ fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
         "current_offset": lag.committed.unwrap_or(0),
         "log_end_offset": lag.log_end.unwrap_or(0),
         "lag": lag.lag.unwrap_or(0),
-        "consumer_id": reader.map_or("", |member| &member.member_id),
-        "instance_id": reader.and_then(|member| member.instance_id.as_deref()),
-        "client_id": reader.map_or("", |member| &member.client_id),
+        "consumer_id": owner.map_or("", |member| &member.member_id),
+        "instance_id": owner.and_then(|member| member.instance_id.as_deref()),
+        "client_id": owner.map_or("", |member| &member.client_id),
     });
-    links.thing("KafkaConsumerLag", &below, fields)
+    links.resource("KafkaConsumerLag", &subpath, fields)
 }
 
 /// Returns a group's maximum and total lag.
@@ -48,33 +48,33 @@ fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
 )]
 pub(super) async fn summary(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &group).await?;
-    let most = view.offsets.iter().max_by_key(|lag| lag.lag.unwrap_or(0)).ok_or_else(|| {
+    let view = principal.describe_group(&state, &group).await?;
+    let max_lag = view.offsets.iter().max_by_key(|lag| lag.lag.unwrap_or(0)).ok_or_else(|| {
         let message = format!("group {group} has no lag because it has not read any partition");
         Error::new(ErrorKind::UnknownPartition, message)
     })?;
-    let LagView { topic, partition, .. } = most;
-    let below = path(&view.group);
-    let reader = reader(&view, most);
-    let id = reader.map_or("", |member| &member.member_id);
+    let LagView { topic, partition, .. } = max_lag;
+    let subpath = group_path(&view.group);
+    let owner = find_owner(&view, max_lag);
+    let id = owner.map_or("", |member| &member.member_id);
     let fields = json!({
         "consumer_group_id": view.group,
         "max_lag_consumer_id": id,
-        "max_lag_instance_id": reader.and_then(|member| member.instance_id.as_deref()),
-        "max_lag_client_id": reader.map_or("", |member| &member.client_id),
+        "max_lag_instance_id": owner.and_then(|member| member.instance_id.as_deref()),
+        "max_lag_client_id": owner.map_or("", |member| &member.client_id),
         "max_lag_topic_name": topic,
         "max_lag_partition_id": partition,
-        "max_lag": most.lag.unwrap_or(0),
+        "max_lag": max_lag.lag.unwrap_or(0),
         "total_lag": view.lag,
-        "max_lag_consumer": links.related(&format!("{below}/consumers/{}", segment(id))),
+        "max_lag_consumer": links.related(&format!("{subpath}/consumers/{}", segment(id))),
         "max_lag_partition": links.related(&format!("/topics/{topic}/partitions/{partition}")),
     });
-    let below = format!("{below}/lag-summary");
-    Ok(Json(links.thing("KafkaConsumerGroupLagSummary", &below, fields)))
+    let subpath = format!("{subpath}/lag-summary");
+    Ok(Json(links.resource("KafkaConsumerGroupLagSummary", &subpath, fields)))
 }
 
 /// Lists a group's lag in each partition.
@@ -88,14 +88,15 @@ pub(super) async fn summary(
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
-    let view = who.group(&state, &group).await?;
-    let things: Vec<Value> = view.offsets.iter().map(|lag| thing(&links, &view, lag)).collect();
-    let below = format!("{}/lags", path(&view.group));
-    Ok(Json(links.list("KafkaConsumerLagList", &below, &things)))
+    let view = principal.describe_group(&state, &group).await?;
+    let resources: Vec<Value> =
+        view.offsets.iter().map(|lag| lag_resource(&links, &view, lag)).collect();
+    let subpath = format!("{}/lags", group_path(&view.group));
+    Ok(Json(links.list("KafkaConsumerLagList", &subpath, &resources)))
 }
 
 /// Returns a group's lag in one partition.
@@ -113,17 +114,17 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
-    named: NamedPathParams,
+    params: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let (topic, partition) = (named.topic()?, named.partition()?);
-    let view = who.group(&state, &named.group()?).await?;
+    let (topic, partition) = (params.topic()?, params.partition()?);
+    let view = principal.describe_group(&state, &params.group()?).await?;
     let mut lags = view.offsets.iter();
     let lag = lags.find(|lag| lag.topic == topic.as_str() && lag.partition == partition.0);
     let lag = lag.ok_or_else(|| {
         let message = format!("group {} does not read {topic}-{partition}", view.group);
         Error::new(ErrorKind::UnknownPartition, message)
     })?;
-    Ok(Json(thing(&links, &view, lag)))
+    Ok(Json(lag_resource(&links, &view, lag)))
 }

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::NamedPathParams;
-use crate::http::origin::Origin;
+use crate::http::origin::BaseUrl;
 use crate::http::state::HttpState;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -17,47 +17,47 @@ pub(super) struct Links {
 
 impl Links {
     /// Returns the URL of a path relative to the cluster.
-    pub(super) fn to(&self, below: &str) -> String {
-        format!("{}/v3/clusters/{}{below}", self.base, self.cluster)
+    pub(super) fn url(&self, subpath: &str) -> String {
+        format!("{}/v3/clusters/{}{subpath}", self.base, self.cluster)
     }
 
     /// Returns the object `{"related": link}`.
-    pub(super) fn related(&self, below: &str) -> Value {
-        json!({ "related": self.to(below) })
+    pub(super) fn related(&self, subpath: &str) -> Value {
+        json!({ "related": self.url(subpath) })
     }
 
     /// Builds a resource from its kind, its path and its fields.
-    pub(super) fn thing(&self, kind: &str, below: &str, fields: Value) -> Value {
+    pub(super) fn resource(&self, kind: &str, subpath: &str, fields: Value) -> Value {
         // `/topics/t/partitions/0` is named `/topic=t/partition=0`.
         let mut name = String::new();
-        for pair in below.trim_start_matches('/').split('/').collect::<Vec<_>>().chunks(2) {
-            if let [plural, which] = pair {
+        for pair in subpath.trim_start_matches('/').split('/').collect::<Vec<_>>().chunks(2) {
+            if let [plural, id] = pair {
                 name.push('/');
                 name.push_str(plural.strip_suffix('s').unwrap_or(plural));
                 name.push('=');
-                name.push_str(which);
+                name.push_str(id);
             }
         }
-        let mut thing = json!({
+        let mut resource = json!({
             "kind": kind,
             "metadata": {
-                "self": self.to(below),
+                "self": self.url(subpath),
                 "resource_name": format!("crn:///kafka={}{name}", self.cluster),
             },
             "cluster_id": self.cluster,
         });
-        if let (Value::Object(thing), Value::Object(fields)) = (&mut thing, fields) {
-            thing.extend(fields);
+        if let (Value::Object(resource), Value::Object(fields)) = (&mut resource, fields) {
+            resource.extend(fields);
         }
-        thing
+        resource
     }
 
     /// Builds a list of resources.
-    pub(super) fn list(&self, kind: &str, below: &str, things: &[Value]) -> Value {
+    pub(super) fn list(&self, kind: &str, subpath: &str, resources: &[Value]) -> Value {
         json!({
             "kind": kind,
-            "metadata": { "self": self.to(below), "next": null },
-            "data": things,
+            "metadata": { "self": self.url(subpath), "next": null },
+            "data": resources,
         })
     }
 }
@@ -67,14 +67,14 @@ impl FromRequestParts<HttpState> for Links {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let cluster = state.broker.cluster().view().cluster_id.to_string();
-        if let Ok(named) = NamedPathParams::from_request_parts(parts, state).await
-            && let Ok(named) = named.get("cluster")
-            && named != cluster
+        if let Ok(requested) = NamedPathParams::from_request_parts(parts, state).await
+            && let Ok(requested) = requested.get("cluster")
+            && requested != cluster
         {
-            let message = format!("no cluster {named:?} here; this cluster is {cluster}");
+            let message = format!("no cluster {requested:?} here; this cluster is {cluster}");
             return Err(Error::new(ErrorKind::UnknownCluster, message));
         }
-        let Origin(base) = Origin::from_request_parts(parts, state).await?;
+        let BaseUrl(base) = BaseUrl::from_request_parts(parts, state).await?;
         Ok(Self { base, cluster })
     }
 }

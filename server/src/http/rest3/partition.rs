@@ -11,7 +11,7 @@ use protocol::{PartitionId, TopicName};
 use serde_json::{Value, json};
 
 /// Returns the description of one partition of a topic.
-pub(super) async fn find(
+pub(super) async fn find_partition(
     state: &HttpState,
     topic: &TopicName,
     partition: PartitionId,
@@ -24,19 +24,19 @@ pub(super) async fn find(
     })
 }
 
-fn thing(links: &Links, topic: &TopicName, view: &PartitionView) -> Value {
-    let below = format!("/topics/{topic}/partitions/{}", view.partition);
+fn partition_resource(links: &Links, topic: &TopicName, view: &PartitionView) -> Value {
+    let subpath = format!("/topics/{topic}/partitions/{}", view.partition);
     let mut fields = json!({
         "topic_name": topic.as_str(),
         "partition_id": view.partition,
-        "replicas": links.related(&format!("{below}/replicas")),
-        "reassignment": links.related(&format!("{below}/reassignment")),
+        "replicas": links.related(&format!("{subpath}/replicas")),
+        "reassignment": links.related(&format!("{subpath}/reassignment")),
     });
     if let (Some(leader), Value::Object(fields)) = (view.leader, &mut fields) {
-        let leader = links.related(&format!("{below}/replicas/{leader}"));
+        let leader = links.related(&format!("{subpath}/replicas/{leader}"));
         fields.insert("leader".to_owned(), leader);
     }
-    links.thing("KafkaPartition", &below, fields)
+    links.resource("KafkaPartition", &subpath, fields)
 }
 
 /// Lists the partitions of a topic.
@@ -54,8 +54,9 @@ pub(super) async fn list(
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
-    let things = partitions.iter().map(|view| thing(&links, &topic, view)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaPartitionList", &format!("/topics/{topic}/partitions"), &things)))
+    let resources =
+        partitions.iter().map(|view| partition_resource(&links, &topic, view)).collect::<Vec<_>>();
+    Ok(Json(links.list("KafkaPartitionList", &format!("/topics/{topic}/partitions"), &resources)))
 }
 
 /// Describes a partition.
@@ -73,5 +74,5 @@ pub(super) async fn show(
     links: Links,
     PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
-    Ok(Json(thing(&links, &topic, &find(&state, &topic, partition).await?)))
+    Ok(Json(partition_resource(&links, &topic, &find_partition(&state, &topic, partition).await?)))
 }

@@ -15,15 +15,15 @@
 use super::documents::DocumentSplitter;
 use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
-use crate::broker::{AppendTerms, Idempotence};
+use crate::broker::{AppendOptions, Idempotence};
 use crate::client_limits::{ConcurrencyPermit, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media;
 use crate::http::codec::strict_json;
 use crate::http::extract::TopicPath;
 use crate::http::extract::body;
-use crate::http::extract::document::text;
-use crate::http::response::typed;
+use crate::http::extract::document::check_utf8;
+use crate::http::response::with_content_type;
 use crate::http::state::HttpState;
 use crate::stages::{self, Stage};
 use axum::body::{Body, BodyDataStream};
@@ -45,12 +45,12 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 /// The maximum number of streamed records in one append.
-const TOGETHER_MAX: usize = 1000;
+const RECORDS_PER_APPEND_MAX: usize = 1000;
 /// The maximum number of entries in a batch request. The Confluent REST Proxy accepts 10.
 const ENTRIES_MAX: usize = 1000;
 
 /// How long a request stream may be idle before it is ended.
-const PAUSE_MAX: Duration = Duration::from_mins(5);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A request to append a batch of records.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -78,23 +78,23 @@ pub(super) async fn stream(
     TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Error> {
-    let (head, body) = request.into_parts();
-    media::check_document(&head.headers)?;
-    body::plain(&head.headers)?;
+    let (parts, body) = request.into_parts();
+    media::check_json_content_type(&parts.headers)?;
+    body::check_uncompressed(&parts.headers)?;
     state.broker.cluster().topic(&topic)?;
-    let coming = ProduceStreamState {
-        share: state.bodies(&head.extensions).share(),
+    let stream_state = ProduceStreamState {
+        reservation: state.request_budget(&parts.extensions).reservation(),
         chunks: body.into_data_stream(),
-        documents: DocumentSplitter::default(),
-        answered: 0,
-        is_over: false,
-        _place: state.answers(&head.extensions).follow()?,
+        splitter: DocumentSplitter::default(),
+        reported: 0,
+        is_finished: false,
+        _permit: state.response_budget(&parts.extensions).try_acquire_stream()?,
         cluster: links.cluster,
         topic,
         state,
     };
-    let reports = stream::unfold(coming, ProduceStreamState::step).map(Ok::<_, Infallible>);
-    Ok(typed("application/json", Body::from_stream(reports)))
+    let reports = stream::unfold(stream_state, ProduceStreamState::step).map(Ok::<_, Infallible>);
+    Ok(with_content_type("application/json", Body::from_stream(reports)))
 }
 
 /// Appends a batch of records, each of which succeeds or fails independently.
@@ -113,12 +113,12 @@ pub(super) async fn batch(
     TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Error> {
-    let (head, body) = request.into_parts();
-    media::check_document(&head.headers)?;
+    let (parts, body) = request.into_parts();
+    media::check_json_content_type(&parts.headers)?;
     state.broker.cluster().topic(&topic)?;
-    let received = body::receive(&state, &head, body).await?;
-    let ProduceBatchRequest { entries } =
-        strict_json::from_slice(text(&received.bytes)?).map_err(|error| {
+    let received = body::receive(&state, &parts, body).await?;
+    let ProduceBatchRequest { entries } = strict_json::from_slice(check_utf8(&received.bytes)?)
+        .map_err(|error| {
             Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
         })?;
     let count = entries.len();
@@ -140,7 +140,7 @@ pub(super) async fn batch(
         if is_failure { failures.push(report) } else { successes.push(report) }
     }
     let body = serde_json::json!({ "successes": successes, "failures": failures });
-    let mut response = typed("application/json", body.to_string());
+    let mut response = with_content_type("application/json", body.to_string());
     *response.status_mut() = StatusCode::MULTI_STATUS;
     Ok(response)
 }
@@ -156,8 +156,8 @@ async fn append(
     let all_failed =
         |error: &Error| (0..count).map(|_| RecordDeliveryReport::failed(error)).collect();
     let replicas = state.broker.replicas();
-    let begun = replicas.append(topic.clone(), None, Compression::None, Idempotence::None);
-    let mut append = match begun {
+    let started = replicas.append(topic.clone(), None, Compression::None, Idempotence::None);
+    let mut append = match started {
         Ok(append) => append,
         Err(error) => return all_failed(&error),
     };
@@ -177,14 +177,14 @@ async fn append(
     }
     let sending = async {
         let deadline = state.deadline(None)?;
-        append.send(AppendTerms { acks: Acks::Quorum, expected_end: None, deadline }).await
+        append.send(AppendOptions { acks: Acks::Quorum, expected_end: None, deadline }).await
     };
-    let sent = match sending.await {
-        Ok(sent) => sent,
+    let result = match sending.await {
+        Ok(result) => result,
         Err(error) => return all_failed(&error),
     };
-    state.metrics.produced(sent.record_count(), sent.bytes);
-    let mut records = sent.records(Acks::Quorum);
+    state.metrics.record_produce(result.record_count(), result.bytes);
+    let mut records = result.records(Acks::Quorum);
     let report = |entry: &Result<Entry, Error>| {
         let entry = match entry {
             Ok(entry) => entry,
@@ -211,69 +211,69 @@ struct ProduceStreamState {
     cluster: String,
     topic: TopicName,
     chunks: BodyDataStream,
-    documents: DocumentSplitter,
-    share: MemoryReservation,
+    splitter: DocumentSplitter,
+    reservation: MemoryReservation,
     /// The number of records that have been reported on.
-    answered: u64,
-    is_over: bool,
-    _place: ConcurrencyPermit,
+    reported: u64,
+    is_finished: bool,
+    _permit: ConcurrencyPermit,
 }
 
 impl ProduceStreamState {
     /// Reads and appends the next records, and returns their reports.
     async fn step(mut self) -> Option<(Bytes, Self)> {
-        if self.is_over {
+        if self.is_finished {
             return None;
         }
         let mut entries = Vec::new();
         let failure = self.read(&mut entries).await.err();
-        self.answered += u64::try_from(entries.len()).unwrap_or(u64::MAX);
+        self.reported += u64::try_from(entries.len()).unwrap_or(u64::MAX);
         let mut reports = Vec::new();
         if !entries.is_empty() {
             reports = append(&self.state, &self.cluster, &self.topic, entries).await;
         }
         if let Some(failure) = &failure {
-            self.is_over = true;
+            self.is_finished = true;
             reports.push(RecordDeliveryReport::failed(failure));
-        } else if self.is_over && self.answered == 0 {
-            let nothing = Error::new(ErrorKind::MalformedJson, "the body is empty");
-            reports.push(RecordDeliveryReport::failed(&nothing));
+        } else if self.is_finished && self.reported == 0 {
+            let empty_body = Error::new(ErrorKind::MalformedJson, "the body is empty");
+            reports.push(RecordDeliveryReport::failed(&empty_body));
         }
-        let mut to = BytesMut::new();
+        let mut buf = BytesMut::new();
         for report in reports {
-            serde_json::to_writer((&mut to).writer(), &report.into_value())
+            serde_json::to_writer((&mut buf).writer(), &report.into_value())
                 .expect("JSON values serialize");
-            to.put_slice(b"\r\n");
+            buf.put_slice(b"\r\n");
         }
-        Some((to.freeze(), self))
+        Some((buf.freeze(), self))
     }
 
     /// Parses the buffered records, and waits for more input only if there are none.
-    async fn read(&mut self, to: &mut Vec<Result<Entry, Error>>) -> Result<(), Error> {
+    async fn read(&mut self, entries: &mut Vec<Result<Entry, Error>>) -> Result<(), Error> {
         loop {
-            while let Some(document) = self.documents.cut()? {
-                to.push(strict_json::from_slice(&document).map_err(|error| {
+            while let Some(document) = self.splitter.next_document()? {
+                entries.push(strict_json::from_slice(&document).map_err(|error| {
                     Error::new(ErrorKind::MalformedJson, format!("invalid record: {error}"))
                 }));
-                if to.len() >= TOGETHER_MAX {
+                if entries.len() >= RECORDS_PER_APPEND_MAX {
                     return Ok(());
                 }
             }
-            if !to.is_empty() {
+            if !entries.is_empty() {
                 return Ok(());
             }
-            let _waits = stages::begin(Stage::Wait, None);
+            let _stage = stages::begin(Stage::Wait, None);
             let stopping = self.state.stopping.clone();
-            let next = stopping.run_until_cancelled(timeout(PAUSE_MAX, self.chunks.next()));
+            let next = stopping.run_until_cancelled(timeout(IDLE_TIMEOUT, self.chunks.next()));
             let chunk = match next.await {
-                None => return Err(HttpState::closing()),
+                None => return Err(HttpState::shutting_down_error()),
                 Some(Err(_elapsed)) => {
-                    let message = format!("no record arrived for {PAUSE_MAX:?}");
+                    let message = format!("no record arrived for {IDLE_TIMEOUT:?}");
                     return Err(Error::new(ErrorKind::SlowRequest, message));
                 }
                 Some(Ok(None)) => {
-                    self.is_over = true;
-                    return self.documents.finish();
+                    self.is_finished = true;
+                    return self.splitter.finish();
                 }
                 Some(Ok(Some(chunk))) => chunk.map_err(|error| {
                     Error::new(
@@ -282,14 +282,14 @@ impl ProduceStreamState {
                     )
                 })?,
             };
-            let (held, most) =
-                (self.documents.len() + chunk.len(), self.state.limits.body_bytes_max);
-            if held > most {
-                let message = format!("a record has more than {most} bytes");
+            let (buffered, limit) =
+                (self.splitter.len() + chunk.len(), self.state.limits.body_bytes_max);
+            if buffered > limit {
+                let message = format!("a record has more than {limit} bytes");
                 return Err(Error::new(ErrorKind::BodyTooLarge, message));
             }
-            self.share.cover(held)?;
-            self.documents.extend(&chunk);
+            self.reservation.grow_to(buffered)?;
+            self.splitter.extend(&chunk);
         }
     }
 }

@@ -9,26 +9,26 @@ use axum::extract::State;
 use protocol::api::MoveView;
 use serde_json::{Value, json};
 
-fn thing(links: &Links, moving: &MoveView) -> Option<Value> {
-    let (topic, partition) = (moving.topic.as_ref()?, moving.partition?);
-    let without = |brokers: &[u64], others: &[u64]| -> Vec<u64> {
+fn reassignment_resource(links: &Links, reassignment: &MoveView) -> Option<Value> {
+    let (topic, partition) = (reassignment.topic.as_ref()?, reassignment.partition?);
+    let difference = |brokers: &[u64], others: &[u64]| -> Vec<u64> {
         brokers.iter().filter(|id| !others.contains(id)).copied().collect()
     };
-    let below = format!("/topics/{topic}/partitions/{partition}");
+    let subpath = format!("/topics/{topic}/partitions/{partition}");
     let fields = json!({
         "topic_name": topic,
         "partition_id": partition,
-        "adding_replicas": without(&moving.to, &moving.from),
-        "removing_replicas": without(&moving.from, &moving.to),
-        "replicas": links.related(&format!("{below}/replicas")),
+        "adding_replicas": difference(&reassignment.to, &reassignment.from),
+        "removing_replicas": difference(&reassignment.from, &reassignment.to),
+        "replicas": links.related(&format!("{subpath}/replicas")),
     });
-    Some(links.thing("KafkaReassignment", &format!("{below}/reassignment"), fields))
+    Some(links.resource("KafkaReassignment", &format!("{subpath}/reassignment"), fields))
 }
 
-async fn things(state: &HttpState, links: &Links, topic: Option<&str>) -> Vec<Value> {
+async fn reassignments(state: &HttpState, links: &Links, topic: Option<&str>) -> Vec<Value> {
     let mut moves = state.broker.cluster().moves().await;
-    moves.retain(|moving| topic.is_none() || moving.topic.as_deref() == topic);
-    moves.iter().filter_map(|moving| thing(links, moving)).collect()
+    moves.retain(|reassignment| topic.is_none() || reassignment.topic.as_deref() == topic);
+    moves.iter().filter_map(|reassignment| reassignment_resource(links, reassignment)).collect()
 }
 
 /// Lists the partitions of all topics whose replicas are being moved.
@@ -38,8 +38,8 @@ async fn things(state: &HttpState, links: &Links, topic: Option<&str>) -> Vec<Va
     responses((status = 200, description = "A KafkaReassignmentList", body = Value))
 )]
 pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Json<Value> {
-    let things = things(&state, &links, None).await;
-    Json(links.list("KafkaReassignmentList", "/topics/-/partitions/-/reassignment", &things))
+    let resources = reassignments(&state, &links, None).await;
+    Json(links.list("KafkaReassignmentList", "/topics/-/partitions/-/reassignment", &resources))
 }
 
 /// Lists the partitions of a topic whose replicas are being moved.
@@ -57,9 +57,9 @@ pub(super) async fn list(
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     state.broker.cluster().lookup(&topic)?;
-    let things = things(&state, &links, Some(topic.as_str())).await;
-    let itself = format!("/topics/{topic}/partitions/-/reassignment");
-    Ok(Json(links.list("KafkaReassignmentList", &itself, &things)))
+    let resources = reassignments(&state, &links, Some(topic.as_str())).await;
+    let subpath = format!("/topics/{topic}/partitions/-/reassignment");
+    Ok(Json(links.list("KafkaReassignmentList", &subpath, &resources)))
 }
 
 /// Describes the reassignment of a partition; 404 if none is in progress.
@@ -78,8 +78,9 @@ pub(super) async fn show(
     PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
     state.broker.cluster().metadata().partition(&topic, partition)?;
-    let things = things(&state, &links, Some(topic.as_str())).await;
-    let found = things.into_iter().find(|thing| thing["partition_id"] == json!(partition.0));
+    let resources = reassignments(&state, &links, Some(topic.as_str())).await;
+    let found =
+        resources.into_iter().find(|resource| resource["partition_id"] == json!(partition.0));
     found.map(Json).ok_or_else(|| {
         Error::new(ErrorKind::NotFound, format!("{topic}-{partition} is not moving"))
     })

@@ -1,7 +1,7 @@
 //! `GET /v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas` and `…/replicas/{broker}`.
 
 use super::link::Links;
-use super::partition::find;
+use super::partition::find_partition;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{NamedPathParams, PartitionPath, TopicPath};
 use crate::http::state::HttpState;
@@ -11,7 +11,7 @@ use protocol::TopicName;
 use protocol::api::PartitionView;
 use serde_json::{Value, json};
 
-fn thing(links: &Links, topic: &TopicName, view: &PartitionView, broker: u64) -> Value {
+fn replica_resource(links: &Links, topic: &TopicName, view: &PartitionView, broker: u64) -> Value {
     let partition = view.partition;
     let fields = json!({
         "topic_name": topic.as_str(),
@@ -21,8 +21,8 @@ fn thing(links: &Links, topic: &TopicName, view: &PartitionView, broker: u64) ->
         "is_in_sync": view.in_sync.contains(&broker),
         "broker": links.related(&format!("/brokers/{broker}")),
     });
-    let below = format!("/topics/{topic}/partitions/{partition}/replicas/{broker}");
-    links.thing("KafkaReplica", &below, fields)
+    let subpath = format!("/topics/{topic}/partitions/{partition}/replicas/{broker}");
+    links.resource("KafkaReplica", &subpath, fields)
 }
 
 /// Lists the replicas of a partition.
@@ -40,14 +40,14 @@ pub(super) async fn list(
     links: Links,
     PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
-    let view = find(&state, &topic, partition).await?;
-    let things = view
+    let view = find_partition(&state, &topic, partition).await?;
+    let resources = view
         .replicas
         .iter()
-        .map(|broker| thing(&links, &topic, &view, *broker))
+        .map(|broker| replica_resource(&links, &topic, &view, *broker))
         .collect::<Vec<_>>();
-    let below = format!("/topics/{topic}/partitions/{partition}/replicas");
-    Ok(Json(links.list("KafkaReplicaList", &below, &things)))
+    let subpath = format!("/topics/{topic}/partitions/{partition}/replicas");
+    Ok(Json(links.list("KafkaReplicaList", &subpath, &resources)))
 }
 
 /// Describes a replica.
@@ -65,15 +65,15 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: NamedPathParams,
+    path: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
-    let (topic, partition) = (named.topic()?, named.partition()?);
-    let view = find(&state, &topic, partition).await?;
-    let id = named.get("broker")?;
+    let (topic, partition) = (path.topic()?, path.partition()?);
+    let view = find_partition(&state, &topic, partition).await?;
+    let id = path.get("broker")?;
     let broker = view.replicas.iter().find(|broker| broker.to_string() == id);
     let broker = broker.ok_or_else(|| {
         let message = format!("broker {id:?} holds no replica of {topic}-{partition}");
         Error::new(ErrorKind::UnknownBroker, message)
     })?;
-    Ok(Json(thing(&links, &topic, &view, *broker)))
+    Ok(Json(replica_resource(&links, &topic, &view, *broker)))
 }

@@ -6,8 +6,8 @@ use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::TopicPath;
-use crate::http::extract::document::Document;
-use crate::http::response::in_body;
+use crate::http::extract::document::JsonBody;
+use crate::http::response::as_body_error;
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
 use axum::Json;
@@ -70,19 +70,19 @@ pub(super) struct UpdatePartitionCountRequest {
     partitions_count: u32,
 }
 
-fn thing(links: &Links, topic: &TopicSummary) -> Value {
-    let below = format!("/topics/{}", topic.name);
+fn topic_resource(links: &Links, topic: &TopicSummary) -> Value {
+    let subpath = format!("/topics/{}", topic.name);
     let fields = json!({
         "topic_name": topic.name,
         "is_internal": false,
         "replication_factor": topic.replication_factor,
         "partitions_count": topic.partitions,
-        "partitions": links.related(&format!("{below}/partitions")),
-        "configs": links.related(&format!("{below}/configs")),
-        "partition_reassignments": links.related(&format!("{below}/partitions/-/reassignment")),
+        "partitions": links.related(&format!("{subpath}/partitions")),
+        "configs": links.related(&format!("{subpath}/configs")),
+        "partition_reassignments": links.related(&format!("{subpath}/partitions/-/reassignment")),
         "authorized_operations": [],
     });
-    links.thing("KafkaTopic", &below, fields)
+    links.resource("KafkaTopic", &subpath, fields)
 }
 
 /// Lists the topics.
@@ -93,13 +93,13 @@ fn thing(links: &Links, topic: &TopicSummary) -> Value {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
 ) -> Result<Json<Value>, Error> {
     let mut topics = state.broker.cluster().topics()?;
-    topics.retain(|topic| who.sees(ResourceKind::Topic, &topic.name));
-    let things = topics.iter().map(|topic| thing(&links, topic)).collect::<Vec<_>>();
-    Ok(Json(links.list("KafkaTopicList", "/topics", &things)))
+    topics.retain(|topic| principal.sees(ResourceKind::Topic, &topic.name));
+    let resources = topics.iter().map(|topic| topic_resource(&links, topic)).collect::<Vec<_>>();
+    Ok(Json(links.list("KafkaTopicList", "/topics", &resources)))
 }
 
 /// Creates a topic.
@@ -114,49 +114,49 @@ pub(super) async fn list(
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
-    Document(wanted): Document<CreateTopicRequest>,
+    JsonBody(request): JsonBody<CreateTopicRequest>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Error> {
-    who.check_create(&wanted.topic_name)?;
+    principal.check_create(&request.topic_name)?;
     let partition = |row: ReplicaAssignment| {
         (row.partition_id, row.broker_ids.into_iter().map(NodeId).collect())
     };
-    let assigned: Vec<_> = wanted.replicas_assignments.into_iter().map(partition).collect();
+    let assigned: Vec<_> = request.replicas_assignments.into_iter().map(partition).collect();
     let assignment = (!assigned.is_empty())
         .then(|| broker::ReplicaAssignment::numbered(assigned))
         .transpose()?;
     let mut config = BTreeMap::new();
-    for ConfigValue { name, value: SettingText(value) } in wanted.configs {
+    for ConfigValue { name, value: SettingText(value) } in request.configs {
         if config.insert(name.clone(), value).is_some() {
             let message = format!("configs names {name} twice");
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
     }
     let topic = NewTopic {
-        name: TopicName::new(&wanted.topic_name)?,
-        partitions: wanted.partitions_count,
-        replication_factor: wanted.replication_factor,
+        name: TopicName::new(&request.topic_name)?,
+        partitions: request.partitions_count,
+        replication_factor: request.replication_factor,
         config,
-        validate_only: wanted.validate_only,
+        validate_only: request.validate_only,
     };
     let deadline = state.deadline(None)?;
     let created = state
         .broker
         .access()
-        .create_assigned_topic(who.requester(), topic, assignment, deadline)
+        .create_assigned_topic(principal.requester(), topic, assignment, deadline)
         .await;
-    match created.map_err(in_body)? {
-        Created::New(summary) if wanted.validate_only => {
-            Ok((StatusCode::OK, HeaderMap::new(), Json(thing(&links, &summary))))
+    match created.map_err(as_body_error)? {
+        Created::New(summary) if request.validate_only => {
+            Ok((StatusCode::OK, HeaderMap::new(), Json(topic_resource(&links, &summary))))
         }
         Created::New(summary) => {
             let mut headers = HeaderMap::new();
-            let location = links.to(&format!("/topics/{}", summary.name));
+            let location = links.url(&format!("/topics/{}", summary.name));
             if let Ok(location) = location.parse() {
                 headers.insert(header::LOCATION, location);
             }
-            Ok((StatusCode::CREATED, headers, Json(thing(&links, &summary))))
+            Ok((StatusCode::CREATED, headers, Json(topic_resource(&links, &summary))))
         }
         // Unlike the native API's idempotent PUT, this POST requires the topic to be new.
         Created::Existed(summary) => {
@@ -180,7 +180,7 @@ pub(super) async fn show(
     links: Links,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
-    Ok(Json(thing(&links, &state.broker.cluster().topic(&topic)?)))
+    Ok(Json(topic_resource(&links, &state.broker.cluster().topic(&topic)?)))
 }
 
 /// Increases a topic's partition count.
@@ -195,16 +195,16 @@ pub(super) async fn show(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     links: Links,
     TopicPath(topic): TopicPath,
-    Document(change): Document<UpdatePartitionCountRequest>,
+    JsonBody(change): JsonBody<UpdatePartitionCountRequest>,
 ) -> Result<Json<Value>, Error> {
     let deadline = state.deadline(None)?;
     let count = change.partitions_count;
     let access = state.broker.access();
-    let summary = access.add_partitions(who.requester(), (&topic, count), deadline).await?;
-    Ok(Json(thing(&links, &summary)))
+    let summary = access.add_partitions(principal.requester(), (&topic, count), deadline).await?;
+    Ok(Json(topic_resource(&links, &summary)))
 }
 
 /// Deletes a topic and all its records.
@@ -218,11 +218,11 @@ pub(super) async fn alter(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     _links: Links,
     TopicPath(topic): TopicPath,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(None)?;
-    state.broker.access().delete_topic(who.requester(), &topic, deadline).await?;
+    state.broker.access().delete_topic(principal.requester(), &topic, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }

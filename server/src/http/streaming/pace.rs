@@ -14,14 +14,14 @@ const CHUNKS_PER_CORE: u32 = 1000;
 /// The longest pause. It is also the burst size: this much time's worth of chunks may be sent without a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Pauses end at multiples of this interval.
-const STEP: Duration = Duration::from_millis(25);
+const ALIGNMENT: Duration = Duration::from_millis(25);
 
 /// The rate limiter that all streams of a node share.
 pub(in crate::http) struct StreamPace {
-    each: Duration,
-    began: Instant,
+    chunk_interval: Duration,
+    started: Instant,
     /// The time at which all chunks so far would have been sent at the rate limit.
-    paid_until: Mutex<Instant>,
+    scheduled_until: Mutex<Instant>,
 }
 
 impl StreamPace {
@@ -29,9 +29,9 @@ impl StreamPace {
         let cores =
             available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
         Self {
-            each: Duration::from_secs(1) / (CHUNKS_PER_CORE * cores),
-            began: Instant::now(),
-            paid_until: Mutex::new(Instant::now()),
+            chunk_interval: Duration::from_secs(1) / (CHUNKS_PER_CORE * cores),
+            started: Instant::now(),
+            scheduled_until: Mutex::new(Instant::now()),
         }
     }
 
@@ -39,10 +39,13 @@ impl StreamPace {
     /// share chunks.
     pub(in crate::http) fn next_chunk(&self) -> impl Future<Output = ()> + use<> {
         let now = Instant::now();
-        let in_step = |until: Instant| {
-            until - Duration::from_nanos_u128((until - self.began).as_nanos() % STEP.as_nanos())
+        let align = |until: Instant| {
+            until
+                - Duration::from_nanos_u128(
+                    (until - self.started).as_nanos() % ALIGNMENT.as_nanos(),
+                )
         };
-        let until = self.pause(now).map(in_step).filter(|until| *until > now);
+        let until = self.pause(now).map(align).filter(|until| *until > now);
         async move {
             if let Some(until) = until {
                 sleep_until(until).await;
@@ -52,9 +55,10 @@ impl StreamPace {
 
     /// Counts a chunk and returns the end of its stream's pause, if there is one.
     fn pause(&self, now: Instant) -> Option<Instant> {
-        let mut paid_until = self.paid_until.lock();
-        *paid_until = ((*paid_until).max(now) + self.each).min(now + 2 * PAUSE_MAX);
-        (*paid_until > now + PAUSE_MAX).then(|| *paid_until - PAUSE_MAX)
+        let mut scheduled_until = self.scheduled_until.lock();
+        *scheduled_until =
+            ((*scheduled_until).max(now) + self.chunk_interval).min(now + 2 * PAUSE_MAX);
+        (*scheduled_until > now + PAUSE_MAX).then(|| *scheduled_until - PAUSE_MAX)
     }
 }
 
@@ -65,9 +69,13 @@ mod tests {
     #[test]
     fn streams_are_throttled_only_above_the_rate_and_pauses_are_bounded() {
         let now = Instant::now();
-        let pace = StreamPace { each: PAUSE_MAX / 10, began: now, paid_until: Mutex::new(now) };
+        let pace = StreamPace {
+            chunk_interval: PAUSE_MAX / 10,
+            started: now,
+            scheduled_until: Mutex::new(now),
+        };
         assert!((0..10).all(|_| pace.pause(now).is_none()));
-        assert_eq!(pace.pause(now), Some(now + pace.each));
+        assert_eq!(pace.pause(now), Some(now + pace.chunk_interval));
         assert_eq!((0..100).filter_map(|_| pace.pause(now)).max(), Some(now + PAUSE_MAX));
         assert_eq!(pace.pause(now + 2 * PAUSE_MAX), None);
     }

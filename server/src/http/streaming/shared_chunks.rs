@@ -44,28 +44,28 @@ pub(in crate::http) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<C
 struct PendingChunkGuard(SharedChunks, ChunkKey);
 
 impl SharedChunks {
-    /// Returns the pending chunk for `key`, or starts one with `make`. Any waiting stream can drive the future, so a
+    /// Returns the pending chunk for `key`, or starts one with `build`. Any waiting stream can drive the future, so a
     /// slow stream does not delay the others.
-    pub(in crate::http) fn get(
+    pub(in crate::http) fn get_or_start(
         &self,
         key: ChunkKey,
-        make: impl FnOnce() -> ChunkFuture,
+        build: impl FnOnce() -> ChunkFuture,
     ) -> Shared<ChunkFuture> {
-        let mut all = self.0.lock();
-        if let Some(shared) = all.get(&key).and_then(WeakShared::upgrade) {
+        let mut pending = self.0.lock();
+        if let Some(shared) = pending.get(&key).and_then(WeakShared::upgrade) {
             return shared;
         }
-        let listed = PendingChunkGuard(self.clone(), key);
-        let shared = make().inspect(|_| drop(listed)).boxed().shared();
-        all.extend(shared.downgrade().map(|weak| (key, weak)));
+        let guard = PendingChunkGuard(self.clone(), key);
+        let shared = build().inspect(|_| drop(guard)).boxed().shared();
+        pending.extend(shared.downgrade().map(|weak| (key, weak)));
         shared
     }
 }
 
 impl Drop for PendingChunkGuard {
     fn drop(&mut self) {
-        let Self(SharedChunks(all), key) = self;
-        all.lock().remove(key);
+        let Self(SharedChunks(pending), key) = self;
+        pending.lock().remove(key);
     }
 }
 
@@ -77,16 +77,20 @@ mod tests {
     #[tokio::test]
     async fn a_chunk_is_built_once_even_if_the_first_stream_stalls() {
         let (chunks, key) = (SharedChunks::default(), ChunkKey::default());
-        let _stuck = chunks.get(key, || ready(None).boxed());
-        assert!(chunks.get(key, || panic!("the chunk is already pending")).await.is_none());
+        let _stalled = chunks.get_or_start(key, || ready(None).boxed());
+        assert!(
+            chunks.get_or_start(key, || panic!("the chunk is already pending")).await.is_none()
+        );
         assert!(chunks.0.lock().is_empty());
     }
 
     #[test]
     fn streams_dropped_while_waiting_leave_no_state() {
         let chunks = SharedChunks::default();
-        let at = |from| chunks.get(ChunkKey { from, ..ChunkKey::default() }, || pending().boxed());
-        let waiting = [1, 1, 2].map(at);
+        let wait_at = |from| {
+            chunks.get_or_start(ChunkKey { from, ..ChunkKey::default() }, || pending().boxed())
+        };
+        let waiting = [1, 1, 2].map(wait_at);
         assert_eq!(chunks.0.lock().len(), 2);
         drop(waiting);
         assert!(chunks.0.lock().is_empty());

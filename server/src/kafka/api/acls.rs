@@ -1,6 +1,6 @@
 //! The APIs for ACLs and SCRAM credentials, as used by `kafka-acls` and `kafka-configs`.
 
-use super::topics::{TopicRequestError, refused};
+use super::topics::{TopicRequestError, admin_error};
 use crate::broker::LoginPolicy;
 use crate::kafka::state::Client;
 use crate::metadata::UserChange;
@@ -16,12 +16,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout for changing ACLs or credentials.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum SCRAM iteration count that clients accept.
 const ITERATIONS_MIN: i32 = 4096;
 
 /// Checks that the cluster is secured and that the client may perform `operation` on it.
-fn check(client: &Client, operation: Operation) -> Result<(), TopicRequestError> {
+fn check_access(client: &Client, operation: Operation) -> Result<(), TopicRequestError> {
     if client.broker().access().policy() == LoginPolicy::Open {
         let message =
             "ACLs are disabled and all operations are allowed until the nodes run with --secure";
@@ -36,7 +36,7 @@ pub(in crate::kafka) async fn list(
     _: i16,
     request: describe_acls::Request,
 ) -> describe_acls::Response {
-    if let Err((error, message)) = check(client, Operation::Describe) {
+    if let Err((error, message)) = check_access(client, Operation::Describe) {
         return describe_acls::Response {
             error_code: error.0,
             error_message: Some(message),
@@ -55,7 +55,7 @@ pub(in crate::kafka) async fn list(
     let table = client.broker().access().table();
     let mut resources: BTreeMap<(i8, &str, i8), Vec<describe_acls::AclDescription>> =
         BTreeMap::new();
-    for rule in table.rules().filter(|rule| filter.has(rule)) {
+    for rule in table.rules().filter(|rule| filter.matches(rule)) {
         let pattern = if rule.is_prefix { PREFIXED } else { LITERAL };
         let resource = (rule.resource.number(), rule.name.as_str(), pattern);
         resources.entry(resource).or_default().push(describe_acls::AclDescription {
@@ -73,25 +73,25 @@ pub(in crate::kafka) async fn list(
 }
 
 /// Converts an ACL from a request into a validated rule.
-fn rule(wanted: &create_acls::AclCreation) -> Result<Rule, TopicRequestError> {
-    let known = || {
+fn parse_acl(creation: &create_acls::AclCreation) -> Result<Rule, TopicRequestError> {
+    let convert = || {
         Some(Rule {
-            operation: Operation::numbered(wanted.operation)?,
-            permission: Permission::numbered(wanted.permission_type)?,
-            resource: ResourceKind::numbered(wanted.resource_type)?,
-            is_prefix: match wanted.resource_pattern_type {
+            operation: Operation::numbered(creation.operation)?,
+            permission: Permission::numbered(creation.permission_type)?,
+            resource: ResourceKind::numbered(creation.resource_type)?,
+            is_prefix: match creation.resource_pattern_type {
                 LITERAL => false,
                 PREFIXED => true,
                 _ => return None,
             },
-            principal: wanted.principal.clone(),
-            host: wanted.host.clone(),
-            name: wanted.resource_name.clone(),
+            principal: creation.principal.clone(),
+            host: creation.host.clone(),
+            name: creation.resource_name.clone(),
         })
     };
     let message = "unsupported operation, permission type, resource type or pattern type";
-    let rule = known().ok_or_else(|| (ErrorCode::INVALID_REQUEST, message.to_owned()))?;
-    rule.check().map_err(|error| refused(&error))?;
+    let rule = convert().ok_or_else(|| (ErrorCode::INVALID_REQUEST, message.to_owned()))?;
+    rule.check().map_err(|error| admin_error(&error))?;
     Ok(rule)
 }
 
@@ -101,19 +101,19 @@ pub(in crate::kafka) async fn create(
     _: i16,
     request: create_acls::Request,
 ) -> create_acls::Response {
-    let allowed = check(client, Operation::Alter);
-    let read = |wanted| allowed.clone().and_then(|()| rule(wanted));
+    let allowed = check_access(client, Operation::Alter);
+    let parse = |creation| allowed.clone().and_then(|()| parse_acl(creation));
     let mut rules: Vec<Result<Rule, TopicRequestError>> =
-        request.creations.iter().map(read).collect();
-    let good: Vec<Rule> = rules.iter().flatten().cloned().collect();
-    if !good.is_empty() {
+        request.creations.iter().map(parse).collect();
+    let valid: Vec<Rule> = rules.iter().flatten().cloned().collect();
+    if !valid.is_empty() {
         let access = client.broker().access();
-        let changed = access.change_rules(good, Vec::new(), Instant::now() + PATIENCE).await;
+        let changed = access.alter_acls(valid, Vec::new(), Instant::now() + TIMEOUT).await;
         if let Err(error) = changed {
-            rules.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(refused(&error)));
+            rules.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(admin_error(&error)));
         }
     }
-    let result = |made: Result<Rule, TopicRequestError>| match made {
+    let result = |outcome: Result<Rule, TopicRequestError>| match outcome {
         Ok(_) => create_acls::AclCreationResult::default(),
         Err((error, message)) => {
             create_acls::AclCreationResult { error_code: error.0, error_message: Some(message) }
@@ -142,19 +142,19 @@ pub(in crate::kafka) async fn delete(
             permission: filter.permission_type,
         };
         let removed = async {
-            check(client, Operation::Alter)?;
+            check_access(client, Operation::Alter)?;
             let table = access.table();
-            let rules: Vec<Rule> = table.rules().filter(|it| filter.has(it)).cloned().collect();
+            let rules: Vec<Rule> = table.rules().filter(|it| filter.matches(it)).cloned().collect();
             if !rules.is_empty() {
-                let deadline = Instant::now() + PATIENCE;
-                let changed = access.change_rules(Vec::new(), rules.clone(), deadline).await;
-                changed.map_err(|error| refused(&error))?;
+                let deadline = Instant::now() + TIMEOUT;
+                let changed = access.alter_acls(Vec::new(), rules.clone(), deadline).await;
+                changed.map_err(|error| admin_error(&error))?;
             }
             Ok::<_, TopicRequestError>(rules)
         };
         let mut result = delete_acls::DeleteAclsFilterResult::default();
         match removed.await {
-            Ok(rules) => result.matching_acls = rules.into_iter().map(gone).collect(),
+            Ok(rules) => result.matching_acls = rules.into_iter().map(matching_acl).collect(),
             Err((error, message)) => {
                 (result.error_code, result.error_message) = (error.0, Some(message));
             }
@@ -164,7 +164,7 @@ pub(in crate::kafka) async fn delete(
     delete_acls::Response { filter_results: results, ..Default::default() }
 }
 
-fn gone(rule: Rule) -> delete_acls::DeleteAclsMatchingAcl {
+fn matching_acl(rule: Rule) -> delete_acls::DeleteAclsMatchingAcl {
     delete_acls::DeleteAclsMatchingAcl {
         resource_type: rule.resource.number(),
         pattern_type: if rule.is_prefix { PREFIXED } else { LITERAL },
@@ -207,10 +207,10 @@ pub(in crate::kafka) async fn describe_users(
         let users = table.users().filter(|(_, user)| !user.password.is_empty());
         users.map(|(name, _)| name.to_string()).collect()
     };
-    let asked = request.users.filter(|users| !users.is_empty());
-    let named: Vec<String> =
-        asked.map_or_else(all, |users| users.into_iter().map(|it| it.name).collect());
-    let row = |name: String| {
+    let requested = request.users.filter(|users| !users.is_empty());
+    let names: Vec<String> =
+        requested.map_or_else(all, |users| users.into_iter().map(|it| it.name).collect());
+    let describe_user = |name: String| {
         let user = UserName::new(&name).ok().and_then(|name| table.user(&name));
         let info = |number: i8| {
             let verifier = user?.password.verifier(mechanism(number)?)?;
@@ -218,15 +218,18 @@ pub(in crate::kafka) async fn describe_users(
             Some(CredentialInfo { mechanism: number, iterations })
         };
         let infos: Vec<CredentialInfo> = [1, 2].into_iter().filter_map(info).collect();
-        let missing = infos.is_empty();
+        let is_missing = infos.is_empty();
         Row {
-            error_code: if missing { ErrorCode::RESOURCE_NOT_FOUND.0 } else { 0 },
-            error_message: missing.then(|| format!("user {name} has no password")),
+            error_code: if is_missing { ErrorCode::RESOURCE_NOT_FOUND.0 } else { 0 },
+            error_message: is_missing.then(|| format!("user {name} has no password")),
             credential_infos: infos,
             user: name,
         }
     };
-    describe::Response { results: named.into_iter().map(row).collect(), ..Default::default() }
+    describe::Response {
+        results: names.into_iter().map(describe_user).collect(),
+        ..Default::default()
+    }
 }
 
 /// Checks a credential change on an unsecured node. Passwords can be stored in preparation for securing the cluster,
@@ -260,38 +263,39 @@ pub(in crate::kafka) async fn alter_users(
     for (name, number, credential) in removed.chain(set).collect::<Vec<_>>() {
         let altered = async {
             client.check_cluster(Operation::Alter).map_err(|it| (it, "not allowed".to_owned()))?;
-            let user = UserName::new(&name).map_err(|error| refused(&error))?;
+            let user = UserName::new(&name).map_err(|error| admin_error(&error))?;
             check_unsecured_change(client, &user)?;
-            let unacceptable = |why: &str| (ErrorCode::UNACCEPTABLE_CREDENTIAL, why.to_owned());
+            let unacceptable =
+                |reason: &str| (ErrorCode::UNACCEPTABLE_CREDENTIAL, reason.to_owned());
             let mechanism = mechanism(number).ok_or_else(|| {
                 (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "unknown SCRAM mechanism".to_owned())
             })?;
             let access = client.broker().access();
-            let known = access.table().user(&user).cloned();
-            let mut password = known.map(|user| user.password).unwrap_or_default();
+            let existing = access.table().user(&user).cloned();
+            let mut password = existing.map(|user| user.password).unwrap_or_default();
             let verifier = match credential {
                 Some((iterations, salt, salted)) => {
-                    let most = i32::try_from(ITERATIONS_MAX).unwrap_or(i32::MAX);
-                    if !(ITERATIONS_MIN..=most).contains(&iterations) {
-                        let why = format!(
-                            "{iterations} iterations; {ITERATIONS_MIN} to {most} are allowed"
+                    let iterations_max = i32::try_from(ITERATIONS_MAX).unwrap_or(i32::MAX);
+                    if !(ITERATIONS_MIN..=iterations_max).contains(&iterations) {
+                        let reason = format!(
+                            "{iterations} iterations; {ITERATIONS_MIN} to {iterations_max} are allowed"
                         );
-                        return Err(unacceptable(&why));
+                        return Err(unacceptable(&reason));
                     }
                     let iterations = iterations.unsigned_abs();
                     Some(Verifier::of_salted(mechanism, salt, iterations, &salted))
                 }
                 None if password.verifier(mechanism).is_none() => {
-                    let why = format!("user {name} has no password for this mechanism");
-                    return Err((ErrorCode::RESOURCE_NOT_FOUND, why));
+                    let reason = format!("user {name} has no password for this mechanism");
+                    return Err((ErrorCode::RESOURCE_NOT_FOUND, reason));
                 }
                 None => None,
             };
             password.set(mechanism, verifier);
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             let change = UserChange { password: Some(password), ..UserChange::default() };
             let set = access.set_user(user, change, deadline).await;
-            set.map_err(|error| refused(&error))
+            set.map_err(|error| admin_error(&error))
         };
         let (error_code, error_message) =
             altered.await.err().map_or((0, None), |(error, message)| (error.0, Some(message)));

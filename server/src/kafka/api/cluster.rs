@@ -1,7 +1,7 @@
 //! Cluster administration APIs: brokers, log directories, the metadata quorum and leader elections.
 
 use super::topics::deadline;
-use crate::broker::WantedLeader;
+use crate::broker::LeaderRequirement;
 use crate::kafka::lookup::{self, node_id};
 use crate::kafka::state::Client;
 use crate::security::Operation;
@@ -19,11 +19,11 @@ pub(in crate::kafka) const LOG_DIR: &str = "/data";
 /// The name of Kafka's metadata log topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The endpoint type of brokers in `DescribeCluster`.
-const BROKERS: i8 = 1;
+const ENDPOINT_TYPE_BROKER: i8 = 1;
 /// The endpoint type of controllers.
-const CONTROLLERS: i8 = 2;
+const ENDPOINT_TYPE_CONTROLLER: i8 = 2;
 /// The interval between leadership checks while `ElectLeaders` waits.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Handles a `DescribeCluster` request.
 pub(in crate::kafka) async fn describe(
@@ -33,9 +33,9 @@ pub(in crate::kafka) async fn describe(
 ) -> describe_cluster::Response {
     let cluster = client.broker().cluster();
     let image = cluster.metadata();
-    if version >= 1 && request.endpoint_type != BROKERS {
+    if version >= 1 && request.endpoint_type != ENDPOINT_TYPE_BROKER {
         let (error, message) = match request.endpoint_type {
-            CONTROLLERS => (
+            ENDPOINT_TYPE_CONTROLLER => (
                 ErrorCode::MISMATCHED_ENDPOINT_TYPE,
                 "Ottla has no controller endpoints; use bootstrap.servers".to_owned(),
             ),
@@ -49,11 +49,11 @@ pub(in crate::kafka) async fn describe(
             ..Default::default()
         };
     }
-    let brokers = client.brokers(&image).into_iter().map(|at| describe_cluster::Broker {
-        broker_id: at.node,
-        host: at.host,
-        port: at.port,
-        rack: at.rack,
+    let brokers = client.brokers(&image).into_iter().map(|address| describe_cluster::Broker {
+        broker_id: address.node,
+        host: address.host,
+        port: address.port,
+        rack: address.rack,
         is_fenced: false,
     });
     describe_cluster::Response {
@@ -61,7 +61,7 @@ pub(in crate::kafka) async fn describe(
         controller_id: node_id(client.id()),
         brokers: brokers.collect(),
         cluster_authorized_operations: client
-            .on_cluster(request.include_cluster_authorized_operations),
+            .cluster_operations(request.include_cluster_authorized_operations),
         ..Default::default()
     }
 }
@@ -78,26 +78,30 @@ pub(in crate::kafka) async fn log_dirs(
     }
     let replicas = client.broker().replicas();
     let image = client.broker().cluster().metadata();
-    let asked: Option<BTreeMap<String, Vec<i32>>> = request
+    let requested: Option<BTreeMap<String, Vec<i32>>> = request
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)).collect());
     let mut topics = Vec::new();
     for (name, topic) in image.topics() {
-        let wanted = asked.as_ref().map(|asked| asked.get(name.as_str()));
-        if matches!(wanted, Some(None)) {
+        let requested_partitions = requested.as_ref().map(|requested| requested.get(name.as_str()));
+        if matches!(requested_partitions, Some(None)) {
             continue;
         }
-        let row = |number: u32| {
-            let at = replicas.partition_here(name, PartitionId(number)).ok()?;
+        let describe_partition = |number: u32| {
+            let handle = replicas.resolve_partition(name, PartitionId(number)).ok()?;
             let index = i32::try_from(number).ok()?;
-            if wanted.flatten().is_some_and(|wanted| !wanted.contains(&index)) {
+            if requested_partitions
+                .flatten()
+                .is_some_and(|requested_partitions| !requested_partitions.contains(&index))
+            {
                 return None;
             }
-            let bytes = replicas.bytes_here(&at)?;
+            let bytes = replicas.local_log_bytes(&handle)?;
             let partition_size = i64::try_from(bytes).unwrap_or(i64::MAX);
             Some(Partition { partition_index: index, partition_size, ..Partition::default() })
         };
-        let partitions: Vec<Partition> = (0..topic.partition_count()).filter_map(row).collect();
+        let partitions: Vec<Partition> =
+            (0..topic.partition_count()).filter_map(describe_partition).collect();
         if !partitions.is_empty() {
             topics.push(Topic { name: name.to_string(), partitions });
         }
@@ -129,9 +133,10 @@ pub(in crate::kafka) async fn alter_log_dirs(
             return Err(ErrorCode::LOG_DIR_NOT_FOUND);
         }
         let topic = lookup::topic(&image, topic, uuid::Uuid::nil()).ok();
-        let placed = topic.as_ref().and_then(|it| it.topic.partition(lookup::partition(partition)));
-        let is_here = placed.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.is_on(client.id());
-        if is_here { Ok(()) } else { Err(ErrorCode::REPLICA_NOT_AVAILABLE) }
+        let placement =
+            topic.as_ref().and_then(|it| it.topic.partition(lookup::partition(partition)));
+        let is_local = placement.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.is_on(client.id());
+        if is_local { Ok(()) } else { Err(ErrorCode::REPLICA_NOT_AVAILABLE) }
     };
     // If a partition is listed twice, the last entry counts.
     let mut topics: BTreeMap<&str, BTreeMap<i32, i16>> = BTreeMap::new();
@@ -152,7 +157,7 @@ pub(in crate::kafka) async fn alter_log_dirs(
 }
 
 /// Handles a `DescribeQuorum` request.
-pub(in crate::kafka) async fn quorum(
+pub(in crate::kafka) async fn describe_quorum(
     client: &Client,
     _: i16,
     request: describe_quorum::Request,
@@ -165,11 +170,11 @@ pub(in crate::kafka) async fn quorum(
         if topic.topic_name == METADATA_TOPIC
             && matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0));
     if !is_metadata_log {
-        return unknown_quorums(request);
+        return unknown_quorum_response(request);
     }
     let quorum = client.broker().cluster().metadata_quorum();
     let image = client.broker().cluster().metadata();
-    let state = |(node, position): &(raft::NodeId, Option<u64>)| ReplicaState {
+    let replica_state = |(node, position): &(raft::NodeId, Option<u64>)| ReplicaState {
         replica_id: node_id(*node),
         log_end_offset: position.map_or(-1, lookup::offset),
         last_fetch_timestamp: -1,
@@ -180,17 +185,17 @@ pub(in crate::kafka) async fn quorum(
         leader_id: quorum.leader.map_or(-1, node_id),
         leader_epoch: lookup::epoch(quorum.term),
         high_watermark: lookup::offset(quorum.committed),
-        current_voters: quorum.voters.iter().map(state).collect(),
-        observers: quorum.observers.iter().map(state).collect(),
+        current_voters: quorum.voters.iter().map(replica_state).collect(),
+        observers: quorum.observers.iter().map(replica_state).collect(),
         ..ResponsePartitionData::default()
     };
-    let nodes = client.brokers(&image).into_iter().map(|at| Node {
-        node_id: at.node,
+    let nodes = client.brokers(&image).into_iter().map(|address| Node {
+        node_id: address.node,
         listeners: vec![Listener {
             // Clients reject lowercase listener names.
             name: client.listener.to_uppercase(),
-            host: at.host,
-            port: u16::try_from(at.port).unwrap_or(0),
+            host: address.host,
+            port: u16::try_from(address.port).unwrap_or(0),
         }],
     });
     describe_quorum::Response {
@@ -204,7 +209,7 @@ pub(in crate::kafka) async fn quorum(
 }
 
 /// Returns the response to a `DescribeQuorum` request for anything other than the single partition of the metadata log.
-fn unknown_quorums(request: describe_quorum::Request) -> describe_quorum::Response {
+fn unknown_quorum_response(request: describe_quorum::Request) -> describe_quorum::Response {
     use describe_quorum::{PartitionData, Response, ResponsePartitionData, ResponseTopicData};
     let partition = |partition: PartitionData| ResponsePartitionData {
         partition_index: partition.partition_index,
@@ -231,60 +236,64 @@ pub(in crate::kafka) async fn elect_leaders(
     }
     let deadline = deadline(request.timeout_ms);
     let image = client.broker().cluster().metadata();
-    let all = || {
-        let row =
+    let all_partitions = || {
+        let topic_entry =
             |(name, topic): (&protocol::TopicName, &std::sync::Arc<crate::metadata::Topic>)| {
                 let partitions =
                     (0..topic.partition_count()).filter_map(|it| i32::try_from(it).ok());
                 TopicPartitions { topic: name.to_string(), partitions: partitions.collect() }
             };
-        image.topics().map(row).collect()
+        image.topics().map(topic_entry).collect()
     };
     let is_all = request.topic_partitions.is_none();
-    let asked = request.topic_partitions.unwrap_or_else(all);
+    let requested = request.topic_partitions.unwrap_or_else(all_partitions);
     let mut results = Vec::new();
-    for TopicPartitions { topic, partitions } in asked {
-        let named = lookup::topic(&image, &topic, uuid::Uuid::nil());
-        let mut rows = Vec::new();
+    for TopicPartitions { topic, partitions } in requested {
+        let resolved = lookup::topic(&image, &topic, uuid::Uuid::nil());
+        let mut partition_results = Vec::new();
         for partition in partitions {
-            let error = match &named {
-                Ok(named) => elect(client, named, partition, deadline).await,
+            let error = match &resolved {
+                Ok(resolved) => await_preferred_leader(client, resolved, partition, deadline).await,
                 Err(error) => *error,
             };
             if is_all && error == ErrorCode::ELECTION_NOT_NEEDED {
                 continue;
             }
             let error_code = error.0;
-            rows.push(PartitionResult { partition_id: partition, error_code, error_message: None });
+            partition_results.push(PartitionResult {
+                partition_id: partition,
+                error_code,
+                error_message: None,
+            });
         }
-        if !rows.is_empty() {
-            results.push(ReplicaElectionResult { topic, partition_result: rows });
+        if !partition_results.is_empty() {
+            results.push(ReplicaElectionResult { topic, partition_result: partition_results });
         }
     }
     Response { replica_election_results: results, ..Response::default() }
 }
 
-async fn elect(
+async fn await_preferred_leader(
     client: &Client,
-    named: &lookup::ResolvedTopic,
+    resolved: &lookup::ResolvedTopic,
     partition: i32,
     deadline: Instant,
 ) -> ErrorCode {
     let replicas = client.broker().replicas();
-    let number = usize::try_from(partition).ok();
-    let Some(placed) = number.and_then(|number| named.topic.partitions.get(number)) else {
+    let index = usize::try_from(partition).ok();
+    let Some(placement) = index.and_then(|index| resolved.topic.partitions.get(index)) else {
         return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     };
-    let is_led = async || {
-        let leaders = replicas.leaders(&[placed], WantedLeader::Any).await;
-        leaders.get(&placed.group).map(|(leader, _)| leader) == placed.replicas.first()
+    let is_preferred_leader = async || {
+        let leaders = replicas.leaders(&[placement], LeaderRequirement::Any).await;
+        leaders.get(&placement.group).map(|(leader, _)| leader) == placement.replicas.first()
     };
-    if is_led().await {
+    if is_preferred_leader().await {
         return ErrorCode::ELECTION_NOT_NEEDED;
     }
     while Instant::now() < deadline {
-        sleep(LOOK_EVERY).await;
-        if is_led().await {
+        sleep(LEADER_POLL_INTERVAL).await;
+        if is_preferred_leader().await {
             return ErrorCode::NONE;
         }
     }

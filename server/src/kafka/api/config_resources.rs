@@ -1,7 +1,7 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
-use super::groups::consumer_heartbeat::HEARTBEAT_EVERY;
-use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, refused};
+use super::groups::consumer_heartbeat::HEARTBEAT_INTERVAL;
+use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, admin_error};
 use crate::coordinator::limits::SESSION_TIMEOUT_MS;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
@@ -24,7 +24,7 @@ const SOURCE_STATIC: i8 = 4;
 
 /// Config value types, as numbered in the Kafka protocol.
 const BOOLEAN: i8 = 1;
-const TEXT: i8 = 2;
+const STRING: i8 = 2;
 const INTEGER: i8 = 3;
 const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
@@ -68,12 +68,12 @@ pub(in crate::kafka) async fn describe(
             Ok(_) => (0, None),
             Err((code, message)) => (code.0, Some(message.clone())),
         };
-        let wanted = |row: &ResourceResult| {
+        let is_requested = |row: &ResourceResult| {
             let keys = resource.configuration_keys.as_ref();
             keys.is_none_or(|keys| keys.is_empty() || keys.contains(&row.name))
         };
         let mut configs: Vec<ResourceResult> = settings.unwrap_or_default();
-        configs.retain(wanted);
+        configs.retain(is_requested);
         for row in &mut configs {
             if !synonyms {
                 row.synonyms.clear();
@@ -94,9 +94,10 @@ pub(in crate::kafka) async fn describe(
 }
 
 fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
-    let name = topic_name(client, name, Operation::DescribeConfigs)?;
-    let settings = client.broker().cluster().settings(&name).map_err(|error| refused(&error))?;
-    let row = |setting: SettingView| {
+    let name = authorized_topic(client, name, Operation::DescribeConfigs)?;
+    let settings =
+        client.broker().cluster().settings(&name).map_err(|error| admin_error(&error))?;
+    let to_result = |setting: SettingView| {
         let source = if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC };
         let mut synonyms = vec![Synonym {
             name: setting.name.clone(),
@@ -108,7 +109,7 @@ fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
             synonyms.insert(0, Synonym { name: setting.name.clone(), value, source });
         }
         ResourceResult {
-            config_type: type_of(&setting.name, &setting.value),
+            config_type: setting_type(&setting.name, &setting.value),
             name: setting.name,
             value: Some(setting.value),
             config_source: source,
@@ -117,11 +118,11 @@ fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
             ..ResourceResult::default()
         }
     };
-    Ok(settings.into_iter().map(row).collect())
+    Ok(settings.into_iter().map(to_result).collect())
 }
 
 /// Returns the name of an existing topic on which the client may perform `operation`.
-pub(in crate::kafka) fn topic_name(
+pub(in crate::kafka) fn authorized_topic(
     client: &Client,
     name: &str,
     operation: Operation,
@@ -130,18 +131,18 @@ pub(in crate::kafka) fn topic_name(
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message));
     }
     let image = client.broker().cluster().metadata();
-    let named = client.topic(&image, name, uuid::Uuid::nil(), operation);
-    named.map(|named| named.name).map_err(|code| (code, format!("no topic {name:?}")))
+    let resolved = client.authorize_topic(&image, name, uuid::Uuid::nil(), operation);
+    resolved.map(|resolved| resolved.name).map_err(|code| (code, format!("no topic {name:?}")))
 }
 
 /// Returns the type of a topic setting, given its name and value.
-pub(in crate::kafka) fn type_of(name: &str, value: &str) -> i8 {
+pub(in crate::kafka) fn setting_type(name: &str, value: &str) -> i8 {
     match name {
         "cleanup.policy" => LIST,
         "min.cleanable.dirty.ratio" => DOUBLE,
         "segment.bytes" | "max.message.bytes" | "min.insync.replicas" => INTEGER,
         _ if value.parse::<i64>().is_ok() => LONG,
-        _ => TEXT,
+        _ => STRING,
     }
 }
 
@@ -150,10 +151,11 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
     if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
         return Err((error, "not allowed to describe broker settings".to_owned()));
     }
-    let me = lookup::node_id(client.id()).to_string();
-    if !name.is_empty() && name != me {
-        let message =
-            format!("this is broker {me}; request the settings of broker {name} from that broker");
+    let broker_id = lookup::node_id(client.id()).to_string();
+    if !name.is_empty() && name != broker_id {
+        let message = format!(
+            "this is broker {broker_id}; request the settings of broker {name} from that broker"
+        );
         return Err((ErrorCode::INVALID_REQUEST, message));
     }
     let cluster = client.broker().cluster();
@@ -161,7 +163,7 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
     let auto_create = client.state.options.auto_create_topics.to_string();
     let mut rows = vec![
         ("auto.create.topics.enable", Some(auto_create), BOOLEAN),
-        ("broker.id", Some(me.clone()), INTEGER),
+        ("broker.id", Some(broker_id.clone()), INTEGER),
         (
             "default.replication.factor",
             Some(cluster.default_replication_factor().to_string()),
@@ -172,10 +174,10 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
     ];
     for (broker_name, topic_name) in TOPIC_DEFAULTS {
         let Ok(setting) = Setting::named(topic_name) else { continue };
-        let set = config.new_topic_settings.0.get(*topic_name);
-        let value = set.and_then(|value| setting.canonical(value).ok());
+        let configured = config.new_topic_settings.0.get(*topic_name);
+        let value = configured.and_then(|value| setting.canonical(value).ok());
         let value = value.unwrap_or_else(|| setting.default.to_owned());
-        rows.push((broker_name, Some(value), type_of(topic_name, setting.default)));
+        rows.push((broker_name, Some(value), setting_type(topic_name, setting.default)));
     }
     if !name.is_empty() {
         let listeners = image.listeners_of(client.id()).into_iter().flatten();
@@ -185,15 +187,16 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
         let rack = image.broker(client.id()).and_then(|broker| broker.rack.clone());
         rows.extend([
             ("advertised.listeners", Some(listeners.join(",")), LIST),
-            ("broker.rack", rack, TEXT),
+            ("broker.rack", rack, STRING),
             ("log.dirs", Some(super::cluster::LOG_DIR.to_owned()), LIST),
             ("log.segment.bytes", Some(config.segment_bytes.to_string()), INTEGER),
-            ("node.id", Some(me), INTEGER),
+            ("node.id", Some(broker_id), INTEGER),
         ]);
     }
     rows.sort_unstable();
-    let row = |(name, value, config_type)| read_only(name, value, config_type, SOURCE_STATIC);
-    Ok(rows.into_iter().map(row).collect())
+    let to_result =
+        |(name, value, config_type)| read_only_setting(name, value, config_type, SOURCE_STATIC);
+    Ok(rows.into_iter().map(to_result).collect())
 }
 
 /// Returns the read-only settings that apply to the `group.protocol=consumer` members of a group, which need not exist.
@@ -202,16 +205,23 @@ fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
         return Err((ErrorCode::INVALID_REQUEST, "the group name is empty".to_owned()));
     }
     client
-        .group(name, Operation::DescribeConfigs)
+        .authorize_group(name, Operation::DescribeConfigs)
         .map_err(|code| (code, format!("cannot describe the settings of group {name:?}")))?;
     let rows = [
-        ("consumer.heartbeat.interval.ms", HEARTBEAT_EVERY.as_millis().to_string()),
+        ("consumer.heartbeat.interval.ms", HEARTBEAT_INTERVAL.as_millis().to_string()),
         ("consumer.session.timeout.ms", SESSION_TIMEOUT_MS.to_string()),
     ];
-    Ok(rows.map(|(name, value)| read_only(name, Some(value), INTEGER, SOURCE_DEFAULT)).into())
+    Ok(rows
+        .map(|(name, value)| read_only_setting(name, Some(value), INTEGER, SOURCE_DEFAULT))
+        .into())
 }
 
-fn read_only(name: &str, value: Option<String>, config_type: i8, source: i8) -> ResourceResult {
+fn read_only_setting(
+    name: &str,
+    value: Option<String>,
+    config_type: i8,
+    source: i8,
+) -> ResourceResult {
     ResourceResult {
         name: name.to_owned(),
         value,
@@ -230,16 +240,16 @@ pub(in crate::kafka) async fn list(
     request: list_config_resources::Request,
 ) -> list_config_resources::Response {
     use list_config_resources::{ConfigResource, Response};
-    let failed = |error: ErrorCode| Response { error_code: error.0, ..Response::default() };
+    let error_response = |error: ErrorCode| Response { error_code: error.0, ..Response::default() };
     if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
-        return failed(error);
+        return error_response(error);
     }
     let types = request.resource_types;
     if !types
         .iter()
         .all(|kind| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind))
     {
-        return failed(ErrorCode::UNSUPPORTED_VERSION);
+        return error_response(ErrorCode::UNSUPPORTED_VERSION);
     }
     let is_requested = |kind| version > 0 && (types.is_empty() || types.contains(&kind));
     let image = client.broker().cluster().metadata();
@@ -253,7 +263,7 @@ pub(in crate::kafka) async fn list(
     if is_requested(TOPIC) {
         let names = image.topics().map(|(name, _)| name.to_string());
         names
-            .filter(|name| client.sees(ResourceKind::Topic, name))
+            .filter(|name| client.may_describe(ResourceKind::Topic, name))
             .for_each(|name| add(TOPIC, name));
     }
     Response { config_resources, ..Response::default() }

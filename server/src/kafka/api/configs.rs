@@ -1,7 +1,7 @@
 //! Changes of topic settings: `AlterConfigs` and `IncrementalAlterConfigs`.
 
-use super::config_resources::{BROKER, GROUP, LIST, TOPIC, topic_name, type_of};
-use super::topics::{TopicRequestError, refused, repeated};
+use super::config_resources::{BROKER, GROUP, LIST, TOPIC, authorized_topic, setting_type};
+use super::topics::{TopicRequestError, admin_error, find_duplicates};
 use crate::kafka::state::Client;
 use crate::metadata::settings::{self, IgnoredSetting, Setting};
 use crate::security::Operation;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout for changing a topic's settings.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The operations of `IncrementalAlterConfigs`.
 const SET: i8 = 0;
@@ -26,22 +26,26 @@ pub(in crate::kafka) async fn alter(
     _: i16,
     request: alter_configs::Request,
 ) -> alter_configs::Response {
-    let twice =
-        repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
+    let duplicates = find_duplicates(
+        request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())),
+    );
     let mut responses = Vec::new();
     for resource in request.resources {
         let alter_configs::Resource { resource_type, resource_name, configs } = resource;
-        let altered = async {
-            check_once(&twice, resource_type, &resource_name)?;
-            check_distinct(configs.iter().map(|config| &config.name))?;
-            let now = now(client, resource_type, &resource_name)?;
-            let mut changes: BTreeMap<String, Option<String>> =
-                now.into_iter().filter(|row| !row.is_default).map(|row| (row.name, None)).collect();
+        let result = async {
+            check_unique_resource(&duplicates, resource_type, &resource_name)?;
+            check_unique_settings(configs.iter().map(|config| &config.name))?;
+            let current = current_settings(client, resource_type, &resource_name)?;
+            let mut changes: BTreeMap<String, Option<String>> = current
+                .into_iter()
+                .filter(|row| !row.is_default)
+                .map(|row| (row.name, None))
+                .collect();
             changes.extend(configs.into_iter().map(|config| (config.name, config.value)));
-            apply(client, &resource_name, changes, request.validate_only).await
+            apply_changes(client, &resource_name, changes, request.validate_only).await
         };
         let (error_code, error_message) =
-            altered.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+            result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
         responses.push(alter_configs::ResourceResponse {
             error_code,
             error_message,
@@ -58,8 +62,9 @@ pub(in crate::kafka) async fn alter_incrementally(
     _: i16,
     request: incremental_alter_configs::Request,
 ) -> incremental_alter_configs::Response {
-    let twice =
-        repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
+    let duplicates = find_duplicates(
+        request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())),
+    );
     let mut responses = Vec::new();
     for resource in request.resources {
         let incremental_alter_configs::AlterConfigsResource {
@@ -67,19 +72,19 @@ pub(in crate::kafka) async fn alter_incrementally(
             resource_name,
             configs,
         } = resource;
-        let altered = async {
-            check_once(&twice, resource_type, &resource_name)?;
-            check_distinct(configs.iter().map(|config| &config.name))?;
-            let now = now(client, resource_type, &resource_name)?;
+        let result = async {
+            check_unique_resource(&duplicates, resource_type, &resource_name)?;
+            check_unique_settings(configs.iter().map(|config| &config.name))?;
+            let current = current_settings(client, resource_type, &resource_name)?;
             let mut changes = BTreeMap::new();
             for config in configs {
-                let value = changed(&now, &config)?;
+                let value = value_after_change(&current, &config)?;
                 changes.insert(config.name, value);
             }
-            apply(client, &resource_name, changes, request.validate_only).await
+            apply_changes(client, &resource_name, changes, request.validate_only).await
         };
         let (error_code, error_message) =
-            altered.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+            result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
         responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
             error_code,
             error_message,
@@ -91,20 +96,22 @@ pub(in crate::kafka) async fn alter_incrementally(
 }
 
 /// Rejects a resource that the request lists more than once.
-fn check_once(
-    twice: &BTreeSet<(i8, String)>,
+fn check_unique_resource(
+    duplicates: &BTreeSet<(i8, String)>,
     kind: i8,
     name: &str,
 ) -> Result<(), TopicRequestError> {
-    if twice.contains(&(kind, name.to_owned())) {
+    if duplicates.contains(&(kind, name.to_owned())) {
         return Err((ErrorCode::INVALID_REQUEST, format!("the request lists {name:?} twice")));
     }
     Ok(())
 }
 
 /// Rejects changes that name a setting more than once.
-fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), TopicRequestError> {
-    match repeated(names).first() {
+fn check_unique_settings<'a>(
+    names: impl Iterator<Item = &'a String>,
+) -> Result<(), TopicRequestError> {
+    match find_duplicates(names).first() {
         Some(name) => {
             Err((ErrorCode::INVALID_REQUEST, format!("the request changes {name} twice")))
         }
@@ -113,7 +120,11 @@ fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Top
 }
 
 /// Returns the current settings of a resource, or an error if the client cannot change them.
-fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, TopicRequestError> {
+fn current_settings(
+    client: &Client,
+    kind: i8,
+    name: &str,
+) -> Result<Vec<SettingView>, TopicRequestError> {
     if kind != TOPIC {
         let message = match kind {
             BROKER => {
@@ -124,19 +135,19 @@ fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, TopicR
         };
         return Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     }
-    let name = topic_name(client, name, Operation::AlterConfigs)?;
-    client.broker().cluster().settings(&name).map_err(|error| refused(&error))
+    let name = authorized_topic(client, name, Operation::AlterConfigs)?;
+    client.broker().cluster().settings(&name).map_err(|error| admin_error(&error))
 }
 
 /// Returns the value of a setting after a change, or `None` for the default.
-fn changed(
-    now: &[SettingView],
+fn value_after_change(
+    current: &[SettingView],
     change: &incremental_alter_configs::AlterableConfig,
 ) -> Result<Option<String>, TopicRequestError> {
-    let given = change.value.clone().unwrap_or_default();
-    let present = now.iter().find(|row| row.name == change.name);
-    let items = settings::list(present.map_or("", |row| row.value.as_str()));
-    let is_list = type_of(&change.name, "") == LIST
+    let operand = change.value.clone().unwrap_or_default();
+    let setting = current.iter().find(|row| row.name == change.name);
+    let items = settings::list(setting.map_or("", |row| row.value.as_str()));
+    let is_list = setting_type(&change.name, "") == LIST
         || IgnoredSetting::named(&change.name).is_some_and(IgnoredSetting::is_list);
     match change.config_operation {
         SET if change.value.is_none() => {
@@ -148,29 +159,30 @@ fn changed(
             let message = format!("{} is not a list", change.name);
             Err((ErrorCode::INVALID_CONFIG, message))
         }
-        APPEND => Ok(Some(items.chain(settings::list(&given)).collect::<Vec<_>>().join(","))),
+        APPEND => Ok(Some(items.chain(settings::list(&operand)).collect::<Vec<_>>().join(","))),
         SUBTRACT => {
-            let kept = items.filter(|item| !settings::list(&given).any(|gone| gone == *item));
-            Ok(Some(kept.collect::<Vec<_>>().join(",")))
+            let remaining =
+                items.filter(|item| !settings::list(&operand).any(|removed| removed == *item));
+            Ok(Some(remaining.collect::<Vec<_>>().join(",")))
         }
         other => Err((ErrorCode::INVALID_REQUEST, format!("unknown config operation {other}"))),
     }
 }
 
-async fn apply(
+async fn apply_changes(
     client: &Client,
     name: &str,
     mut changes: BTreeMap<String, Option<String>>,
     validate_only: bool,
 ) -> Result<(), TopicRequestError> {
-    let name = topic_name(client, name, Operation::AlterConfigs)?;
+    let name = authorized_topic(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
     changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
     if validate_only {
-        let checked = client.broker().cluster().check_topic_changes(&name, &changes);
-        return checked.map_err(|error| refused(&error));
+        let result = client.broker().cluster().check_topic_changes(&name, &changes);
+        return result.map_err(|error| admin_error(&error));
     }
-    let altered =
-        client.broker().cluster().alter_topic(&name, changes, Instant::now() + PATIENCE).await;
-    altered.map_err(|error| refused(&error))
+    let result =
+        client.broker().cluster().alter_topic(&name, changes, Instant::now() + ALTER_TIMEOUT).await;
+    result.map_err(|error| admin_error(&error))
 }

@@ -1,14 +1,14 @@
 //! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
 //! response indicates that no session was created, so the client lists its partitions in every request.
 
-use crate::broker::{Fetched, NotServed, PartitionHere, ReadHere, ReadLimits, WantedLeader};
+use crate::broker::{Fetched, LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
 use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::metadata::Placement;
 use crate::security::Operation;
-use crate::security::quota::Measured;
+use crate::security::quota::QuotaKind;
 use protocol::kafka::fetch::{
     LeaderIdAndEpoch, NodeEndpoint, Partition, PartitionData, Request, Response, Topic,
     TopicResponse,
@@ -25,54 +25,55 @@ const BYTES_MAX: usize = 64 << 20;
 /// The result of validating a requested partition before reading.
 enum PartitionValidation {
     /// The partition will be read. The value is its index among the reads.
-    Reads(usize),
+    Valid(usize),
     /// The partition has an error. The partition handle, if any, is used to report the current leader.
-    Fails(ErrorCode, Option<PartitionHere>),
+    Invalid(ErrorCode, Option<LocalPartition>),
 }
 
 /// The partitions of a request and the results of reading them.
 struct FetchReadResults {
-    places: Vec<PartitionValidation>,
-    reads: Vec<ReadHere>,
-    found: Vec<Result<Fetched, NotServed>>,
+    validations: Vec<PartitionValidation>,
+    reads: Vec<LocalRead>,
+    results: Vec<Result<Fetched, NotServed>>,
 }
 
 /// Reads the requested partitions. Returns `None` if the client lost the permission to read one of them while it waited.
-async fn read(client: &Client, request: &Request) -> Option<FetchReadResults> {
+async fn read_partitions(client: &Client, request: &Request) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
-    let (mut reads, mut places, mut topics) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut reads, mut validations, mut topics) = (Vec::new(), Vec::new(), Vec::new());
     for Topic { topic, topic_id, partitions } in &request.topics {
-        let named = client.topic(&image, topic, *topic_id, Operation::Read);
+        let resolved = client.authorize_topic(&image, topic, *topic_id, Operation::Read);
         for partition in partitions {
-            places.push(match place(client, &named, partition) {
+            validations.push(match validate_partition(client, &resolved, partition) {
                 Ok(read) => {
                     reads.push(read);
-                    PartitionValidation::Reads(reads.len() - 1)
+                    PartitionValidation::Valid(reads.len() - 1)
                 }
-                Err((error, at)) => PartitionValidation::Fails(error, at),
+                Err((error, handle)) => PartitionValidation::Invalid(error, handle),
             });
         }
-        topics.extend(named.map(|named| named.name));
+        topics.extend(resolved.map(|resolved| resolved.name));
     }
-    let has_error = places.iter().any(|place| matches!(place, PartitionValidation::Fails(..)));
-    let positive = |number: i32| usize::try_from(number).unwrap_or(0);
+    let has_error =
+        validations.iter().any(|validation| matches!(validation, PartitionValidation::Invalid(..)));
+    let non_negative = |number: i32| usize::try_from(number).unwrap_or(0);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let wait_max = client.session_left().map_or(WAIT_MAX, |left| left.min(WAIT_MAX));
+    let wait_max = client.session_remaining().map_or(WAIT_MAX, |remaining| remaining.min(WAIT_MAX));
     let limits = ReadLimits {
-        bytes_max: positive(request.max_bytes).min(BYTES_MAX),
-        bytes_min: positive(request.min_bytes),
+        bytes_max: non_negative(request.max_bytes).min(BYTES_MAX),
+        bytes_min: non_negative(request.min_bytes),
         // Errors are returned without waiting.
         wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
     };
-    let found = tokio::select! {
+    let results = tokio::select! {
         biased;
         () = client.until_unreadable(&image, &topics) => return None,
-        found = client.broker().replicas().fetch_here(&reads, limits) => found,
+        results = client.broker().replicas().fetch_local(&reads, limits) => results,
     };
-    let found = found.unwrap_or_else(|busy| {
+    let results = results.unwrap_or_else(|busy| {
         reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
     });
-    Some(FetchReadResults { places, reads, found })
+    Some(FetchReadResults { validations, reads, results })
 }
 
 /// Handles a `Fetch` request.
@@ -81,29 +82,29 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
         let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
         return Response { error_code, ..Response::default() };
     }
-    let FetchReadResults { places, reads, found } = loop {
-        if let Some(read) = read(client, &request).await {
+    let FetchReadResults { validations, reads, results } = loop {
+        if let Some(read) = read_partitions(client, &request).await {
             break read;
         }
     };
-    let mut found = found.into_iter();
-    let mut places = places.iter();
+    let mut results = results.into_iter();
+    let mut validations = validations.iter();
     let mut moved = Vec::new();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let (at, data) = match places.next() {
-                Some(PartitionValidation::Reads(read)) => {
-                    let at = reads.get(*read).map(|read| &read.at);
-                    let data = found.next().map(answered);
-                    (at, data.unwrap_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR)))
+            let (handle, data) = match validations.next() {
+                Some(PartitionValidation::Valid(read)) => {
+                    let handle = reads.get(*read).map(|read| &read.at);
+                    let data = results.next().map(partition_data);
+                    (handle, data.unwrap_or_else(|| error_data(ErrorCode::UNKNOWN_SERVER_ERROR)))
                 }
-                Some(PartitionValidation::Fails(error, at)) => {
-                    (at.as_ref(), not_read(client, *error, at.as_ref()))
+                Some(PartitionValidation::Invalid(error, handle)) => {
+                    (handle.as_ref(), validation_error_data(client, *error, handle.as_ref()))
                 }
-                None => (None, failed(ErrorCode::UNKNOWN_SERVER_ERROR)),
+                None => (None, error_data(ErrorCode::UNKNOWN_SERVER_ERROR)),
             };
-            moved.push(at.filter(|_| data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER.0));
-            client.state.metrics.error("Fetch", ErrorCode(data.error_code));
+            moved.push(handle.filter(|_| data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER.0));
+            client.state.metrics.record_error("Fetch", ErrorCode(data.error_code));
             PartitionData { partition_index: partition.partition, ..data }
         });
         TopicResponse {
@@ -113,13 +114,17 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
         }
     });
     let mut response = Response { responses: topics.collect(), ..Response::default() };
-    response.throttle_time_ms = client.charge(Measured::Fetched, records_bytes(&response));
+    response.throttle_time_ms = client.charge(QuotaKind::Fetched, records_bytes(&response));
     if version >= 12 {
         let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         let moved = moved.into_iter().zip(partitions);
-        name_leaders(client, moved.filter_map(|(at, data)| Some((at?, data))).collect()).await;
+        set_current_leaders(
+            client,
+            moved.filter_map(|(handle, data)| Some((handle?, data))).collect(),
+        )
+        .await;
     }
-    response.node_endpoints = (version >= 16).then(|| leaders(client, &response));
+    response.node_endpoints = (version >= 16).then(|| leader_endpoints(client, &response));
     response
 }
 
@@ -128,100 +133,111 @@ fn records_bytes(response: &Response) -> usize {
     partitions.flat_map(|data| &data.records.0).map(bytes::Bytes::len).sum()
 }
 
-fn place(
+fn validate_partition(
     client: &Client,
-    named: &Result<ResolvedTopic, ErrorCode>,
+    resolved: &Result<ResolvedTopic, ErrorCode>,
     partition: &Partition,
-) -> Result<ReadHere, (ErrorCode, Option<PartitionHere>)> {
+) -> Result<LocalRead, (ErrorCode, Option<LocalPartition>)> {
     let replicas = client.broker().replicas();
-    let named = named.as_ref().map_err(|error| (*error, None))?;
-    let at = replicas.partition_here(&named.name, lookup::partition(partition.partition));
-    let at = at.map_err(|error| (errors::of_partition(&error), None))?;
-    check_epoch(client, &at, partition.current_leader_epoch)
-        .map_err(|error| (error, Some(at.clone())))?;
+    let resolved = resolved.as_ref().map_err(|error| (*error, None))?;
+    let handle = replicas.resolve_partition(&resolved.name, lookup::partition(partition.partition));
+    let handle = handle.map_err(|error| (errors::of_partition(&error), None))?;
+    check_epoch(client, &handle, partition.current_leader_epoch)
+        .map_err(|error| (error, Some(handle.clone())))?;
     let Ok(offset) = u64::try_from(partition.fetch_offset) else {
         return Err((ErrorCode::OFFSET_OUT_OF_RANGE, None));
     };
     let bytes_max = usize::try_from(partition.partition_max_bytes).unwrap_or(0);
-    Ok(ReadHere { at, offset, bytes_max })
+    Ok(LocalRead { at: handle, offset, bytes_max })
 }
 
 /// Compares the client's leader epoch for a partition with the current one (KIP-320).
 pub(in crate::kafka) fn check_epoch(
     client: &Client,
-    at: &PartitionHere,
-    said: i32,
+    handle: &LocalPartition,
+    client_epoch: i32,
 ) -> Result<(), ErrorCode> {
-    let led = client.broker().replicas().leader_of(at);
-    let Some((_, term)) = led.filter(|_| said >= 0) else { return Ok(()) };
-    match said.cmp(&lookup::epoch(term)) {
+    let leadership = client.broker().replicas().leader_of(handle);
+    let Some((_, term)) = leadership.filter(|_| client_epoch >= 0) else { return Ok(()) };
+    match client_epoch.cmp(&lookup::epoch(term)) {
         std::cmp::Ordering::Equal => Ok(()),
         std::cmp::Ordering::Less => Err(ErrorCode::FENCED_LEADER_EPOCH),
         std::cmp::Ordering::Greater => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
     }
 }
 
-fn failed(error: ErrorCode) -> PartitionData {
+fn error_data(error: ErrorCode) -> PartitionData {
     PartitionData { error_code: error.0, high_watermark: -1, ..PartitionData::default() }
 }
 
 /// Returns the response entry of a partition that failed validation.
-fn not_read(client: &Client, error: ErrorCode, at: Option<&PartitionHere>) -> PartitionData {
-    let led = at.filter(|_| error == ErrorCode::FENCED_LEADER_EPOCH);
-    let led = led.and_then(|at| client.broker().replicas().leader_of(at));
-    PartitionData { current_leader: led.map(named), ..failed(error) }
+fn validation_error_data(
+    client: &Client,
+    error: ErrorCode,
+    handle: Option<&LocalPartition>,
+) -> PartitionData {
+    let leadership = handle.filter(|_| error == ErrorCode::FENCED_LEADER_EPOCH);
+    let leadership = leadership.and_then(|handle| client.broker().replicas().leader_of(handle));
+    PartitionData { current_leader: leadership.map(leader_id_and_epoch), ..error_data(error) }
 }
 
-fn answered(found: Result<Fetched, NotServed>) -> PartitionData {
-    let found = match found {
-        Ok(found) => found,
+fn partition_data(fetched: Result<Fetched, NotServed>) -> PartitionData {
+    let fetched = match fetched {
+        Ok(fetched) => fetched,
         Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
             // Return no records and no error. The client will fetch again.
             return PartitionData { high_watermark: -1, ..PartitionData::default() };
         }
-        Err(why) => return failed(errors::not_served(&why)),
+        Err(error) => return error_data(errors::of_not_served(&error)),
     };
-    let end = lookup::offset(found.tail.high_watermark);
+    let high_watermark = lookup::offset(fetched.tail.high_watermark);
     PartitionData {
-        high_watermark: end,
-        last_stable_offset: end,
-        log_start_offset: lookup::offset(found.tail.log_start),
+        high_watermark,
+        last_stable_offset: high_watermark,
+        log_start_offset: lookup::offset(fetched.tail.log_start),
         records: Batches(
-            found.batches.into_iter().map(protocol::batch::RecordBatch::into_bytes).collect(),
+            fetched.batches.into_iter().map(protocol::batch::RecordBatch::into_bytes).collect(),
         ),
         ..PartitionData::default()
     }
 }
 
 /// Fills in the current leader of each partition that this node no longer leads (KIP-951).
-async fn name_leaders(client: &Client, moved: Vec<(&PartitionHere, &mut PartitionData)>) {
+async fn set_current_leaders(client: &Client, moved: Vec<(&LocalPartition, &mut PartitionData)>) {
     if moved.is_empty() {
         return;
     }
-    let placed: Vec<&Placement> = moved.iter().map(|(at, _)| at.placement()).collect();
-    let leaders = client.broker().replicas().leaders(&placed, WantedLeader::Elsewhere).await;
-    for (at, data) in moved {
-        data.current_leader = leaders.get(&at.placement().group).copied().map(named);
+    let placements: Vec<&Placement> = moved.iter().map(|(handle, _)| handle.placement()).collect();
+    let leaders =
+        client.broker().replicas().leaders(&placements, LeaderRequirement::Elsewhere).await;
+    for (handle, data) in moved {
+        data.current_leader =
+            leaders.get(&handle.placement().group).copied().map(leader_id_and_epoch);
     }
 }
 
-fn named((leader, term): (NodeId, u64)) -> LeaderIdAndEpoch {
+fn leader_id_and_epoch((leader, term): (NodeId, u64)) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch { leader_id: lookup::node_id(leader), leader_epoch: lookup::epoch(term) }
 }
 
 /// Returns the endpoints of the leaders that the response refers to.
-fn leaders(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
+fn leader_endpoints(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    let mut named: Vec<i32> =
+    let mut leaders: Vec<i32> =
         partitions.filter_map(|it| Some(it.current_leader.as_ref()?.leader_id)).collect();
-    if named.is_empty() {
+    if leaders.is_empty() {
         return Vec::new();
     }
-    named.sort_unstable();
+    leaders.sort_unstable();
     let image = client.broker().cluster().metadata();
     let brokers = client.brokers(&image).into_iter();
-    let named = brokers.filter(|at| named.binary_search(&at.node).is_ok());
-    named
-        .map(|at| NodeEndpoint { node_id: at.node, host: at.host, port: at.port, rack: at.rack })
+    let leaders = brokers.filter(|address| leaders.binary_search(&address.node).is_ok());
+    leaders
+        .map(|address| NodeEndpoint {
+            node_id: address.node,
+            host: address.host,
+            port: address.port,
+            rack: address.rack,
+        })
         .collect()
 }

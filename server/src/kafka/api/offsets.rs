@@ -1,9 +1,9 @@
 //! `ListOffsets`, `OffsetForLeaderEpoch` and `DeleteRecords`.
 
 use super::fetch::check_epoch;
-use super::topics::{distinct, repeated};
-use crate::broker::{NotServed, PartitionHere};
-use crate::config::INFLATED_BATCH_BYTES_MAX;
+use super::topics::{distinct, find_duplicates};
+use crate::broker::{LocalPartition, NotServed};
+use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::kafka::errors;
 use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
@@ -35,7 +35,7 @@ struct ResolvedOffset {
     epoch: i32,
 }
 
-const NOTHING: ResolvedOffset = ResolvedOffset { offset: -1, timestamp: -1, epoch: -1 };
+const NO_OFFSET: ResolvedOffset = ResolvedOffset { offset: -1, timestamp: -1, epoch: -1 };
 
 /// Handles a `ListOffsets` request.
 pub(in crate::kafka) async fn list_offsets(
@@ -45,23 +45,24 @@ pub(in crate::kafka) async fn list_offsets(
 ) -> list_offsets::Response {
     use list_offsets::{PartitionResponse, Response, Topic, TopicResponse};
     let image = client.broker().cluster().metadata();
-    let twice = &repeated(request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index))
+    let duplicates = &find_duplicates(request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|requested| (topic.name.as_str(), requested.partition_index))
     }));
     let topics = request.topics.iter().map(|Topic { name, partitions }| {
-        let named = client.topic(&image, name, uuid::Uuid::nil(), Operation::Describe);
+        let resolved = client.authorize_topic(&image, name, uuid::Uuid::nil(), Operation::Describe);
         async move {
-            let partitions = distinct(partitions.iter().collect(), |asked| asked.partition_index);
-            let partitions = partitions.iter().map(|asked| async {
-                let found = if twice.contains(&(name.as_str(), asked.partition_index)) {
+            let partitions =
+                distinct(partitions.iter().collect(), |requested| requested.partition_index);
+            let partitions = partitions.iter().map(|requested| async {
+                let result = if duplicates.contains(&(name.as_str(), requested.partition_index)) {
                     Err(ErrorCode::INVALID_REQUEST)
                 } else {
-                    find(client, version, named.as_ref(), asked).await
+                    resolve_offset(client, version, resolved.as_ref(), requested).await
                 };
-                let error_code = found.as_ref().err().map_or(0, |error| error.0);
-                let ResolvedOffset { offset, timestamp, epoch } = found.unwrap_or(NOTHING);
+                let error_code = result.as_ref().err().map_or(0, |error| error.0);
+                let ResolvedOffset { offset, timestamp, epoch } = result.unwrap_or(NO_OFFSET);
                 PartitionResponse {
-                    partition_index: asked.partition_index,
+                    partition_index: requested.partition_index,
                     error_code,
                     timestamp,
                     offset,
@@ -76,40 +77,45 @@ pub(in crate::kafka) async fn list_offsets(
     Response { topics, ..Response::default() }
 }
 
-async fn find(
+async fn resolve_offset(
     client: &Client,
     version: i16,
-    named: Result<&ResolvedTopic, &ErrorCode>,
-    asked: &list_offsets::Partition,
+    resolved: Result<&ResolvedTopic, &ErrorCode>,
+    requested: &list_offsets::Partition,
 ) -> Result<ResolvedOffset, ErrorCode> {
-    let at = place(client, named, asked.partition_index, asked.current_leader_epoch)?;
+    let handle = validate_partition(
+        client,
+        resolved,
+        requested.partition_index,
+        requested.current_leader_epoch,
+    )?;
     let replicas = client.broker().replicas();
-    let refused = |why: NotServed| errors::not_served(&why);
-    let since = match asked.timestamp {
+    let to_code = |error: NotServed| errors::of_not_served(&error);
+    let since = match requested.timestamp {
         EARLIEST_LOCAL if version < 8 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         MAX_TIMESTAMP if version < 7 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         LATEST | EARLIEST | EARLIEST_LOCAL => {
-            let ends = replicas.ends_here(&at).await.map_err(refused)?;
-            let is_end = asked.timestamp == LATEST;
-            let offset = if is_end { ends.high_watermark } else { ends.log_start };
-            let epoch = lookup::epoch(ends.leader_epoch);
+            let bounds = replicas.local_log_ends(&handle).await.map_err(to_code)?;
+            let is_latest = requested.timestamp == LATEST;
+            let offset = if is_latest { bounds.high_watermark } else { bounds.log_start };
+            let epoch = lookup::epoch(bounds.leader_epoch);
             return Ok(ResolvedOffset { offset: lookup::offset(offset), timestamp: -1, epoch });
         }
-        LATEST_TIERED if version >= 9 => return Ok(NOTHING),
+        LATEST_TIERED if version >= 9 => return Ok(NO_OFFSET),
         MAX_TIMESTAMP => {
-            let latest = replicas.latest_time_here(&at).await.map_err(refused)?;
-            let Some(latest) = latest else { return Ok(NOTHING) };
+            let latest = replicas.local_max_timestamp(&handle).await.map_err(to_code)?;
+            let Some(latest) = latest else { return Ok(NO_OFFSET) };
             latest
         }
         since if since >= 0 => since,
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
-    let found = replicas.find_here(&at, since).await.map_err(refused)?;
-    let Some(batch) = found.batches.first() else { return Ok(NOTHING) };
-    let (epoch, offset) = (batch.leader_epoch(), lookup::offset(found.from));
+    let fetched = replicas.find_by_timestamp(&handle, since).await.map_err(to_code)?;
+    let Some(batch) = fetched.batches.first() else { return Ok(NO_OFFSET) };
+    let (epoch, offset) = (batch.leader_epoch(), lookup::offset(fetched.from));
     let batch = batch.clone();
     let timestamp = blocking(move || {
-        let records = batch.decode(INFLATED_BATCH_BYTES_MAX).ok()?;
+        let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
         let record = records.iter_from(offset).next()?.ok()?;
         Some(record.timestamp)
     });
@@ -117,21 +123,22 @@ async fn find(
     Ok(ResolvedOffset { offset, timestamp, epoch })
 }
 
-fn place(
+fn validate_partition(
     client: &Client,
-    named: Result<&ResolvedTopic, &ErrorCode>,
+    resolved: Result<&ResolvedTopic, &ErrorCode>,
     partition: i32,
     epoch: i32,
-) -> Result<PartitionHere, ErrorCode> {
-    let named = named.map_err(|error| *error)?;
-    let at = client.broker().replicas().partition_here(&named.name, lookup::partition(partition));
-    let at = at.map_err(|error| errors::of_partition(&error))?;
-    check_epoch(client, &at, epoch)?;
-    Ok(at)
+) -> Result<LocalPartition, ErrorCode> {
+    let resolved = resolved.map_err(|error| *error)?;
+    let handle =
+        client.broker().replicas().resolve_partition(&resolved.name, lookup::partition(partition));
+    let handle = handle.map_err(|error| errors::of_partition(&error))?;
+    check_epoch(client, &handle, epoch)?;
+    Ok(handle)
 }
 
 /// Handles an `OffsetForLeaderEpoch` request.
-pub(in crate::kafka) async fn epoch_ends(
+pub(in crate::kafka) async fn epoch_end_offsets(
     client: &Client,
     _: i16,
     request: offset_for_leader_epoch::Request,
@@ -141,25 +148,34 @@ pub(in crate::kafka) async fn epoch_ends(
     };
     let image = client.broker().cluster().metadata();
     let topics = request.topics.into_iter().map(|OffsetForLeaderTopic { topic, partitions }| {
-        let named = client.topic(&image, &topic, uuid::Uuid::nil(), Operation::Describe);
+        let resolved =
+            client.authorize_topic(&image, &topic, uuid::Uuid::nil(), Operation::Describe);
         async move {
-            let partitions = partitions.iter().map(|asked| async {
-                let mut row = EpochEndOffset { partition: asked.partition, ..Default::default() };
-                match place(client, named.as_ref(), asked.partition, asked.current_leader_epoch) {
-                    Err(error) => row.error_code = error.0,
-                    Ok(at) => {
-                        let Ok(epoch) = u64::try_from(asked.leader_epoch) else { return row };
-                        match client.broker().replicas().epoch_end_here(&at, epoch).await {
+            let partitions = partitions.iter().map(|requested| async {
+                let mut result =
+                    EpochEndOffset { partition: requested.partition, ..Default::default() };
+                match validate_partition(
+                    client,
+                    resolved.as_ref(),
+                    requested.partition,
+                    requested.current_leader_epoch,
+                ) {
+                    Err(error) => result.error_code = error.0,
+                    Ok(handle) => {
+                        let Ok(epoch) = u64::try_from(requested.leader_epoch) else {
+                            return result;
+                        };
+                        match client.broker().replicas().local_epoch_end(&handle, epoch).await {
                             Ok(Some(end)) => {
-                                row.leader_epoch = lookup::epoch(end.epoch);
-                                row.end_offset = lookup::offset(end.end);
+                                result.leader_epoch = lookup::epoch(end.epoch);
+                                result.end_offset = lookup::offset(end.end);
                             }
                             Ok(None) => {}
-                            Err(why) => row.error_code = errors::not_served(&why).0,
+                            Err(error) => result.error_code = errors::of_not_served(&error).0,
                         }
                     }
                 }
-                row
+                result
             });
             let partitions = join_all(partitions.collect::<Vec<_>>()).await;
             OffsetForLeaderTopicResult { topic, partitions }
@@ -180,15 +196,16 @@ pub(in crate::kafka) async fn delete_records(
     let deadline = Instant::now() + timeout.clamp(Duration::from_secs(1), TIMEOUT_MAX);
     let image = client.broker().cluster().metadata();
     let topics = request.topics.into_iter().map(|Topic { name, partitions }| {
-        let named = client.topic(&image, &name, uuid::Uuid::nil(), Operation::Delete);
+        let resolved = client.authorize_topic(&image, &name, uuid::Uuid::nil(), Operation::Delete);
         async move {
-            let partitions = partitions.iter().map(|asked| async {
-                let index = asked.partition_index;
-                let trimmed = trim(client, named.as_ref(), index, asked.offset, deadline).await;
+            let partitions = partitions.iter().map(|requested| async {
+                let index = requested.partition_index;
+                let result =
+                    trim(client, resolved.as_ref(), index, requested.offset, deadline).await;
                 PartitionResult {
                     partition_index: index,
-                    low_watermark: trimmed.unwrap_or(-1),
-                    error_code: trimmed.err().map_or(0, |error| error.0),
+                    low_watermark: result.unwrap_or(-1),
+                    error_code: result.err().map_or(0, |error| error.0),
                 }
             });
             let partitions = join_all(partitions.collect::<Vec<_>>()).await;
@@ -201,21 +218,23 @@ pub(in crate::kafka) async fn delete_records(
 
 async fn trim(
     client: &Client,
-    named: Result<&ResolvedTopic, &ErrorCode>,
+    resolved: Result<&ResolvedTopic, &ErrorCode>,
     partition: i32,
     offset: i64,
     deadline: Instant,
 ) -> Result<i64, ErrorCode> {
-    let at = place(client, named, partition, -1)?;
-    let named = named.map_err(|error| *error)?;
+    let handle = validate_partition(client, resolved, partition, -1)?;
+    let resolved = resolved.map_err(|error| *error)?;
     let replicas = client.broker().replicas();
-    let refused = |why: NotServed| errors::not_served(&why);
+    let to_code = |error: NotServed| errors::of_not_served(&error);
     let offset = match offset {
-        LATEST => replicas.ends_here(&at).await.map_err(refused)?.high_watermark,
+        LATEST => replicas.local_log_ends(&handle).await.map_err(to_code)?.high_watermark,
         offset => u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?,
     };
     let TopicPartition { topic, partition } =
-        TopicPartition::new(named.name.clone(), lookup::partition(partition));
-    let ends = replicas.trim(&topic, partition, offset, deadline).await;
-    ends.map(|ends| lookup::offset(ends.log_start)).map_err(|error| errors::of_partition(&error))
+        TopicPartition::new(resolved.name.clone(), lookup::partition(partition));
+    let bounds = replicas.trim(&topic, partition, offset, deadline).await;
+    bounds
+        .map(|bounds| lookup::offset(bounds.log_start))
+        .map_err(|error| errors::of_partition(&error))
 }

@@ -30,21 +30,22 @@ pub(in crate::kafka) async fn list(
     if let Err(error) = client.check_cluster(Operation::Describe) {
         return Response { error_code: error.0, ..Response::default() };
     }
-    let asked: Option<BTreeMap<String, Vec<i32>>> = request
+    let requested: Option<BTreeMap<String, Vec<i32>>> = request
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
     let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
-    for moving in client.broker().cluster().moves().await {
-        let MoveView { topic: Some(topic), partition: Some(partition), from, to, .. } = moving
+    for reassignment in client.broker().cluster().moves().await {
+        let MoveView { topic: Some(topic), partition: Some(partition), from, to, .. } =
+            reassignment
         else {
             // Skip moves of group coordinators, which are not topic partitions.
             continue;
         };
         let partition_index = i32::try_from(partition).unwrap_or(i32::MAX);
-        let is_asked = |asked: &BTreeMap<String, Vec<i32>>| {
-            asked.get(&topic).is_some_and(|partitions| partitions.contains(&partition_index))
+        let is_requested = |requested: &BTreeMap<String, Vec<i32>>| {
+            requested.get(&topic).is_some_and(|partitions| partitions.contains(&partition_index))
         };
-        if !asked.as_ref().is_none_or(is_asked) {
+        if !requested.as_ref().is_none_or(is_requested) {
             continue;
         }
         let ids = |brokers: &[u64]| brokers.iter().map(|id| node_id(NodeId(*id))).collect();
@@ -77,27 +78,28 @@ pub(in crate::kafka) async fn alter(
         return Response { error_code: error.0, ..Response::default() };
     }
     let (cluster, deadline) = (client.broker().cluster(), deadline(request.timeout_ms));
-    let (mut moves, mut stay) = (Vec::new(), Vec::new());
+    let (mut moves, mut cancellations) = (Vec::new(), Vec::new());
     let mut responses = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::new();
         for partition in topic.partitions {
             let index = partition.partition_index;
-            let checked = wanted(&topic.name, index, partition.replicas).and_then(|wanted| {
-                cluster.plan_moves(&wanted)?;
-                Ok(wanted)
-            });
-            let (error_code, error_message) = match checked {
-                Ok(MoveRequest::Partitions(more)) => {
-                    moves.extend(more);
+            let validated =
+                to_move_request(&topic.name, index, partition.replicas).and_then(|planned| {
+                    cluster.plan_moves(&planned)?;
+                    Ok(planned)
+                });
+            let (error_code, error_message) = match validated {
+                Ok(MoveRequest::Partitions(entries)) => {
+                    moves.extend(entries);
                     (ErrorCode::NONE.0, None)
                 }
-                Ok(MoveRequest::CallOff(more)) => {
-                    stay.extend(more);
+                Ok(MoveRequest::CallOff(entries)) => {
+                    cancellations.extend(entries);
                     (ErrorCode::NONE.0, None)
                 }
                 Ok(_) => (ErrorCode::UNKNOWN_SERVER_ERROR.0, None),
-                Err(error) => (code(&error).0, Some(error.message)),
+                Err(error) => (reassignment_code(&error).0, Some(error.message)),
             };
             partitions.push(ReassignablePartitionResponse {
                 partition_index: index,
@@ -109,10 +111,10 @@ pub(in crate::kafka) async fn alter(
     }
     let mut response = Response { responses, ..Response::default() };
     let moves = (!moves.is_empty()).then_some(MoveRequest::Partitions(moves));
-    let stay = (!stay.is_empty()).then_some(MoveRequest::CallOff(stay));
-    for request in moves.into_iter().chain(stay) {
+    let cancellations = (!cancellations.is_empty()).then_some(MoveRequest::CallOff(cancellations));
+    for request in moves.into_iter().chain(cancellations) {
         if let Err(error) = cluster.move_replicas(request, deadline).await {
-            response.error_code = code(&error).0;
+            response.error_code = reassignment_code(&error).0;
             response.error_message = Some(error.message);
         }
     }
@@ -120,21 +122,25 @@ pub(in crate::kafka) async fn alter(
 }
 
 /// Converts a request entry into a reassignment, or into a cancellation if it has no replicas.
-fn wanted(topic: &str, partition: i32, replicas: Option<Vec<i32>>) -> Result<MoveRequest, Error> {
+fn to_move_request(
+    topic: &str,
+    partition: i32,
+    replicas: Option<Vec<i32>>,
+) -> Result<MoveRequest, Error> {
     let (topic, partition) = (TopicName::new(topic)?, crate::kafka::lookup::partition(partition));
     let Some(replicas) = replicas else {
         return Ok(MoveRequest::CallOff(vec![(topic, partition)]));
     };
-    let replicas = replicas.into_iter().map(broker).collect();
+    let replicas = replicas.into_iter().map(broker_id).collect();
     Ok(MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]))
 }
 
 /// Converts a wire broker id. A negative id maps to an id that no broker has.
-fn broker(number: i32) -> NodeId {
-    NodeId(u64::try_from(number).unwrap_or(u64::MAX))
+fn broker_id(id: i32) -> NodeId {
+    NodeId(u64::try_from(id).unwrap_or(u64::MAX))
 }
 
-fn code(error: &Error) -> ErrorCode {
+fn reassignment_code(error: &Error) -> ErrorCode {
     use ErrorKind::{NotFound, UnknownPartition, UnknownTopic};
     if matches!(error.kind, UnknownTopic | UnknownPartition) {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -156,7 +162,7 @@ pub(in crate::kafka) async fn unregister(
     if let Err(error) = client.check_cluster(Operation::Alter) {
         return unregister_broker::Response { error_code: error.0, ..Default::default() };
     }
-    let (cluster, id) = (client.broker().cluster(), broker(request.broker_id));
+    let (cluster, id) = (client.broker().cluster(), broker_id(request.broker_id));
     let (error_code, error_message) = if cluster.metadata().broker(id).is_none() {
         (ErrorCode::BROKER_ID_NOT_REGISTERED, Some(format!("there is no broker {id}")))
     } else {

@@ -1,21 +1,21 @@
 //! The records that made a partition reject a produced batch (KIP-467).
 
-use crate::broker::{NotServed, PartitionHere};
+use crate::broker::{LocalPartition, NotServed};
 use crate::kafka::state::Client;
 use bytes::Bytes;
 use protocol::kafka::produce::BatchIndexAndErrorMessage;
 
-/// Returns the invalid records of `batch`, which failed with `why`. It is empty if no particular record was at fault.
+/// Returns the invalid records of `batch`, which failed with `failure`. It is empty if no particular record was at fault.
 pub(in crate::kafka) async fn record_errors(
     client: &Client,
-    at: Option<&PartitionHere>,
+    handle: Option<&LocalPartition>,
     batch: Option<Bytes>,
-    why: &NotServed,
+    failure: &NotServed,
 ) -> Vec<BatchIndexAndErrorMessage> {
-    let (Some(at), Some(batch), NotServed::Failed(error)) = (at, batch, why) else {
+    let (Some(handle), Some(batch), NotServed::Failed(error)) = (handle, batch, failure) else {
         return Vec::new();
     };
-    let (group, settings) = (at.placement().group, &at.topic().settings);
+    let (group, settings) = (handle.placement().group, &handle.topic().settings);
     let invalid = client.broker().replicas().invalid_records(group, settings, batch, error).await;
     invalid
         .into_iter()

@@ -4,7 +4,7 @@ use crate::broker::{Created, NewTopic, ReplicaAssignment, Requester};
 use crate::error::{Error, ErrorKind};
 use crate::kafka::state::Client;
 use crate::kafka::{errors, lookup};
-use crate::security::quota::Measured;
+use crate::security::quota::QuotaKind;
 use crate::security::{Operation, ResourceKind, UserName};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -31,23 +31,25 @@ pub(in crate::kafka) fn deadline(timeout_ms: i32) -> Instant {
 }
 
 /// Converts the error of an admin request into a code and message.
-pub(in crate::kafka) fn refused(error: &Error) -> TopicRequestError {
+pub(in crate::kafka) fn admin_error(error: &Error) -> TopicRequestError {
     (errors::of_controller(error), error.message.clone())
 }
 
 /// Converts the error of a request that creates or deletes partitions. An exhausted quota becomes
 /// `THROTTLING_QUOTA_EXCEEDED` if the request version supports it.
-fn refused_by(requester: Requester<'_>, error: &Error) -> TopicRequestError {
+fn mutation_error(requester: Requester<'_>, error: &Error) -> TopicRequestError {
     if error.kind == ErrorKind::Busy && requester.can_be_refused {
         return (ErrorCode::THROTTLING_QUOTA_EXCEEDED, error.message.clone());
     }
-    refused(error)
+    admin_error(error)
 }
 
 /// Returns the items that occur more than once.
-pub(in crate::kafka) fn repeated<T: Ord + Clone>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
+pub(in crate::kafka) fn find_duplicates<T: Ord + Clone>(
+    items: impl Iterator<Item = T>,
+) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    all.filter(|one| !seen.insert(one.clone())).collect()
+    items.filter(|item| !seen.insert(item.clone())).collect()
 }
 
 /// Keeps the first of the items that have the same key.
@@ -58,7 +60,7 @@ pub(in crate::kafka) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) 
 }
 
 /// The number of topics in one request that are created concurrently.
-const CREATED_AT_ONCE: usize = 32;
+const CREATE_CONCURRENCY: usize = 32;
 
 /// Handles a `CreateTopics` request. Each topic succeeds or fails independently.
 pub(in crate::kafka) async fn create(
@@ -67,12 +69,12 @@ pub(in crate::kafka) async fn create(
     request: create_topics::Request,
 ) -> create_topics::Response {
     let (deadline, validate_only) = (deadline(request.timeout_ms), request.validate_only);
-    let twice = repeated(request.topics.iter().map(|topic| topic.name.clone()));
+    let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let user = client.login.user();
     let requester = requester(client, &user, version >= 6);
     let topics = distinct(request.topics, |topic| topic.name.clone());
     let create = async |topic: CreatableTopic| {
-        if !twice.contains(&topic.name) {
+        if !duplicates.contains(&topic.name) {
             return create_one(client, requester, topic, validate_only, deadline).await;
         }
         create_topics::CreatableTopicResult {
@@ -83,8 +85,8 @@ pub(in crate::kafka) async fn create(
         }
     };
     // Each creation waits for leader elections, so several run concurrently.
-    let topics = stream::iter(topics).map(create).buffered(CREATED_AT_ONCE).collect().await;
-    let throttle_time_ms = client.charge(Measured::Mutations, 0);
+    let topics = stream::iter(topics).map(create).buffered(CREATE_CONCURRENCY).collect().await;
+    let throttle_time_ms = client.charge(QuotaKind::Mutations, 0);
     create_topics::Response { topics, throttle_time_ms }
 }
 
@@ -103,26 +105,26 @@ async fn create_one(
     let mut result =
         create_topics::CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
     let cluster = client.broker().cluster();
-    let made = async {
-        let may = client.rights().may_create_topic(&topic.name);
-        if !client.decided(Operation::Create, ResourceKind::Topic, &topic.name, may) {
+    let creation = async {
+        let is_allowed = client.permissions().may_create_topic(&topic.name);
+        if !client.audit_decision(Operation::Create, ResourceKind::Topic, &topic.name, is_allowed) {
             let message = format!("not allowed to create topic {:?}", topic.name);
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
         }
         let assignment = assignment_of(client, &topic)?;
-        let new = new_topic(topic, validate_only)?;
-        let config = new.config.clone();
+        let spec = new_topic(topic, validate_only)?;
+        let config = spec.config.clone();
         let access = client.broker().access();
-        match access.create_assigned_topic(requester, new, assignment, deadline).await {
+        match access.create_assigned_topic(requester, spec, assignment, deadline).await {
             Ok(Created::New(summary)) => Ok((summary, config)),
             Ok(Created::Existed(summary)) => {
                 let message = format!("topic {} exists", summary.name);
                 Err((ErrorCode::TOPIC_ALREADY_EXISTS, message))
             }
-            Err(error) => Err(refused_by(requester, &error)),
+            Err(error) => Err(mutation_error(requester, &error)),
         }
     };
-    match made.await {
+    match creation.await {
         Ok((summary, config)) => {
             result.topic_id = summary.id;
             result.num_partitions = i32::try_from(summary.partitions).unwrap_or(i32::MAX);
@@ -133,21 +135,26 @@ async fn create_one(
             // With `validate_only` the topic does not exist, so compute the settings that it would have.
             let settings =
                 settings.or_else(|| cluster.new_topic_settings(&config).ok()).unwrap_or_default();
-            let row = |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
-                config_source: if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC },
-                name: setting.name,
-                value: Some(setting.value),
-                read_only: false,
-                is_sensitive: false,
-            };
-            if client.rights().may(Operation::DescribeConfigs, ResourceKind::Topic, &summary.name) {
-                result.configs = Some(settings.into_iter().map(row).collect());
+            let to_config =
+                |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
+                    config_source: if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC },
+                    name: setting.name,
+                    value: Some(setting.value),
+                    read_only: false,
+                    is_sensitive: false,
+                };
+            if client.permissions().may(
+                Operation::DescribeConfigs,
+                ResourceKind::Topic,
+                &summary.name,
+            ) {
+                result.configs = Some(settings.into_iter().map(to_config).collect());
             } else {
                 result.topic_config_error_code = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
             }
         }
         Err((code, message)) => {
-            client.state.metrics.error("CreateTopics", code);
+            client.state.metrics.record_error("CreateTopics", code);
             (result.error_code, result.error_message) = (code.0, Some(message));
         }
     }
@@ -170,7 +177,7 @@ fn assignment_of(
     let partitions = topic
         .assignments
         .iter()
-        .map(|row| Ok((lookup::partition(row.partition_index).0, brokers(&row.broker_ids)?)));
+        .map(|row| Ok((lookup::partition(row.partition_index).0, broker_ids(&row.broker_ids)?)));
     let assignment =
         ReplicaAssignment::numbered(partitions.collect::<Result<_, TopicRequestError>>()?)
             .map_err(invalid_assignment)?;
@@ -181,7 +188,7 @@ fn assignment_of(
     Ok(Some(assignment))
 }
 
-fn brokers(ids: &[i32]) -> Result<Vec<NodeId>, TopicRequestError> {
+fn broker_ids(ids: &[i32]) -> Result<Vec<NodeId>, TopicRequestError> {
     let broker = |id: &i32| {
         u64::try_from(*id).map(NodeId).map_err(|_negative| {
             (ErrorCode::INVALID_REPLICA_ASSIGNMENT, format!("there is no broker {id}"))
@@ -211,8 +218,8 @@ fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Top
             (ErrorCode::INVALID_REPLICATION_FACTOR, message)
         })?),
     };
-    if let Some(empty) = topic.configs.iter().find(|config| config.value.is_none()) {
-        let message = format!("{} has no value", empty.name);
+    if let Some(valueless) = topic.configs.iter().find(|config| config.value.is_none()) {
+        let message = format!("{} has no value", valueless.name);
         return Err((ErrorCode::INVALID_CONFIG, message));
     }
     let config = topic.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
@@ -227,35 +234,36 @@ pub(in crate::kafka) async fn delete(
 ) -> delete_topics::Response {
     let deadline = deadline(request.timeout_ms);
     let by_name = |name| delete_topics::DeleteTopicState { name: Some(name), ..Default::default() };
-    let all = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
-    let all: Vec<delete_topics::DeleteTopicState> = all.collect();
-    let twice = repeated(all.iter().map(|asked| (asked.name.clone(), asked.topic_id)));
-    let all = distinct(all, |asked| (asked.name.clone(), asked.topic_id));
-    let is_clear = |asked: &delete_topics::DeleteTopicState| {
+    let entries = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
+    let entries: Vec<delete_topics::DeleteTopicState> = entries.collect();
+    let duplicates =
+        find_duplicates(entries.iter().map(|entry| (entry.name.clone(), entry.topic_id)));
+    let entries = distinct(entries, |entry| (entry.name.clone(), entry.topic_id));
+    let is_unambiguous = |entry: &delete_topics::DeleteTopicState| {
         // An entry must have either a name or an id, and must occur only once.
-        asked.name.is_some() == asked.topic_id.is_nil()
-            && !twice.contains(&(asked.name.clone(), asked.topic_id))
+        entry.name.is_some() == entry.topic_id.is_nil()
+            && !duplicates.contains(&(entry.name.clone(), entry.topic_id))
     };
-    let is_clear = &is_clear;
+    let is_unambiguous = &is_unambiguous;
     let user = client.login.user();
     let requester = requester(client, &user, version >= 5);
-    let each = all.iter().cloned().map(|asked| async move {
+    let deletions = entries.iter().cloned().map(|entry| async move {
         let cluster = client.broker().cluster();
         let image = cluster.metadata();
-        let found = if is_clear(&asked) {
+        let topic = if is_unambiguous(&entry) {
             {
-                let name = asked.name.as_deref().unwrap_or_default();
-                client.topic(&image, name, asked.topic_id, Operation::Delete)
+                let name = entry.name.as_deref().unwrap_or_default();
+                client.authorize_topic(&image, name, entry.topic_id, Operation::Delete)
             }
         } else {
             Err(ErrorCode::INVALID_REQUEST)
         };
-        let delete_topics::DeleteTopicState { name, topic_id } = asked;
-        let deleted = match found {
-            Ok(named) => {
+        let delete_topics::DeleteTopicState { name, topic_id } = entry;
+        let result = match topic {
+            Ok(resolved) => {
                 let access = client.broker().access();
-                let deleted = access.delete_topic(requester, &named.name, deadline).await;
-                deleted.map(|()| named).map_err(|error| refused_by(requester, &error))
+                let result = access.delete_topic(requester, &resolved.name, deadline).await;
+                result.map(|()| resolved).map_err(|error| mutation_error(requester, &error))
             }
             Err(ErrorCode::INVALID_REQUEST) => {
                 let message = "each topic must be listed once, either by name or by id";
@@ -263,14 +271,14 @@ pub(in crate::kafka) async fn delete(
             }
             Err(code) => Err((code, "no such topic".to_owned())),
         };
-        let name = deleted.as_ref().map_or(name, |named| Some(named.name.to_string()));
-        let topic_id = deleted.as_ref().map_or(topic_id, |named| named.topic.id);
+        let name = result.as_ref().map_or(name, |resolved| Some(resolved.name.to_string()));
+        let topic_id = result.as_ref().map_or(topic_id, |resolved| resolved.topic.id);
         let (error_code, error_message) =
-            deleted.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+            result.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
         delete_topics::DeletableTopicResult { name, topic_id, error_code, error_message }
     });
-    let responses = join_all(each.collect::<Vec<_>>()).await;
-    let throttle_time_ms = client.charge(Measured::Mutations, 0);
+    let responses = join_all(deletions.collect::<Vec<_>>()).await;
+    let throttle_time_ms = client.charge(QuotaKind::Mutations, 0);
     delete_topics::Response { responses, throttle_time_ms }
 }
 
@@ -284,26 +292,26 @@ pub(in crate::kafka) async fn create_partitions(
     let mut results = Vec::new();
     let user = client.login.user();
     let requester = requester(client, &user, version >= 3);
-    let twice = repeated(request.topics.iter().map(|topic| topic.name.clone()));
+    let duplicates = find_duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     for topic in distinct(request.topics, |topic| topic.name.clone()) {
-        let grown = if twice.contains(&topic.name) {
+        let result = if duplicates.contains(&topic.name) {
             Err((ErrorCode::INVALID_REQUEST, "the request names the topic twice".to_owned()))
         } else {
-            grow(client, requester, &topic, validate_only, deadline).await
+            add_partitions(client, requester, &topic, validate_only, deadline).await
         };
         let (error_code, error_message) =
-            grown.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+            result.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
         results.push(create_partitions::TopicResult {
             name: topic.name,
             error_code,
             error_message,
         });
     }
-    let throttle_time_ms = client.charge(Measured::Mutations, 0);
+    let throttle_time_ms = client.charge(QuotaKind::Mutations, 0);
     create_partitions::Response { results, throttle_time_ms }
 }
 
-async fn grow(
+async fn add_partitions(
     client: &Client,
     requester: Requester<'_>,
     topic: &create_partitions::Topic,
@@ -312,23 +320,24 @@ async fn grow(
 ) -> Result<(), TopicRequestError> {
     let cluster = client.broker().cluster();
     let image = cluster.metadata();
-    let named = client
-        .topic(&image, &topic.name, uuid::Uuid::nil(), Operation::Alter)
+    let resolved = client
+        .authorize_topic(&image, &topic.name, uuid::Uuid::nil(), Operation::Alter)
         .map_err(|code| (code, format!("no topic {:?}", topic.name)))?;
-    let have = named.topic.partition_count();
-    let count = u32::try_from(topic.count).ok().filter(|count| *count > have).ok_or_else(|| {
-        let message = format!(
-            "{} partitions: topic {} has {have}, and the count can only increase",
-            topic.count, named.name
-        );
-        (ErrorCode::INVALID_PARTITIONS, message)
-    })?;
+    let current = resolved.topic.partition_count();
+    let count =
+        u32::try_from(topic.count).ok().filter(|count| *count > current).ok_or_else(|| {
+            let message = format!(
+                "{} partitions: topic {} has {current}, and the count can only increase",
+                topic.count, resolved.name
+            );
+            (ErrorCode::INVALID_PARTITIONS, message)
+        })?;
     let assignment = match &topic.assignments {
         Some(rows) => {
-            let replicas = rows.iter().map(|row| brokers(&row.broker_ids));
+            let replicas = rows.iter().map(|row| broker_ids(&row.broker_ids));
             let assignment = ReplicaAssignment::new(replicas.collect::<Result<_, _>>()?);
-            let factor = named.topic.replication_factor();
-            assignment.check(&image, have..count, factor).map_err(invalid_assignment)?;
+            let factor = resolved.topic.replication_factor();
+            assignment.check(&image, current..count, factor).map_err(invalid_assignment)?;
             Some(assignment)
         }
         None => None,
@@ -337,7 +346,8 @@ async fn grow(
         return Ok(());
     }
     let access = client.broker().access();
-    let grown =
-        access.add_assigned_partitions(requester, &named.name, count, assignment, deadline).await;
-    grown.map(drop).map_err(|error| refused_by(requester, &error))
+    let result = access
+        .add_assigned_partitions(requester, &resolved.name, count, assignment, deadline)
+        .await;
+    result.map(drop).map_err(|error| mutation_error(requester, &error))
 }

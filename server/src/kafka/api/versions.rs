@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
 
 /// The keys of the supported APIs.
-pub(in crate::kafka) const SERVED: &[i16] = &[
+pub(in crate::kafka) const SUPPORTED_APIS: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33,
     34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 68, 69, 74, 75,
 ];
@@ -18,7 +18,7 @@ pub(in crate::kafka) fn versions(
     header: &RequestHeader,
     body: Bytes,
 ) -> Result<Vec<Bytes>, CloseReason> {
-    let own = |key: &i16| {
+    let version_range = |key: &i16| {
         let api = find_api(*key)?;
         // Old librdkafka versions enable compression only if the minimum `Produce` version is 0.
         let min = if api.key == produce::Request::KEY { 0 } else { api.min };
@@ -27,7 +27,7 @@ pub(in crate::kafka) fn versions(
     if !api_versions::Request::VERSIONS.contains(&header.version) {
         let response = api_versions::Response {
             error_code: ErrorCode::UNSUPPORTED_VERSION.0,
-            api_keys: own(&api_versions::Request::KEY).into_iter().collect(),
+            api_keys: version_range(&api_versions::Request::KEY).into_iter().collect(),
             ..api_versions::Response::default()
         };
         return Ok(encode(&response, 0, false));
@@ -36,24 +36,24 @@ pub(in crate::kafka) fn versions(
     let mut response = api_versions::Response::default();
     if header.version >= 3 {
         let (name, version) = (&request.client_software_name, &request.client_software_version);
-        if is_name(name) && is_name(version) {
-            client.introduce(name, version);
+        if is_valid_software_name(name) && is_valid_software_name(version) {
+            client.set_software(name, version);
         } else {
             response.error_code = ErrorCode::INVALID_REQUEST.0;
         }
     }
     if response.error_code == 0 {
-        response.api_keys = SERVED.iter().filter_map(own).collect();
+        response.api_keys = SUPPORTED_APIS.iter().filter_map(version_range).collect();
     }
     Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
 }
 
 /// Returns whether a client software name or version is valid: ASCII letters and digits, with dots and hyphens only
 /// between them.
-fn is_name(name: &str) -> bool {
-    let is_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    is_end(name.chars().next())
-        && is_end(name.chars().next_back())
+fn is_valid_software_name(name: &str) -> bool {
+    let is_alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    is_alphanumeric(name.chars().next())
+        && is_alphanumeric(name.chars().next_back())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
 }
 
@@ -62,16 +62,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_api_that_is_served_is_known() {
-        assert!(SERVED.iter().all(|key| find_api(*key).is_some()));
-        assert!(SERVED.is_sorted());
+    fn supported_apis_are_known_and_sorted() {
+        assert!(SUPPORTED_APIS.iter().all(|key| find_api(*key).is_some()));
+        assert!(SUPPORTED_APIS.is_sorted());
     }
 
     #[test]
     fn client_software_names_with_invalid_characters_are_rejected() {
-        assert!(is_name("apache-kafka-java") && is_name("4.1.1"));
-        for wrong in ["", "-a", "a-", "a b", "!!"] {
-            assert!(!is_name(wrong), "{wrong}");
+        assert!(is_valid_software_name("apache-kafka-java") && is_valid_software_name("4.1.1"));
+        for invalid in ["", "-a", "a-", "a b", "!!"] {
+            assert!(!is_valid_software_name(invalid), "{invalid}");
         }
     }
 }

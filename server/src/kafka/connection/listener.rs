@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The backoff after `accept` fails with a system error, such as running out of file descriptors.
-const BREATH: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// The maximum delay before closing a connection that exceeds a quota. The delay keeps the client from reconnecting
 /// immediately.
-const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
+const REJECT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The timeout for protocol detection and the TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that in-flight requests get to complete during shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
@@ -37,23 +37,23 @@ pub(in crate::kafka) async fn listen(listener: Endpoint, name: Arc<str>, state: 
             accepted = accept(&listener, &state) => accepted,
         };
         match accepted {
-            Ok((stream, from, place)) => {
-                let serving = serve_one(stream, from, Arc::clone(&name), state.clone());
+            Ok((stream, from, permit)) => {
+                let connection = serve_connection(stream, from, Arc::clone(&name), state.clone());
                 connections.spawn(async move {
-                    serving.await;
-                    drop(place);
+                    connection.await;
+                    drop(permit);
                 });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept Kafka connections");
-                sleep(BREATH).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
     drop(listener);
-    let all = async { while connections.join_next().await.is_some() {} };
-    let in_time = timeout(SHUTDOWN_GRACE, all).await.is_ok();
-    if !in_time {
+    let drain = async { while connections.join_next().await.is_some() {} };
+    let is_drained = timeout(SHUTDOWN_GRACE, drain).await.is_ok();
+    if !is_drained {
         tracing::warn!(open = connections.len(), "closing Kafka connections that are still in use");
     }
     connections.shutdown().await;
@@ -63,36 +63,36 @@ async fn accept(
     listener: &Endpoint,
     state: &KafkaState,
 ) -> io::Result<(Socket, SocketAddr, impl Sized + use<>)> {
-    if state.places.available_permits() == 0 && state.callers.may_tell() {
-        let most = state.options.connections_max;
+    if state.connection_permits.available_permits() == 0 && state.callers.should_log() {
+        let limit = state.options.connections_max;
         tracing::warn!(
-            "reached the limit of {most} Kafka connections; new clients wait until one closes"
+            "reached the limit of {limit} Kafka connections; new clients wait until one closes"
         );
     }
-    let place = state.callers.place(&state.places).await;
+    let permit = state.callers.acquire_connection(&state.connection_permits).await;
     let (stream, from) = listener.accept().await?;
-    Ok((stream, from, place))
+    Ok((stream, from, permit))
 }
 
-async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: KafkaState) {
-    if let Err(error) = stream.send_at_once() {
+async fn serve_connection(stream: Socket, from: SocketAddr, listener: Arc<str>, state: KafkaState) {
+    if let Err(error) = stream.set_nodelay() {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
     let ip = from.ip().to_canonical();
-    let Some(caller) = state.callers.enter(from.ip()) else {
-        if state.callers.may_tell() {
+    let Some(caller) = state.callers.register(from.ip()) else {
+        if state.callers.should_log() {
             tracing::warn!(%from, "rejected a Kafka connection: its address has too many connections");
         }
         return;
     };
-    if let Err(owed) = state.broker.access().count_connection(ip) {
-        if state.callers.may_tell() {
+    if let Err(throttle) = state.broker.access().count_connection(ip) {
+        if state.callers.should_log() {
             tracing::warn!(%from, "rejected a Kafka connection: its address exceeded the connection rate quota");
         }
-        sleep(owed.min(REFUSAL_DELAY_MAX)).await;
+        sleep(throttle.min(REJECT_DELAY_MAX)).await;
         return;
     }
-    let _counted = state.metrics.connection();
+    let _gauge_guard = state.metrics.track_connection();
     if state.broker.access().policy() != LoginPolicy::Required {
         caller.admit();
     }
@@ -111,10 +111,10 @@ async fn serve_caller(
     state: KafkaState,
 ) {
     let ip = from.ip().to_canonical();
-    let stream = match timeout(HANDSHAKE_MAX, secured(stream, &state)).await {
+    let stream = match timeout(HANDSHAKE_TIMEOUT, negotiate_tls(stream, &state)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            if state.callers.may_tell() {
+            if state.callers.should_log() {
                 tracing::warn!(%from, "rejected a Kafka connection: {error}");
             }
             return;
@@ -122,38 +122,38 @@ async fn serve_caller(
         Err(_elapsed) => return,
     };
     let tls = state.options.tls.as_ref();
-    let certified =
+    let cert_identity =
         stream.certificate().zip(tls).and_then(|(it, tls)| Identity::of_certificate(tls, it));
-    if certified.as_ref().is_some_and(|it| it.counts(&state.broker.access().table())) {
+    if cert_identity.as_ref().is_some_and(|it| it.is_valid(&state.broker.access().table())) {
         caller.admit();
     }
     let client = Client {
         listener,
         host: ip.to_string(),
         ip,
-        is_private: stream.is_private(),
-        login: Login::new(certified),
+        is_private: stream.is_encrypted(),
+        login: Login::new(cert_identity),
         muted_until: Mutex::default(),
-        answering: 0.into(),
+        current_api: 0.into(),
         caller,
         retries: PendingRetries::default(),
-        id_said: OnceLock::new(),
+        first_client_id: OnceLock::new(),
         software: OnceLock::new(),
         state,
     };
-    let invalid = until_invalid(client.state.options.tls.as_deref(), stream.chain().to_vec());
-    let served = tokio::select! {
+    let invalidation = until_invalid(client.state.options.tls.as_deref(), stream.chain().to_vec());
+    let result = tokio::select! {
         biased;
-        why = invalid => Err(CloseReason::Certificate(why)),
-        served = serve_requests(stream, &client) => served,
+        reason = invalidation => Err(CloseReason::Certificate(reason)),
+        result = serve_requests(stream, &client) => result,
     };
-    let Err(why) = served else { return };
+    let Err(reason) = result else { return };
     let software = client.software.get();
     let software = software.map(|software| format!("{} {}", software.name, software.version));
-    if !matches!(why, CloseReason::Io(_)) && client.state.callers.may_tell() {
-        tracing::warn!(%from, software, "closed a Kafka connection: {why}");
+    if !matches!(reason, CloseReason::Io(_)) && client.state.callers.should_log() {
+        tracing::warn!(%from, software, "closed a Kafka connection: {reason}");
     } else {
-        tracing::debug!(%from, software, %why, "a connection was closed");
+        tracing::debug!(%from, software, why = %reason, "a connection was closed");
     }
 }
 
@@ -171,14 +171,15 @@ async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), 
 }
 
 /// Wraps the connection in TLS if the node has TLS configured and the client starts a handshake.
-async fn secured(mut stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
+async fn negotiate_tls(mut stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
     let Some(tls) = &state.options.tls else { return Ok(Secured::Plain(stream)) };
     if begins_with_tls(&mut stream).await? {
         return tls.accept(tls.kafka(), stream).await;
     }
-    if tls.takes_plain() {
+    if tls.allows_plaintext() {
         return Ok(Secured::Plain(stream));
     }
-    let why = "the client does not use TLS, which this node requires (security.protocol=SASL_SSL)";
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+    let reason =
+        "the client does not use TLS, which this node requires (security.protocol=SASL_SSL)";
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }

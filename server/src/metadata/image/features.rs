@@ -27,7 +27,7 @@ impl Image {
 
     /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.
     pub(crate) fn require_copies(&self) -> Result<(), Error> {
-        let checked = self.require_level(2, "this request");
-        checked.map_err(|why| Error::new(ErrorKind::PolicyViolation, why))
+        let result = self.require_level(2, "this request");
+        result.map_err(|message| Error::new(ErrorKind::PolicyViolation, message))
     }
 }

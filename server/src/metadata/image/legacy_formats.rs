@@ -27,8 +27,8 @@ struct ImageFormatV1 {
 }
 
 impl From<ImageFormatV1> for Image {
-    fn from(first: ImageFormatV1) -> Self {
-        let ImageFormatV1 { revision, cluster, brokers, topics, next_group, coordinators } = first;
+    fn from(v1: ImageFormatV1) -> Self {
+        let ImageFormatV1 { revision, cluster, brokers, topics, next_group, coordinators } = v1;
         Self { revision, cluster, brokers, topics, next_group, coordinators, ..Self::default() }
     }
 }
@@ -102,9 +102,9 @@ impl From<ImageFormatV6> for Image {
 }
 
 impl Image {
-    /// Decodes an image in an earlier format. Returns `None` if `form` is not one of them.
-    pub(super) fn decode_earlier(form: u8, bytes: &[u8]) -> io::Result<Option<Self>> {
-        Ok(Some(match form {
+    /// Decodes an image in an earlier format. Returns `None` if `format` is not one of them.
+    pub(super) fn decode_earlier(format: u8, bytes: &[u8]) -> io::Result<Option<Self>> {
+        Ok(Some(match format {
             1 => decode::<ImageFormatV1>(bytes)?.into(),
             2 => decode::<ImageFormatV2>(bytes)?.into(),
             3 => decode::<ImageFormatV3>(bytes)?.into(),

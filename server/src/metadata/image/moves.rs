@@ -10,7 +10,7 @@
 //! group's first move onwards, the image therefore keeps an incarnation number for each node.
 //!
 //! A new move replaces one in progress. By then, the replicas added by the replaced move may be members of the group,
-//! or even its only members. They therefore remain in `joining` until the new move completes, so that the image lists a
+//! or even its only members. They therefore remain in `joining_replicas` until the new move completes, so that the image lists a
 //! replica for every member of the group.
 
 use super::{Image, Placement, RaftGroupOwner};
@@ -52,18 +52,18 @@ impl Image {
     }
 
     /// Returns the groups that have dropped a damaged replica and have no move in progress to replace it.
-    pub fn short_of_a_replica(&self) -> impl Iterator<Item = &Placement> {
-        let at_rest = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
-        let placed = at_rest.filter_map(|(group, _)| self.placed(*group));
-        placed.filter(|placed| placed.replicas.len() < placed.replication_factor())
+    pub fn under_replicated(&self) -> impl Iterator<Item = &Placement> {
+        let idle = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
+        let placement = idle.filter_map(|(group, _)| self.placement(*group));
+        placement.filter(|placement| placement.replicas.len() < placement.replication_factor())
     }
 
     /// Returns the number of per-node entries in the move state, for estimating the size of the image.
     pub(in crate::metadata) fn relocated_nodes(&self) -> usize {
-        let places = |it: &Relocation| {
+        let entries = |it: &Relocation| {
             it.incarnations.len() + it.pending.as_ref().map_or(0, |pending| pending.target.len())
         };
-        self.relocations.values().map(places).sum()
+        self.relocations.values().map(entries).sum()
     }
 
     /// Returns the move in progress for a group, if any.
@@ -78,15 +78,15 @@ impl Image {
 
     /// Returns whether a node has, is about to get, or once had a replica of a group.
     pub fn may_have_replica(&self, group: GroupId, node: NodeId) -> bool {
-        let had = |relocation: &Relocation| relocation.incarnations.contains_key(&node);
-        self.placed(group).is_some_and(|placed| placed.is_on(node))
-            || self.relocations.get(&group).is_some_and(had)
+        let had_replica = |relocation: &Relocation| relocation.incarnations.contains_key(&node);
+        self.placement(group).is_some_and(|placement| placement.is_on(node))
+            || self.relocations.get(&group).is_some_and(had_replica)
     }
 
     /// Returns the Raft member id of a node's replica of a group.
     pub fn member(&self, group: GroupId, node: NodeId) -> Member {
-        let known = self.relocations.get(&group).and_then(|it| it.incarnations.get(&node));
-        Member { node, incarnation: known.copied().unwrap_or_default() }
+        let incarnation = self.relocations.get(&group).and_then(|it| it.incarnations.get(&node));
+        Member { node, incarnation: incarnation.copied().unwrap_or_default() }
     }
 
     /// Returns whether the replica on `node` is the survivor of a recovery, which inherits the files of its previous
@@ -102,9 +102,9 @@ impl Image {
     }
 
     /// Returns the target membership of a group.
-    pub fn wanted_members(&self, group: GroupId) -> Option<Membership> {
-        let placed = self.placed(group)?;
-        let replicas = self.move_of(group).map_or(&placed.replicas, |pending| &pending.target);
+    pub fn target_members(&self, group: GroupId) -> Option<Membership> {
+        let placement = self.placement(group)?;
+        let replicas = self.move_of(group).map_or(&placement.replicas, |pending| &pending.target);
         Some(Membership::of_voters(replicas.iter().map(|node| self.member(group, *node))))
     }
 
@@ -117,54 +117,55 @@ impl Image {
         let placement: Vec<Vec<NodeId>> = moves.iter().map(|it| it.replicas.clone()).collect();
         self.check_placement(placed_at, &placement, 0, u32::MAX)?;
         if let Some(NewPlacement { group, .. }) =
-            moves.iter().find(|wanted| self.placed(wanted.group).is_none())
+            moves.iter().find(|entry| self.placement(entry.group).is_none())
         {
             let message = format!("group {group} is neither a partition nor a coordinator");
             return Err(Refusal::Rejected(Error::new(ErrorKind::InvalidRequest, message)));
         }
         let since = self.revision() + 1;
-        let mut is_news = false;
+        let mut is_changed = false;
         for NewPlacement { group, replicas } in moves {
-            is_news |= self.move_group(group, Move { target: replicas, cause, since });
+            is_changed |= self.move_group(group, Move { target: replicas, cause, since });
         }
-        Ok(is_news)
+        Ok(is_changed)
     }
 
     /// Records the target of one group, and returns whether the image changed.
-    fn move_group(&mut self, group: GroupId, wanted: Move) -> bool {
-        let Some(placed) = self.placed(group) else { return false };
-        let (before, joined) = (placed.replicas.clone(), placed.joining.clone());
+    fn move_group(&mut self, group: GroupId, new_move: Move) -> bool {
+        let Some(placement) = self.placement(group) else { return false };
+        let (current, previous_joining) = (placement.replicas.clone(), placement.joining.clone());
         let is_moving = self.move_of(group).is_some();
-        if !is_moving && before == wanted.target {
+        if !is_moving && current == new_move.target {
             return false;
         }
         let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<BTreeSet<NodeId>>();
-        if !is_moving && set(&before) == set(&wanted.target) {
+        if !is_moving && set(&current) == set(&new_move.target) {
             // Only the preferred leader changes; the membership stays the same.
-            self.place(group, wanted.target, Vec::new());
+            self.set_replicas(group, new_move.target, Vec::new());
             return true;
         }
         let relocation = self.relocations.entry(group).or_default();
-        for node in &before {
+        for node in &current {
             relocation.incarnations.entry(*node).or_default();
         }
-        let is_new = |node: &&NodeId| !before.contains(node) && !joined.contains(node);
-        for node in wanted.target.iter().filter(is_new) {
+        let is_new = |node: &&NodeId| !current.contains(node) && !previous_joining.contains(node);
+        for node in new_move.target.iter().filter(is_new) {
             let incarnation = relocation.incarnations.entry(*node).or_default();
-            let had = Member { node: *node, incarnation: *incarnation };
+            let previous = Member { node: *node, incarnation: *incarnation };
             if !planted!(MemberIdReused) {
-                *incarnation = had.successor().incarnation;
+                *incarnation = previous.successor().incarnation;
             }
         }
-        let is_given_up = |node: &NodeId| !wanted.target.contains(node) && !planted!(GivenUpEarly);
-        let given_up: Vec<NodeId> = joined.into_iter().filter(is_given_up).collect();
-        let joining = joining(&before, &wanted.target, &given_up);
-        relocation.pending = Some(wanted);
+        let is_abandoned =
+            |node: &NodeId| !new_move.target.contains(node) && !planted!(GivenUpEarly);
+        let abandoned: Vec<NodeId> = previous_joining.into_iter().filter(is_abandoned).collect();
+        let joining = joining_replicas(&current, &new_move.target, &abandoned);
+        relocation.pending = Some(new_move);
         self.given_up.remove(&group);
-        if !given_up.is_empty() {
-            self.given_up.insert(group, given_up);
+        if !abandoned.is_empty() {
+            self.given_up.insert(group, abandoned);
         }
-        self.place(group, before, joining);
+        self.set_replicas(group, current, joining);
         true
     }
 
@@ -178,12 +179,12 @@ impl Image {
             Err(Refusal::Rejected(Error::new(ErrorKind::InvalidRequest, message)))
         };
         for NewPlacement { group, replicas } in &survivors {
-            let placed = self.placed(*group).map_or(&[][..], |placed| &placed.replicas);
-            if replicas.first().is_none_or(|node| !placed.contains(node)) {
+            let placement = self.placement(*group).map_or(&[][..], |placement| &placement.replicas);
+            if replicas.first().is_none_or(|node| !placement.contains(node)) {
                 return rejected(format!("group {group} has no replica on {replicas:?}"));
             }
             for node in replicas {
-                self.check_known(*node)?;
+                self.check_registered(*node)?;
                 if lost.contains(node) {
                     return rejected(format!(
                         "broker {node} is lost and cannot be assigned replicas"
@@ -191,55 +192,56 @@ impl Image {
                 }
             }
         }
-        let is_news = !survivors.is_empty() || lost.iter().any(|it| self.broker(*it).is_some());
+        let is_changed = !survivors.is_empty() || lost.iter().any(|it| self.broker(*it).is_some());
         for broker in lost {
             if self.broker(*broker).is_some() {
-                self.strike_out(*broker);
+                self.mark_removed(*broker);
             }
         }
         let since = self.revision() + 1;
         for NewPlacement { group, replicas } in survivors {
-            let before = self.placed(group).map_or_else(Vec::new, |placed| placed.replicas.clone());
+            let previous =
+                self.placement(group).map_or_else(Vec::new, |placement| placement.replicas.clone());
             let Some(node) = replicas.first().copied() else { continue };
             let relocation = self.relocations.entry(group).or_default();
-            for had in before {
-                relocation.incarnations.entry(had).or_default();
+            for replica in previous {
+                relocation.incarnations.entry(replica).or_default();
             }
             let incarnation = relocation.incarnations.entry(node).or_default();
             *incarnation += 1;
             relocation.survivor = Some(Member { node, incarnation: *incarnation });
             relocation.pending = None;
             self.given_up.remove(&group);
-            self.place(group, vec![node], Vec::new());
+            self.set_replicas(group, vec![node], Vec::new());
             self.move_group(group, Move { target: replicas, cause: MoveCause::Repair, since });
         }
-        Ok(is_news)
+        Ok(is_changed)
     }
 
     /// Completes the move that was requested in revision `since`, and returns whether the image changed.
     pub(in crate::metadata) fn finish_move(&mut self, group: GroupId, since: u64) -> bool {
         let Some(relocation) = self.relocations.get_mut(&group) else { return false };
-        let Some(done) = relocation.pending.take_if(|pending| pending.since == since) else {
+        let Some(finished) = relocation.pending.take_if(|pending| pending.since == since) else {
             return false;
         };
         self.given_up.remove(&group);
-        self.place(group, done.target, Vec::new());
+        self.set_replicas(group, finished.target, Vec::new());
         true
     }
 
     /// Sets the current and joining replicas of a group.
-    fn place(&mut self, group: GroupId, replicas: Vec<NodeId>, joining: Vec<NodeId>) {
-        let placed = match self.groups.get(&group) {
+    fn set_replicas(&mut self, group: GroupId, replicas: Vec<NodeId>, joining: Vec<NodeId>) {
+        let placement = match self.groups.get(&group) {
             Some(RaftGroupOwner::Partition(name, partition)) => {
-                let at = usize::try_from(partition.0).ok();
+                let index = usize::try_from(partition.0).ok();
                 let topic = self.topics.get_mut(name).map(Arc::make_mut);
-                topic.zip(at).and_then(|(topic, at)| topic.partitions.get_mut(at))
+                topic.zip(index).and_then(|(topic, index)| topic.partitions.get_mut(index))
             }
-            Some(RaftGroupOwner::Coordinator(at)) => self.coordinators.get_mut(*at),
+            Some(RaftGroupOwner::Coordinator(index)) => self.coordinators.get_mut(*index),
             None => None,
         };
-        if let Some(placed) = placed {
-            (placed.replicas, placed.joining) = (replicas, joining);
+        if let Some(placement) = placement {
+            (placement.replicas, placement.joining) = (replicas, joining);
         }
     }
 
@@ -248,19 +250,33 @@ impl Image {
         let moves: Vec<(GroupId, Vec<NodeId>)> =
             self.moves().map(|(group, pending)| (group, pending.target.clone())).collect();
         for (group, target) in moves {
-            let Some(placed) = self.placed(group) else { continue };
-            let before = placed.replicas.clone();
-            let given_up = self.given_up.get(&group).map_or(&[][..], Vec::as_slice);
-            let joining = joining(&before, &target, given_up);
-            self.place(group, before, joining);
+            let Some(placement) = self.placement(group) else { continue };
+            let current = placement.replicas.clone();
+            let abandoned = self.given_up.get(&group).map_or(&[][..], Vec::as_slice);
+            let joining = joining_replicas(&current, &target, abandoned);
+            self.set_replicas(group, current, joining);
         }
     }
 }
 
+// Method names of earlier releases.
+#[doc(hidden)]
+impl Image {
+    #[deprecated(note = "renamed to `under_replicated`")]
+    pub fn short_of_a_replica(&self) -> impl Iterator<Item = &Placement> {
+        self.under_replicated()
+    }
+
+    #[deprecated(note = "renamed to `target_members`")]
+    pub fn wanted_members(&self, group: GroupId) -> Option<Membership> {
+        self.target_members(group)
+    }
+}
+
 /// Returns the joining replicas: the new replicas in `target`, followed by those left over from replaced moves.
-fn joining(before: &[NodeId], target: &[NodeId], given_up: &[NodeId]) -> Vec<NodeId> {
-    let come = target.iter().filter(|node| !before.contains(node));
-    come.chain(given_up).copied().collect()
+fn joining_replicas(current: &[NodeId], target: &[NodeId], abandoned: &[NodeId]) -> Vec<NodeId> {
+    let added = target.iter().filter(|node| !current.contains(node));
+    added.chain(abandoned).copied().collect()
 }
 
 #[cfg(test)]
@@ -304,9 +320,9 @@ mod tests {
         image.apply(Command::FinishMove { group: GROUP, since }).unwrap();
     }
 
-    fn places(image: &Image) -> (Vec<NodeId>, Vec<NodeId>) {
-        let placed = image.placed(GROUP).unwrap();
-        (placed.replicas.clone(), placed.joining.clone())
+    fn replicas_and_joining(image: &Image) -> (Vec<NodeId>, Vec<NodeId>) {
+        let placement = image.placement(GROUP).unwrap();
+        (placement.replicas.clone(), placement.joining.clone())
     }
 
     #[test]
@@ -314,19 +330,19 @@ mod tests {
         let mut image = image();
         assert!(!image.has_moved(GROUP));
         move_to(&mut image, &[4, 1, 2]);
-        assert_eq!(places(&image), (nodes(&[1, 2, 3]), nodes(&[4])));
+        assert_eq!(replicas_and_joining(&image), (nodes(&[1, 2, 3]), nodes(&[4])));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         assert!(
             image.may_have_replica(GROUP, NodeId(4)) && !image.may_have_replica(GROUP, NodeId(5))
         );
-        let wanted = image.wanted_members(GROUP).unwrap();
-        let new = Member { node: NodeId(4), incarnation: 1 };
-        let stay = [1, 2].map(NodeId).map(Member::founder);
-        assert_eq!(wanted, Membership::of_voters(stay.into_iter().chain([new])));
+        let target = image.target_members(GROUP).unwrap();
+        let added = Member { node: NodeId(4), incarnation: 1 };
+        let retained = [1, 2].map(NodeId).map(Member::initial);
+        assert_eq!(target, Membership::of_voters(retained.into_iter().chain([added])));
         finish(&mut image);
-        assert_eq!(places(&image), (nodes(&[4, 1, 2]), nodes(&[])));
+        assert_eq!(replicas_and_joining(&image), (nodes(&[4, 1, 2]), nodes(&[])));
         assert_eq!(image.moves().count(), 0);
-        assert_eq!(image.wanted_members(GROUP), Some(wanted));
+        assert_eq!(image.target_members(GROUP), Some(target));
         assert!(image.may_have_replica(GROUP, NodeId(3)), "it may not know that it was removed");
     }
 
@@ -335,11 +351,11 @@ mod tests {
         let mut image = image();
         for (target, incarnation) in [(&[1, 2, 4][..], 1), (&[1, 2, 3], 1), (&[1, 2, 4], 2)] {
             move_to(&mut image, target);
-            let new = NodeId(*target.last().unwrap());
-            assert_eq!(image.member(GROUP, new).incarnation, incarnation);
+            let added = NodeId(*target.last().unwrap());
+            assert_eq!(image.member(GROUP, added).incarnation, incarnation);
             finish(&mut image);
         }
-        assert_eq!(image.member(GROUP, NodeId(1)), Member::founder(NodeId(1)));
+        assert_eq!(image.member(GROUP, NodeId(1)), Member::initial(NodeId(1)));
     }
 
     #[test]
@@ -353,13 +369,13 @@ mod tests {
         assert_eq!(image, before, "finishing a replaced move has no effect");
         // Move back to the original replicas. The added replicas remain until the group has removed them.
         move_to(&mut image, &[1, 2, 3]);
-        assert_eq!(places(&image), (nodes(&[1, 2, 3]), nodes(&[4, 5])));
+        assert_eq!(replicas_and_joining(&image), (nodes(&[1, 2, 3]), nodes(&[4, 5])));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         move_to(&mut image, &[1, 2, 5]);
         assert_eq!(image.member(GROUP, NodeId(5)).incarnation, 1, "the replica still exists");
         move_to(&mut image, &[1, 2, 3]);
         finish(&mut image);
-        assert_eq!(places(&image), (nodes(&[1, 2, 3]), nodes(&[])));
+        assert_eq!(replicas_and_joining(&image), (nodes(&[1, 2, 3]), nodes(&[])));
         move_to(&mut image, &[1, 2, 4]);
         assert_eq!(image.member(GROUP, NodeId(4)).incarnation, 2, "the old replica was removed");
     }
@@ -367,16 +383,16 @@ mod tests {
     /// A change to a group's target or to its actual membership.
     #[derive(Debug, Clone)]
     enum Event {
-        Wanted(Vec<u64>),
+        Retargeted(Vec<u64>),
         Joined,
         Replaced,
         Finished,
     }
 
     fn event() -> impl Strategy<Value = Event> {
-        let some = [1, 3, 5].map(|count| prop::sample::subsequence(vec![1, 2, 3, 4, 5], count));
+        let targets = [1, 3, 5].map(|count| prop::sample::subsequence(vec![1, 2, 3, 4, 5], count));
         prop_oneof![
-            2 => Union::new(some).prop_shuffle().prop_map(Event::Wanted),
+            2 => Union::new(targets).prop_shuffle().prop_map(Event::Retargeted),
             1 => Just(Event::Joined),
             1 => Just(Event::Replaced),
             1 => Just(Event::Finished),
@@ -391,24 +407,24 @@ mod tests {
             events in prop::collection::vec(event(), 1..40),
         ) {
             let mut image = image();
-            let mut members = image.wanted_members(GROUP).unwrap().voters;
+            let mut members = image.target_members(GROUP).unwrap().voters;
             let mut deleted = BTreeSet::new();
             for event in events {
-                let wanted = image.wanted_members(GROUP).unwrap().voters;
+                let desired = image.target_members(GROUP).unwrap().voters;
                 match event {
-                    Event::Wanted(target) => {
+                    Event::Retargeted(target) => {
                         move_to(&mut image, &target);
                     }
-                    Event::Joined => members.extend(wanted),
-                    Event::Replaced => members = wanted,
-                    Event::Finished if members == wanted && image.move_of(GROUP).is_some() => {
+                    Event::Joined => members.extend(desired),
+                    Event::Replaced => members = desired,
+                    Event::Finished if members == desired && image.move_of(GROUP).is_some() => {
                         finish(&mut image);
                     }
                     Event::Finished => {}
                 }
                 for node in (1..=5).map(NodeId) {
                     let member = image.member(GROUP, node);
-                    if image.placed(GROUP).unwrap().is_on(node) {
+                    if image.placement(GROUP).unwrap().is_on(node) {
                         prop_assert!(!deleted.contains(&member), "the files of {member} were deleted");
                     } else {
                         deleted.insert(member);
@@ -423,7 +439,7 @@ mod tests {
     fn changing_the_preferred_leader_starts_no_reassignment() {
         let mut image = image();
         move_to(&mut image, &[3, 1, 2]);
-        assert_eq!(places(&image), (nodes(&[3, 1, 2]), nodes(&[])));
+        assert_eq!(replicas_and_joining(&image), (nodes(&[3, 1, 2]), nodes(&[])));
         assert!(!image.has_moved(GROUP));
         let revision = image.revision();
         assert_eq!(move_to(&mut image, &[3, 1, 2]), revision, "nothing to do");

@@ -55,16 +55,16 @@ pub(crate) fn canonical_values(
     Ok(changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
-/// Returns whether setting `name` to `wanted` would change nothing in a topic where it is set to `current`.
+/// Returns whether setting `name` to `desired` would change nothing in a topic where it is set to `current`.
 ///
 /// That is the case if both are spellings of one value, or if the setting is accepted but not stored.
-pub fn is_satisfied(name: &str, current: Option<&str>, wanted: &str) -> bool {
+pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     if let Some(ignored) = IgnoredSetting::named(name) {
-        return ignored.check(wanted).is_ok();
+        return ignored.check(desired).is_ok();
     }
     let canonical = |value| Setting::named(name).ok()?.canonical(value).ok();
     current.is_some_and(|current| {
-        current == wanted || canonical(current).is_some_and(|it| Some(it) == canonical(wanted))
+        current == desired || canonical(current).is_some_and(|it| Some(it) == canonical(desired))
     })
 }
 
@@ -85,8 +85,9 @@ mod tests {
 
     fn convert(level: u32, name: &str, value: Option<&str>) -> Result<Vec<Option<String>>, Error> {
         let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
-        let require_level =
-            |needed, feature: &str| if needed <= level { Ok(()) } else { Err(feature.to_owned()) };
+        let require_level = |required, feature: &str| {
+            if required <= level { Ok(()) } else { Err(feature.to_owned()) }
+        };
         let converted = canonical_changes(&changes, require_level)?;
         assert_eq!(canonical_changes(&converted, require_level).as_ref(), Ok(&converted));
         Ok(converted.into_values().collect())

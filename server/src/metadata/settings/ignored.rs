@@ -79,9 +79,9 @@ impl IgnoredSetting {
             IgnoredSettingValues::False(reason) => {
                 (syntax::boolean(value) == Some(false), format!("only false, because {reason}"))
             }
-            IgnoredSettingValues::Integer(least, most) => (
-                syntax::integer(value).is_some_and(|number| (least..=most).contains(&number)),
-                format!("a number from {least} to {most}"),
+            IgnoredSettingValues::Integer(min, max) => (
+                syntax::integer(value).is_some_and(|number| (min..=max).contains(&number)),
+                format!("a number from {min} to {max}"),
             ),
             IgnoredSettingValues::Replicas => (
                 syntax::trim(value) == "*" || syntax::list(value).all(is_replica),

@@ -21,15 +21,15 @@ pub struct Setting {
 enum AllowedSettingValues {
     OneOf(&'static [&'static str]),
     Number {
-        least: u64,
-        most: u64,
+        min: u64,
+        max: u64,
     },
     /// A comma-separated list of these, which may be empty.
     ListOf(&'static [&'static str]),
     /// A number, or -1 for the broker's setting.
     NumberOrBroker {
-        least: u64,
-        most: u64,
+        min: u64,
+        max: u64,
     },
     /// Any number below 2^63, or -1 for no limit.
     Limit,
@@ -100,21 +100,21 @@ pub const TABLE: &[Setting] = &[
         documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, that a tombstone (a key \
                         without a value) is retained after it is first compacted, so that consumers that lag \
                         by less still see the deletion. 0 to 9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MESSAGES,
         default: "10000",
         documentation: "With flush.policy=interval: the maximum number of records between two flushes. 1 to \
                         9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 1, max: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MS,
         default: "1000",
         documentation: "With flush.policy=interval: the maximum time between a write and its flush, in milliseconds. \
                         0 to 9223372036854775807. A write is flushed within an hour even if the value is larger.",
-        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_POLICY,
@@ -131,13 +131,13 @@ pub const TABLE: &[Setting] = &[
                         record and the compaction that removes the earlier records of its key, regardless of \
                         min.cleanable.dirty.ratio and of whether the segment is full. 1 to \
                         9223372036854775807, and at least min.compaction.lag.ms.",
-        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 1, max: LIMIT_MAX },
     },
     Setting {
         name: MAX_MESSAGE_BYTES,
         default: "1048588",
         documentation: "The maximum size of a record batch after compression, in bytes. 0 to 33554432.",
-        values: AllowedSettingValues::Number { least: 0, most: BATCH_BYTES_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: BATCH_BYTES_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_AFTER_MAX_MS,
@@ -145,7 +145,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
                         record's timestamp may be ahead of the leader's clock. A later timestamp is rejected \
                         with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
@@ -153,7 +153,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
                         record's timestamp may be behind the leader's clock. An earlier timestamp is rejected \
                         with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_TYPE,
@@ -175,7 +175,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, between the append of a \
                         record and its compaction, so that a consumer that lags by less reads every record. 0 to \
                         9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 0, max: LIMIT_MAX },
     },
     Setting {
         name: MIN_INSYNC_REPLICAS,
@@ -184,7 +184,7 @@ pub const TABLE: &[Setting] = &[
                         With fewer, a write is rejected with 503 NOT_ENOUGH_REPLICAS and not appended. A write \
                         is acknowledged by a majority regardless of this value. A value above the replication \
                         factor rejects every write.",
-        values: AllowedSettingValues::Number { least: 1, most: INT_MAX },
+        values: AllowedSettingValues::Number { min: 1, max: INT_MAX },
     },
     Setting {
         name: RETENTION_BYTES,
@@ -207,7 +207,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "The size, in bytes, at which a partition rolls to a new segment. Retention and compaction \
                         work on whole segments. 65536 to 2147483647, although segments are capped at 1 GiB, or \
                         -1 for the broker's --segment-bytes.",
-        values: AllowedSettingValues::NumberOrBroker { least: SEGMENT_BYTES_MIN, most: INT_MAX },
+        values: AllowedSettingValues::NumberOrBroker { min: SEGMENT_BYTES_MIN, max: INT_MAX },
     },
     Setting {
         name: SEGMENT_MS,
@@ -215,7 +215,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "A partition rolls to a new segment when a record is this many milliseconds newer than the \
                         segment's first record, even if the segment is not full, so that retention and compaction \
                         also apply to low-volume topics. 1 to 9223372036854775807.",
-        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { min: 1, max: LIMIT_MAX },
     },
 ];
 
@@ -223,9 +223,9 @@ impl Setting {
     /// Returns the setting with this name, or an error that suggests the most similar name.
     pub fn named(name: &str) -> Result<&'static Self, Error> {
         TABLE.iter().find(|setting| setting.name == name).ok_or_else(|| {
-            let near = nearest(name, TABLE.iter().map(|setting| setting.name))
-                .map_or_else(String::new, |near| format!("; did you mean {near}?"));
-            Error::new(ErrorKind::UnknownSetting, format!("no setting {name:?}{near}"))
+            let suggestion = nearest(name, TABLE.iter().map(|setting| setting.name))
+                .map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"));
+            Error::new(ErrorKind::UnknownSetting, format!("no setting {name:?}{suggestion}"))
         })
     }
 
@@ -241,15 +241,15 @@ impl Setting {
     /// Fails if the setting does not accept the value. The message names the setting, the value and the bounds.
     pub fn canonical(&self, value: &str) -> Result<String, Error> {
         self.values.canonical(value).ok_or_else(|| {
-            let message = format!("{}={value:?}: expected {}", self.name, self.values.described());
+            let message = format!("{}={value:?}: expected {}", self.name, self.values.describe());
             Error::new(ErrorKind::InvalidSettings, message)
         })
     }
 
     /// Returns the feature level that a cluster needs to store a canonical value.
     pub(super) fn level(&self, value: &str) -> u32 {
-        let within = |least: u64, most: u64| {
-            value.parse().is_ok_and(|number: u64| (least..=most).contains(&number))
+        let within = |min: u64, max: u64| {
+            value.parse().is_ok_and(|number: u64| (min..=max).contains(&number))
         };
         let is_level_1 = match self.name {
             CLEANUP_POLICY => !value.is_empty(),
@@ -268,9 +268,9 @@ impl Setting {
 impl AllowedSettingValues {
     fn canonical(&self, value: &str) -> Option<String> {
         let number = syntax::integer(value);
-        let within = |least: u64, most: u64| {
+        let within = |min: u64, max: u64| {
             let number = u64::try_from(number?).ok()?;
-            (least..=most).contains(&number).then(|| number.to_string())
+            (min..=max).contains(&number).then(|| number.to_string())
         };
         let unset = |is_unset: bool| is_unset.then(|| UNSET.to_owned());
         match self {
@@ -290,9 +290,9 @@ impl AllowedSettingValues {
                 }
                 Some(items.join(","))
             }
-            Self::Number { least, most } => within(*least, *most),
-            Self::NumberOrBroker { least, most } => {
-                within(*least, *most).or_else(|| unset(number? == -1))
+            Self::Number { min, max } => within(*min, *max),
+            Self::NumberOrBroker { min, max } => {
+                within(*min, *max).or_else(|| unset(number? == -1))
             }
             Self::Limit => within(0, LIMIT_MAX).or_else(|| unset(number? == -1)),
             Self::SignedLimit => within(0, LIMIT_MAX).or_else(|| unset(number? < 0)),
@@ -303,12 +303,12 @@ impl AllowedSettingValues {
         }
     }
 
-    fn described(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::OneOf(allowed) => format!("one of {}", allowed.join(" ")),
-            Self::Number { least, most } => format!("a number from {least} to {most}"),
-            Self::NumberOrBroker { least, most } => {
-                format!("a number from {least} to {most}, or {UNSET} for the broker's setting")
+            Self::Number { min, max } => format!("a number from {min} to {max}"),
+            Self::NumberOrBroker { min, max } => {
+                format!("a number from {min} to {max}, or {UNSET} for the broker's setting")
             }
             Self::ListOf(allowed) => format!("a comma-separated list of {}", allowed.join(" and ")),
             Self::Limit | Self::SignedLimit => {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_out_of_bounds_is_refused_with_the_bounds() {
+    fn an_invalid_value_is_rejected_with_its_name_and_value() {
         for (name, value) in [
             (MAX_COMPACTION_LAG_MS, "0"),
             (MAX_MESSAGE_BYTES, "33554433"),

@@ -13,9 +13,9 @@ use serde_json::json;
 
 const NOW: i64 = 1_700_000_000;
 
-fn expected() -> Expected {
+fn expected() -> ExpectedClaims {
     let text = |text: &str| text.to_owned();
-    Expected {
+    ExpectedClaims {
         issuer: text("https://id.example"),
         audience: text("ottla"),
         user_claim: text("sub"),
@@ -24,19 +24,19 @@ fn expected() -> Expected {
 
 /// A test identity provider with an ECDSA key and an Ed25519 key.
 struct Provider {
-    curve: EcdsaKeyPair,
-    edwards: Ed25519KeyPair,
+    ecdsa: EcdsaKeyPair,
+    ed25519: Ed25519KeyPair,
 }
 
 impl Provider {
     fn new() -> Self {
         let random = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let curve = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
-        let edwards = Ed25519KeyPair::generate_pkcs8(&random).unwrap();
+        let ecdsa = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+        let ed25519 = Ed25519KeyPair::generate_pkcs8(&random).unwrap();
         Self {
-            curve: EcdsaKeyPair::from_pkcs8(algorithm, curve.as_ref(), &random).unwrap(),
-            edwards: Ed25519KeyPair::from_pkcs8(edwards.as_ref()).unwrap(),
+            ecdsa: EcdsaKeyPair::from_pkcs8(algorithm, ecdsa.as_ref(), &random).unwrap(),
+            ed25519: Ed25519KeyPair::from_pkcs8(ed25519.as_ref()).unwrap(),
         }
     }
 
@@ -45,8 +45,8 @@ impl Provider {
     }
 
     fn jwks(&self) -> Value {
-        let point = self.curve.public_key().as_ref();
-        let edwards = BASE64.encode(self.edwards.public_key());
+        let point = self.ecdsa.public_key().as_ref();
+        let edwards = BASE64.encode(self.ed25519.public_key());
         json!({ "keys": [
             { "kty": "EC", "crv": "P-256", "kid": "e", "use": "sig",
               "x": BASE64.encode(&point[1..33]), "y": BASE64.encode(&point[33..]) },
@@ -58,9 +58,9 @@ impl Provider {
         let part = |value: &Value| BASE64.encode(value.to_string());
         let message = format!("{}.{}", part(header), part(claims));
         let signature = if header["kid"] == "o" {
-            self.edwards.sign(message.as_bytes()).as_ref().to_vec()
+            self.ed25519.sign(message.as_bytes()).as_ref().to_vec()
         } else {
-            let signed = self.curve.sign(&SystemRandom::new(), message.as_bytes());
+            let signed = self.ecdsa.sign(&SystemRandom::new(), message.as_bytes());
             signed.unwrap().as_ref().to_vec()
         };
         format!("{message}.{}", BASE64.encode(signature))
@@ -71,9 +71,9 @@ fn key_set(jwks: Value) -> KeySet {
     serde_json::from_value(jwks).unwrap()
 }
 
-fn reason(checked: Result<Signed, Invalid>) -> String {
+fn reason(checked: Result<VerifiedToken, InvalidToken>) -> String {
     match checked {
-        Err(Invalid::Refused(reason)) => reason,
+        Err(InvalidToken::Refused(reason)) => reason,
         other => panic!("expected a rejection, got {other:?}"),
     }
 }
@@ -118,8 +118,8 @@ fn a_token_within_the_allowed_clock_skew_gets_a_session() {
 #[test]
 fn a_token_with_an_invalid_header_or_claims_is_rejected() {
     let provider = Provider::new();
-    let (keys, right) = (provider.keys(), json!({ "alg": "ES256", "kid": "e" }));
-    let refused = |header: &Value, claims: &Value| {
+    let (keys, valid_header) = (provider.keys(), json!({ "alg": "ES256", "kid": "e" }));
+    let rejection = |header: &Value, claims: &Value| {
         check(&provider.sign(header, claims), &keys, &expected(), NOW).unwrap_err()
     };
     for header in [
@@ -130,10 +130,10 @@ fn a_token_with_an_invalid_header_or_claims_is_rejected() {
         json!({ "alg": "ES256", "kid": "e", "crit": ["exp"] }),
         json!({ "alg": "ES256", "kid": "e", "typ": "logout+jwt" }),
     ] {
-        assert!(matches!(refused(&header, &claims()), Invalid::Refused(_)), "{header}");
+        assert!(matches!(rejection(&header, &claims()), InvalidToken::Refused(_)), "{header}");
     }
     for unknown in [json!({ "alg": "ES256", "kid": "x" }), json!({ "alg": "ES256", "kid": "o" })] {
-        assert_eq!(refused(&unknown, &claims()), Invalid::UnknownKey, "{unknown}");
+        assert_eq!(rejection(&unknown, &claims()), InvalidToken::UnknownKey, "{unknown}");
     }
     for (claim, value) in [
         ("iss", json!("https://other.example")),
@@ -152,11 +152,11 @@ fn a_token_with_an_invalid_header_or_claims_is_rejected() {
     ] {
         let mut claims = claims();
         claims[claim] = value;
-        assert!(matches!(refused(&right, &claims), Invalid::Refused(_)), "{claims}");
+        assert!(matches!(rejection(&valid_header, &claims), InvalidToken::Refused(_)), "{claims}");
     }
-    let mut changed = provider.sign(&right, &claims());
-    changed.replace_range(40..41, if &changed[40..41] == "A" { "B" } else { "A" });
-    assert!(check(&changed, &keys, &expected(), NOW).is_err());
+    let mut tampered = provider.sign(&valid_header, &claims());
+    tampered.replace_range(40..41, if &tampered[40..41] == "A" { "B" } else { "A" });
+    assert!(check(&tampered, &keys, &expected(), NOW).is_err());
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Drills: checks of guarantees that client histories cannot show. One drill runs after each round, on a cluster that
 //! has recovered but still carries the state from all earlier faults.
 
-use super::{CHANGE_PATIENCE, Cluster};
+use super::{CHANGE_TIMEOUT, Cluster};
 use crate::faults::State;
 use crate::member::Member;
-use crate::outside::Ports;
-use jepsen::fault::{speak_as_stranger, trespass};
+use crate::outside::AttackPorts;
+use jepsen::fault::{attempt_unauthorized, send_forged_requests};
 use protocol::api::{Claim, ClaimTarget, CopyKind, CopyState, EpochStart};
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
@@ -14,7 +14,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use server::broker::{Broker, Fetch, FetchFrom, Freshness, Produce};
 use server::error::ErrorKind;
-use simulation::End;
+use simulation::Termination;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
@@ -24,14 +24,14 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The time within which every node detects a change in the state of a disk.
-const NOTICED: Duration = Duration::from_secs(5);
+const DETECTION_TIME: Duration = Duration::from_secs(5);
 /// How long partitions take to become idle, and how long they are observed afterwards.
-const REST: Duration = Duration::from_secs(10);
+const IDLE_TIME: Duration = Duration::from_secs(10);
 /// More partitions than a node checks in one pass.
-const RESTING_PARTITIONS: u32 = 70;
+const IDLE_PARTITIONS: u32 = 70;
 /// The record size, chosen so that two records fill a segment and the tail cache.
 const VALUE_BYTES: usize = 30_000;
-const FIRST: PartitionId = PartitionId(0);
+const FIRST_PARTITION: PartitionId = PartitionId(0);
 
 /// The guarantee that a drill checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ enum Drill {
     /// A claimed topic keeps its origin and rejects other writers across a power cut, until its session expires.
     Claim,
     /// Idle partitions keep their leaders.
-    Rest,
+    Idle,
     /// A node with an empty disk cannot rejoin under the id of a member.
     WipedDisk,
     /// Writes are rejected while disks are nearly full, and accepted again afterwards.
@@ -51,7 +51,7 @@ enum Drill {
     /// A node recovers from a file descriptor shortage without a restart.
     Descriptors,
     /// A record that is corrupted on the leader's disk is not served.
-    Rot,
+    BitRot,
     /// Scrubbing detects a corrupted record on a follower's disk, which no client reads.
     Scrub,
     /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from the other replicas.
@@ -62,11 +62,11 @@ const DRILLS: [(Drill, &str); 10] = [
     (Drill::Attack, "attack"),
     (Drill::Copy, "copy"),
     (Drill::Claim, "claim"),
-    (Drill::Rest, "rest"),
+    (Drill::Idle, "rest"),
     (Drill::WipedDisk, "wiped-disk"),
     (Drill::FullDisks, "full-disks"),
     (Drill::Descriptors, "descriptors"),
-    (Drill::Rot, "rot"),
+    (Drill::BitRot, "rot"),
     (Drill::Scrub, "scrub"),
     (Drill::LyingDisk, "lying-disk"),
 ];
@@ -74,28 +74,28 @@ const DRILLS: [(Drill, &str); 10] = [
 impl Cluster {
     /// Runs one random drill, using a temporary topic named `topic`.
     pub async fn drill(&mut self, topic: &TopicName) {
-        let (drill, name) = *DRILLS.choose(&mut self.chance).unwrap();
+        let (drill, name) = *DRILLS.choose(&mut self.rng).unwrap();
         let needs_segments =
-            matches!(drill, Drill::Descriptors | Drill::Rot | Drill::Scrub | Drill::LyingDisk);
+            matches!(drill, Drill::Descriptors | Drill::BitRot | Drill::Scrub | Drill::LyingDisk);
         if needs_segments && self.engine != EngineKind::Segment {
             return;
         }
-        let node = *self.topology.nodes.choose(&mut self.chance).unwrap();
-        self.trace.happens(node, format!("drill: {name}"));
-        self.coverage.count(name, &[State::Calm.name()]);
-        let partitions = if drill == Drill::Rest { RESTING_PARTITIONS } else { 1 };
+        let node = *self.topology.nodes.choose(&mut self.rng).unwrap();
+        self.trace.record_node_event(node, format!("drill: {name}"));
+        self.coverage.record(name, &[State::Calm.name()]);
+        let partitions = if drill == Drill::Idle { IDLE_PARTITIONS } else { 1 };
         self.create_topic(topic, partitions, None).await;
         match drill {
             Drill::Attack => self.attack(node, topic).await,
             Drill::Copy => self.copy_twice(node, topic).await,
             Drill::Claim => self.claim(node, topic).await,
-            Drill::Rest => self.rest(node, topic).await,
-            Drill::WipedDisk => self.come_back_empty(node).await,
+            Drill::Idle => self.stay_idle(node, topic).await,
+            Drill::WipedDisk => self.rejoin_with_empty_disk(node).await,
             Drill::FullDisks => self.fill_disks(node, topic).await,
             Drill::Descriptors => self.run_out_of_descriptors(node, topic).await,
-            Drill::Rot => self.rot(node, topic).await,
+            Drill::BitRot => self.bit_rot(node, topic).await,
             Drill::Scrub => self.scrub(node, topic).await,
-            Drill::LyingDisk => self.lose_what_was_flushed(node, topic).await,
+            Drill::LyingDisk => self.lose_flushed_records(node, topic).await,
         }
         self.settle().await;
         self.delete_topic(topic).await;
@@ -108,8 +108,8 @@ impl Cluster {
     /// Returns the Raft group and the replicas of the topic's first partition.
     fn placement(&self, node: NodeId, topic: &TopicName) -> (GroupId, Vec<NodeId>) {
         let image = self.broker(node).cluster().metadata();
-        let placed = &image.topic(topic).unwrap().partitions[0];
-        (placed.group, placed.replicas.clone())
+        let partition = &image.topic(topic).unwrap().partitions[0];
+        (partition.group, partition.replicas.clone())
     }
 
     /// Appends `count` large records through `node`.
@@ -117,11 +117,11 @@ impl Cluster {
         for _ in 0..count {
             let produce = Produce {
                 topic: topic.clone(),
-                partition: FIRST,
+                partition: FIRST_PARTITION,
                 batch: large_record(),
                 acks: Acks::Quorum,
                 expected_end: None,
-                deadline: Instant::now() + CHANGE_PATIENCE,
+                deadline: Instant::now() + CHANGE_TIMEOUT,
             };
             self.broker(node).replicas().produce(produce).await.map_err(|error| error.kind)?;
         }
@@ -129,31 +129,38 @@ impl Cluster {
     }
 
     async fn attack(&self, node: NodeId, topic: &TopicName) {
-        let ports = Ports { outside: &self.outside, node, peer_port: self.topology.peer_port };
+        let ports =
+            AttackPorts { outside: &self.outside, node, peer_port: self.topology.peer_port };
         let (group, replicas) = self.placement(node, topic);
         let nodes: Vec<u8> = replicas.iter().map(|node| u8::try_from(node.0).unwrap()).collect();
-        let broke = &mut |_promise, seen: String| panic!("{seen}");
+        let on_violation = &mut |_promise, detail: String| panic!("{detail}");
         if self.topology.security.is_some() {
-            trespass(&ports, &nodes, topic.as_str(), broke).await.unwrap();
+            attempt_unauthorized(&ports, &nodes, topic.as_str(), on_violation).await.unwrap();
         } else {
             let term = self.broker(node).cluster().metadata_quorum().term;
-            speak_as_stranger(&ports, &nodes, &[GroupId::new(0), group], term, broke)
+            send_forged_requests(&ports, &nodes, &[GroupId::new(0), group], term, on_violation)
                 .await
                 .unwrap();
         }
     }
 
     async fn copy_twice(&self, node: NodeId, topic: &TopicName) {
-        let (replicas, piece) = (self.broker(node).replicas(), large_record());
-        let copy =
-            || replicas.copy(topic, FIRST, vec![piece.clone()], Instant::now() + CHANGE_PATIENCE);
+        let (replicas, chunk) = (self.broker(node).replicas(), large_record());
+        let copy = || {
+            replicas.copy(
+                topic,
+                FIRST_PARTITION,
+                vec![chunk.clone()],
+                Instant::now() + CHANGE_TIMEOUT,
+            )
+        };
         let outcomes = tokio::join!(copy(), copy());
-        let ends = replicas.tail(topic, FIRST, Freshness::Linearizable).await.unwrap();
+        let ends = replicas.tail(topic, FIRST_PARTITION, Freshness::Linearizable).await.unwrap();
         assert_eq!(ends.high_watermark, 1, "one record was copied twice: {outcomes:?}");
     }
 
     async fn claim(&mut self, node: NodeId, topic: &TopicName) {
-        let (session, deadline) = (Uuid::from_u128(1), || Instant::now() + CHANGE_PATIENCE);
+        let (session, deadline) = (Uuid::from_u128(1), || Instant::now() + CHANGE_TIMEOUT);
         let id = self.broker(node).cluster().topic(topic).unwrap().id;
         let claim = Claim {
             session,
@@ -171,17 +178,18 @@ impl Cluster {
         // These updates fill several segments of the metadata log, so the origin must be restored from a checkpoint.
         let mut epochs = BTreeMap::new();
         for round in 0..8 {
-            let starts = (0..4).map(|at| EpochStart { epoch: round + at, start_offset: 1 << 40 });
+            let starts =
+                (0..4).map(|index| EpochStart { epoch: round + index, start_offset: 1 << 40 });
             epochs = (0..1000).map(|partition| (partition, starts.clone().collect())).collect();
             cluster.record_epochs(topic, (session, epochs.clone()), deadline()).await.unwrap();
         }
-        sleep(NOTICED).await;
+        sleep(DETECTION_TIME).await;
         self.blackout();
         self.settle().await;
         let origin = |broker: &Broker| broker.cluster().metadata().origins().get(id).cloned();
         for (other, broker) in self.brokers() {
-            let kept = origin(&broker).is_some_and(|origin| origin.epochs == epochs);
-            assert!(kept, "node {other} has lost the origin of a copy");
+            let has_origin = origin(&broker).is_some_and(|origin| origin.epochs == epochs);
+            assert!(has_origin, "node {other} has lost the origin of a copy");
         }
 
         let heartbeats = async {
@@ -191,61 +199,63 @@ impl Cluster {
             }
         };
         let write = async {
-            sleep(NOTICED).await;
+            sleep(DETECTION_TIME).await;
             self.produce(node, topic, 1).await
         };
-        let refused = tokio::select! {
+        let result = tokio::select! {
             biased;
             written = write => written,
             never = heartbeats => never,
         };
-        assert_eq!(refused, Err(ErrorKind::PolicyViolation), "a claimed topic accepted a write");
+        assert_eq!(result, Err(ErrorKind::PolicyViolation), "a claimed topic accepted a write");
         assert_eq!(self.produce(node, topic, 1).await, Ok(()), "the session has expired");
-        sleep(NOTICED).await;
+        sleep(DETECTION_TIME).await;
         assert_eq!(origin(self.broker(node)).unwrap().state, CopyState::Written);
     }
 
-    async fn rest(&self, node: NodeId, topic: &TopicName) {
+    async fn stay_idle(&self, node: NodeId, topic: &TopicName) {
         let mut leaders = [BTreeMap::new(), BTreeMap::new()];
         for leaders in &mut leaders {
-            sleep(REST).await;
+            sleep(IDLE_TIME).await;
             for (leader, broker) in self.brokers() {
-                let led = broker.cluster().led_here().await.into_iter();
+                let led = broker.cluster().led_partitions().await.into_iter();
                 let led = led.filter(|it| it.topic == topic.as_str());
                 leaders.extend(led.map(|it| (it.partition, (leader, it.leader_epoch))));
             }
         }
         let image = self.broker(node).cluster().metadata();
-        for (partition, placed) in (0..).zip(&image.topic(topic).unwrap().partitions) {
+        for (partition, placement) in (0..).zip(&image.topic(topic).unwrap().partitions) {
             let [before, after] = leaders.each_ref().map(|it| it.get(&partition).copied());
-            let home = placed.replicas[0];
-            let at_home =
-                before.filter(|(leader, _)| *leader != home).map(|(_, term)| (home, term + 1));
+            let preferred = placement.replicas[0];
+            let rebalanced = before
+                .filter(|(leader, _)| *leader != preferred)
+                .map(|(_, term)| (preferred, term + 1));
             assert!(
-                after.is_some() && [before, at_home].contains(&after),
+                after.is_some() && [before, rebalanced].contains(&after),
                 "idle partition {partition} had an election: {before:?}, then {after:?}"
             );
         }
     }
 
-    async fn come_back_empty(&mut self, node: NodeId) {
-        self.end(node, End::PowerCut);
+    async fn rejoin_with_empty_disk(&mut self, node: NodeId) {
+        self.end_process(node, Termination::PowerCut);
         let level = self.members[&node].level;
-        let mut empty = Member::new(node, self.engine, self.chance.random(), level);
-        let (dir, aside) = (empty.machine.dir(), "aside");
-        fs::rename(&dir, aside).unwrap();
-        let is_refused = empty.is_refused(&self.topology, &self.wires, &self.tasks).await;
-        assert!(is_refused, "node {node} lost its disk but was allowed to rejoin");
+        let mut empty = Member::new(node, self.engine, self.rng.random(), level);
+        let (dir, backup) = (empty.machine.dir(), "aside");
+        fs::rename(&dir, backup).unwrap();
+        let is_rejected = empty.is_rejected(&self.topology, &self.wires, &self.tasks).await;
+        assert!(is_rejected, "node {node} lost its disk but was allowed to rejoin");
         fs::remove_dir_all(&dir).unwrap();
-        fs::rename(aside, dir).unwrap();
+        fs::rename(backup, dir).unwrap();
     }
 
     async fn fill_disks(&self, node: NodeId, topic: &TopicName) {
         // Leave too little space for producers, but enough for followers.
-        let least = self.processes().map(|(_, it)| it.life.store.space().least).max().unwrap();
-        for (free, expected) in [(Some(least / 4 * 3), Err(ErrorKind::DiskFull)), (None, Ok(()))] {
+        let reserve = self.processes().map(|(_, it)| it.life.store.space().least).max().unwrap();
+        for (free, expected) in [(Some(reserve / 4 * 3), Err(ErrorKind::DiskFull)), (None, Ok(()))]
+        {
             self.members.values().for_each(|member| member.machine.disk.limit_space(free));
-            sleep(NOTICED).await;
+            sleep(DETECTION_TIME).await;
             assert_eq!(self.produce(node, topic, 1).await, expected, "with {free:?} bytes free");
         }
     }
@@ -256,9 +266,9 @@ impl Cluster {
         disk.limit_open_files(Some(0));
         // Write more segments than the follower has spare open files for.
         let produced = self.produce(node, topic, 14).await;
-        self.trace.note(format_args!("{follower} cannot open files: {produced:?}"));
+        self.trace.record(format_args!("{follower} cannot open files: {produced:?}"));
         disk.limit_open_files(None);
-        sleep(NOTICED).await;
+        sleep(DETECTION_TIME).await;
         let ready = self.broker(follower).cluster().ready();
         assert_eq!(ready, Ok(()), "node {follower} did not recover from the descriptor shortage");
     }
@@ -266,18 +276,18 @@ impl Cluster {
     /// Fills several segments, then corrupts the first record on one replica. Replica 0 is the preferred leader.
     async fn damage(&mut self, node: NodeId, topic: &TopicName, replica: usize) {
         self.produce(node, topic, 8).await.unwrap();
-        sleep(NOTICED).await;
+        sleep(DETECTION_TIME).await;
         let (group, replicas) = self.placement(node, topic);
         let machine = &self.members[&replicas[replica]].machine;
         let segments = machine.disk.list(&machine.segments_of(group)).unwrap();
-        machine.disk.flip(&segments[0], self.chance.random_range(10_000..VALUE_BYTES as u64), 1);
+        machine.disk.flip(&segments[0], self.rng.random_range(10_000..VALUE_BYTES as u64), 1);
     }
 
     async fn scrub(&mut self, node: NodeId, topic: &TopicName) {
         self.damage(node, topic, 1).await;
-        self.set_scrubbing(node, Some(NOTICED)).await;
-        let deadline = Instant::now() + 6 * NOTICED;
-        let is_damaged = |why: &String| why.starts_with(&format!("{topic}-0 on node"));
+        self.set_scrubbing(node, Some(DETECTION_TIME)).await;
+        let deadline = Instant::now() + 6 * DETECTION_TIME;
+        let is_damaged = |reason: &String| reason.starts_with(&format!("{topic}-0 on node"));
         while !self.broker(node).cluster().health().await.broken.iter().any(is_damaged) {
             assert!(Instant::now() < deadline, "scrubbing did not find the corrupted record");
             sleep(Duration::from_secs(1)).await;
@@ -285,46 +295,46 @@ impl Cluster {
         self.set_scrubbing(node, None).await;
     }
 
-    async fn set_scrubbing(&self, node: NodeId, every: Option<Duration>) {
-        let every = every.map(|every| every.as_millis().to_string());
-        let change = BTreeMap::from([("scrub-every-ms".to_owned(), every)]);
-        let (cluster, deadline) = (self.broker(node).cluster(), Instant::now() + CHANGE_PATIENCE);
+    async fn set_scrubbing(&self, node: NodeId, interval: Option<Duration>) {
+        let interval = interval.map(|interval| interval.as_millis().to_string());
+        let change = BTreeMap::from([("scrub-every-ms".to_owned(), interval)]);
+        let (cluster, deadline) = (self.broker(node).cluster(), Instant::now() + CHANGE_TIMEOUT);
         cluster.alter_live_settings(change, deadline).await.unwrap();
     }
 
-    async fn rot(&mut self, node: NodeId, topic: &TopicName) {
+    async fn bit_rot(&mut self, node: NodeId, topic: &TopicName) {
         self.damage(node, topic, 0).await;
-        self.read_whole(node, topic, 0).await;
+        self.assert_intact(node, topic, 0).await;
     }
 
     /// Cuts the power of a replica whose disk ignores syncs. The other replicas catch up first, because the faulty one
     /// might otherwise be needed for a record's majority.
-    async fn lose_what_was_flushed(&mut self, node: NodeId, topic: &TopicName) {
-        let liar = *self.placement(node, topic).1.choose(&mut self.chance).unwrap();
-        let (before, after) = (self.chance.random_range(0..4), self.chance.random_range(1..8));
+    async fn lose_flushed_records(&mut self, node: NodeId, topic: &TopicName) {
+        let faulty = *self.placement(node, topic).1.choose(&mut self.rng).unwrap();
+        let (before, after) = (self.rng.random_range(0..4), self.rng.random_range(1..8));
         self.produce(node, topic, before).await.unwrap();
-        self.members[&liar].machine.disk.ignore_syncs();
+        self.members[&faulty].machine.disk.ignore_syncs();
         self.produce(node, topic, after).await.unwrap();
-        sleep(NOTICED).await;
-        self.end(liar, End::PowerCut);
+        sleep(DETECTION_TIME).await;
+        self.end_process(faulty, Termination::PowerCut);
         self.settle().await;
         self.produce(node, topic, 1).await.unwrap();
-        sleep(NOTICED).await;
+        sleep(DETECTION_TIME).await;
         let (group, replicas) = self.placement(node, topic);
         for (replica, process) in self.processes().filter(|(it, _)| replicas.contains(it)) {
             let end = process.life.store.log(group).unwrap().state().next_offset;
             assert_eq!(end.get(), u64::from(before + after + 1), "log end on node {replica}");
         }
         for offset in 0..before + after {
-            self.read_whole(node, topic, offset.into()).await;
+            self.assert_intact(node, topic, offset.into()).await;
         }
     }
 
     /// Reads one large record through `node` and checks that it is intact.
-    async fn read_whole(&self, node: NodeId, topic: &TopicName, offset: u64) {
+    async fn assert_intact(&self, node: NodeId, topic: &TopicName, offset: u64) {
         let fetch = Fetch {
             topic: topic.clone(),
-            partition: FIRST,
+            partition: FIRST_PARTITION,
             from: FetchFrom::Offset(offset),
             bytes_max: 1,
             bytes_min: 0,

@@ -8,7 +8,7 @@ pub use operation::Operation;
 use crate::faults::{Fault, State};
 use crate::member::{Member, Process, Topology};
 use crate::membership::Memberships;
-use crate::outside::{Outside, SECURITY};
+use crate::outside::{ClientNetworks, SECURITY_DIR};
 use operation::Agenda;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
@@ -20,8 +20,8 @@ use server::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
 use server::config::FEATURE_LEVEL;
 use server::security::folder::ClusterFolder;
 use simulation::{
-    Breakage, Coverage, Due, End, Mending, PEER_PORT, Repair, Run, Schedule, Strike, Trace, Wires,
-    links_of,
+    Coverage, InfraFault, PEER_PORT, Repair, RepairAction, Run, Schedule, ScheduledEvent,
+    ScheduledFault, SimNetwork, Termination, Trace, links_of,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -36,13 +36,13 @@ use uuid::Uuid;
 /// The machine that hosts all clients. Lower ids are for nodes.
 const CLIENTS: NodeId = NodeId(100);
 /// How long the cluster may take to recover after all faults are repaired.
-const PATIENCE: Duration = Duration::from_mins(5);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long a node may have stopped or damaged replicas before it is restarted.
 const STOPPED_MAX: Duration = Duration::from_secs(20);
 /// The timeout for a metadata change while no fault is active.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time within which a node must report the loss of quorum.
-const QUORUM_LOSS_TOLD: Duration = Duration::from_secs(2);
+const QUORUM_LOSS_DETECTION: Duration = Duration::from_secs(2);
 
 /// The simulated cluster under test.
 pub struct Cluster {
@@ -50,9 +50,9 @@ pub struct Cluster {
     topology: Topology,
     /// All nodes, including those that have left the cluster.
     members: BTreeMap<NodeId, Member>,
-    wires: Wires,
+    wires: SimNetwork,
     tasks: TaskTracker,
-    chance: StdRng,
+    rng: StdRng,
     schedule: Schedule,
     agenda: Agenda,
     memberships: Memberships,
@@ -61,7 +61,7 @@ pub struct Cluster {
     /// The only node whose clock is skewed in this round, because a majority must have the correct time.
     skewed: Option<NodeId>,
     engine: EngineKind,
-    outside: Outside,
+    outside: ClientNetworks,
     pub coverage: Coverage,
 }
 
@@ -70,27 +70,32 @@ impl Cluster {
         let (trace, engine, schedule) =
             (Arc::clone(&run.trace), run.engine, Schedule::new(run, &nodes));
         // One seed in three uses TLS and authentication, and half of those use SASL.
-        let close = || ClusterFolder::make(SECURITY.as_ref(), Uuid::new_v4()).unwrap();
-        let security = (run.seed % 3 == 1).then(close);
-        let mut chance = StdRng::seed_from_u64(seed);
+        let create_ca = || ClusterFolder::create(SECURITY_DIR.as_ref(), Uuid::new_v4()).unwrap();
+        let security = (run.seed % 3 == 1).then(create_ca);
+        let mut rng = StdRng::seed_from_u64(seed);
         let machines: Vec<NodeId> = (1..=CLIENTS.0).map(NodeId).collect();
-        let wires = Wires::new(chance.random(), &machines, Arc::clone(&trace));
+        let wires = SimNetwork::new(rng.random(), &machines, Arc::clone(&trace));
         wires.join(CLIENTS, &CancellationToken::new());
-        let outside = Outside::new(wires.listen(CLIENTS, 0), security.as_ref());
+        let outside = ClientNetworks::new(wires.listen(CLIENTS, 0), security.as_ref());
         let member =
             |id: &NodeId| (*id, Member::new(*id, engine, seed ^ (id.0 << 48), FEATURE_LEVEL));
         Self {
             trace,
             members: nodes.iter().map(member).collect(),
             outside: if run.seed % 6 == 1 { outside.with_sasl() } else { outside },
-            topology: Topology { founders: nodes.clone(), nodes, peer_port: PEER_PORT, security },
+            topology: Topology {
+                initial_members: nodes.clone(),
+                nodes,
+                peer_port: PEER_PORT,
+                security,
+            },
             agenda: Agenda::default(),
             memberships: Memberships::default(),
             skewed: None,
             engine,
             wires,
             tasks: TaskTracker::new(),
-            chance,
+            rng,
             schedule,
             stopped: BTreeMap::new(),
             coverage: Coverage::default(),
@@ -136,7 +141,7 @@ impl Cluster {
             config: setting.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
             validate_only: false,
         };
-        let deadline = Instant::now() + CHANGE_PATIENCE;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let (_, broker) = self.brokers().next().unwrap();
         let created = broker.cluster().create_topic(topic, deadline).await.unwrap();
         assert!(matches!(created, Created::New(_)), "{created:?}");
@@ -145,64 +150,64 @@ impl Cluster {
 
     /// Deletes a topic from a healthy cluster.
     pub async fn delete_topic(&self, name: &TopicName) {
-        let deadline = Instant::now() + CHANGE_PATIENCE;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let (_, broker) = self.brokers().next().unwrap();
         broker.cluster().delete_topic(name, deadline).await.unwrap();
     }
 
     /// Injects faults for `time`, then repairs all of them.
-    pub async fn trouble(&mut self, time: Duration) {
-        self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
+    pub async fn inject_faults(&mut self, time: Duration) {
+        self.rng = StdRng::seed_from_u64(self.schedule.begin_round());
         let until = Instant::now() + time;
         while let Some(due) = self.schedule.next(until).await {
             match due {
-                Due::Repair(repair) => self.repair(repair).await,
-                Due::Fault(strike) => self.fault(strike).await,
-                Due::Care => self.care().await,
+                ScheduledEvent::Repair(repair) => self.repair(repair).await,
+                ScheduledEvent::Fault(planned) => self.fault(planned).await,
+                ScheduledEvent::Care => self.supervise().await,
             }
         }
-        self.mend().await;
+        self.repair_all().await;
     }
 
     /// Schedules a repair after a random delay from `within`, in milliseconds.
     fn schedule(&mut self, repair: Repair, within: Range<u64>) {
-        self.schedule.mend_within(within, repair, &mut self.chance);
+        self.schedule.schedule_repair(within, repair, &mut self.rng);
     }
 
-    async fn fault(&mut self, Strike { node, seed }: Strike) {
-        self.chance = StdRng::seed_from_u64(seed);
-        let fault = Fault::draw(&mut self.chance).with(self.engine);
+    async fn fault(&mut self, ScheduledFault { node, seed }: ScheduledFault) {
+        self.rng = StdRng::seed_from_u64(seed);
+        let fault = Fault::draw(&mut self.rng).with(self.engine);
         let names: Vec<&str> = self.states().await.iter().map(|state| state.name()).collect();
-        self.schedule.note(fault.name(), &names);
-        self.coverage.count(fault.name(), &names);
+        self.schedule.record_fault(fault.name(), &names);
+        self.coverage.record(fault.name(), &names);
         match fault {
-            Fault::Kill => self.strike(node, End::Killed).await,
-            Fault::PowerCut => self.strike(node, End::PowerCut).await,
+            Fault::Kill => self.kill_midway(node, Termination::Killed).await,
+            Fault::PowerCut => self.kill_midway(node, Termination::PowerCut).await,
             Fault::Blackout => self.blackout(),
             Fault::Restart => self.restart(node).await,
             Fault::Reset => self.wires.reset(),
             Fault::ClientCut => {
-                let [hear, are_heard] = links_of(CLIENTS, &[node]);
-                let both = || [hear.clone(), are_heard.clone()].concat();
-                let ways = [hear.clone(), are_heard.clone(), both()];
-                let links = ways.into_iter().choose(&mut self.chance).unwrap();
+                let [outbound, inbound] = links_of(CLIENTS, &[node]);
+                let both = || [outbound.clone(), inbound.clone()].concat();
+                let choices = [outbound.clone(), inbound.clone(), both()];
+                let links = choices.into_iter().choose(&mut self.rng).unwrap();
                 for (from, to) in &links {
                     self.wires.cut(*from, *to, true);
                 }
-                self.schedule(Repair::Mend(Mending::Join(links)), 100..8000);
+                self.schedule(Repair::Mend(RepairAction::Join(links)), 100..8000);
             }
-            Fault::ClockJump => simulation::set_time_of_day(self.chance.random_range(-600..600)),
+            Fault::ClockJump => simulation::set_wall_clock_offset(self.rng.random_range(-600..600)),
             Fault::ClockSkew => self.skew_clock(node),
             Fault::Move => self.begin_move(),
-            Fault::Isolate => self.break_down(node, Breakage::Isolate),
-            Fault::OneWay => self.break_down(node, Breakage::OneWay),
-            Fault::PairCut => self.break_down(node, Breakage::PairCut),
-            Fault::SlowLinks => self.break_down(node, Breakage::SlowLinks),
-            Fault::SlowDisk => self.break_down(node, Breakage::SlowDisk),
-            Fault::FailedSync => self.break_down(node, Breakage::FailedSync),
-            Fault::FailedWrite => self.break_down(node, Breakage::FailedWrite),
-            Fault::FailedRead => self.break_down(node, Breakage::FailedRead),
-            Fault::FullDisk => self.break_down(node, Breakage::FullDisk),
+            Fault::Isolate => self.inject_breakage(node, InfraFault::Isolate),
+            Fault::OneWay => self.inject_breakage(node, InfraFault::OneWay),
+            Fault::PairCut => self.inject_breakage(node, InfraFault::PairCut),
+            Fault::SlowLinks => self.inject_breakage(node, InfraFault::SlowLinks),
+            Fault::SlowDisk => self.inject_breakage(node, InfraFault::SlowDisk),
+            Fault::FailedSync => self.inject_breakage(node, InfraFault::FailedSync),
+            Fault::FailedWrite => self.inject_breakage(node, InfraFault::FailedWrite),
+            Fault::FailedRead => self.inject_breakage(node, InfraFault::FailedRead),
+            Fault::FullDisk => self.inject_breakage(node, InfraFault::FullDisk),
         }
     }
 
@@ -210,85 +215,85 @@ impl Cluster {
     /// time.
     fn skew_clock(&mut self, node: NodeId) {
         let Some(process) = &self.members[self.skewed.get_or_insert(node)].process else { return };
-        let most = [600_000, 30 * 86_400_000][self.chance.random_range(0..2)];
-        process.life.store.clock().set_skew(self.chance.random_range(-600_000..most));
+        let skew_max = [600_000, 30 * 86_400_000][self.rng.random_range(0..2)];
+        process.life.store.clock().set_skew(self.rng.random_range(-600_000..skew_max));
     }
 
     /// Injects a link or disk fault, and schedules its repair.
-    fn break_down(&mut self, node: NodeId, breakage: Breakage) {
+    fn inject_breakage(&mut self, node: NodeId, breakage: InfraFault) {
         let others: Vec<NodeId> =
             self.topology.nodes.iter().copied().filter(|other| *other != node).collect();
         let machine = &self.members[&node].machine;
-        let (mending, within) = breakage.strike(machine, &others, &self.wires, &mut self.chance);
-        self.schedule(Repair::Mend(mending), within);
+        let (repair, within) = breakage.inject(machine, &others, &self.wires, &mut self.rng);
+        self.schedule(Repair::Mend(repair), within);
     }
 
     /// Reassigns a random partition to one, three or five random nodes, even if it is already moving.
     fn begin_move(&mut self) {
         let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
-        let Some(broker) = brokers.into_iter().choose(&mut self.chance) else { return };
+        let Some(broker) = brokers.into_iter().choose(&mut self.rng) else { return };
         let image = broker.cluster().metadata();
         let partitions = image.topics().flat_map(|(name, topic)| {
-            let numbers = (0..).map(PartitionId).zip(&topic.partitions);
-            numbers.map(move |(number, _)| (name.clone(), number))
+            let indexed = (0..).map(PartitionId).zip(&topic.partitions);
+            indexed.map(move |(id, _)| (name.clone(), id))
         });
-        let Some((topic, partition)) = partitions.choose(&mut self.chance) else { return };
+        let Some((topic, partition)) = partitions.choose(&mut self.rng) else { return };
         let mut replicas = self.topology.nodes.clone();
-        replicas.shuffle(&mut self.chance);
+        replicas.shuffle(&mut self.rng);
         let counts =
             self.agenda.replica_counts().iter().copied().filter(|count| *count <= replicas.len());
-        let Some(count) = counts.choose(&mut self.chance) else { return };
+        let Some(count) = counts.choose(&mut self.rng) else { return };
         replicas.truncate(count);
-        self.trace.note(format_args!("reassigning {topic}-{partition} to {replicas:?}"));
+        self.trace.record(format_args!("reassigning {topic}-{partition} to {replicas:?}"));
         let moves = MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]);
         let trace = Arc::clone(&self.trace);
         self.tasks.spawn(async move {
             let deadline = Instant::now() + Duration::from_secs(5);
             let outcome = broker.cluster().move_replicas(moves, deadline).await;
-            trace.note(format_args!("move result: {:?}", outcome.map(drop)));
+            trace.record(format_args!("move result: {:?}", outcome.map(drop)));
         });
     }
 
     /// Kills a process, either immediately or partway through its next disk operations.
-    async fn strike(&mut self, node: NodeId, end: End) {
+    async fn kill_midway(&mut self, node: NodeId, end: Termination) {
         let member = &self.members[&node];
         if member.process.is_some() {
-            member.machine.stop_midway(&mut self.chance).await;
+            member.machine.stop_midway(&mut self.rng).await;
         }
-        self.end(node, end);
+        self.end_process(node, end);
     }
 
     /// Cuts the power of a random machine and returns its id. It stays off until the next `settle`.
     pub fn power_off_one(&mut self) -> NodeId {
-        let node = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
-        self.trace.happens(node, "loses power".to_owned());
-        self.end(node, End::PowerCut);
+        let node = self.topology.nodes.iter().copied().choose(&mut self.rng).unwrap();
+        self.trace.record_node_event(node, "loses power".to_owned());
+        self.end_process(node, Termination::PowerCut);
         node
     }
 
     /// Cuts the power of all machines but one, which must report in time that it is not ready.
     pub async fn lose_quorum(&mut self) {
-        let left = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
-        for node in self.topology.nodes.clone().into_iter().filter(|node| *node != left) {
-            self.end(node, End::PowerCut);
+        let survivor = self.topology.nodes.iter().copied().choose(&mut self.rng).unwrap();
+        for node in self.topology.nodes.clone().into_iter().filter(|node| *node != survivor) {
+            self.end_process(node, Termination::PowerCut);
         }
-        sleep(QUORUM_LOSS_TOLD).await;
+        sleep(QUORUM_LOSS_DETECTION).await;
         let (_, broker) = self.brokers().next().unwrap();
         assert!(
             broker.cluster().ready().is_err(),
-            "node {left} has no quorum but reports that it is ready"
+            "node {survivor} has no quorum but reports that it is ready"
         );
     }
 
     /// Cuts the power of all machines at once.
     pub fn blackout(&mut self) {
         for node in self.topology.nodes.clone() {
-            self.end(node, End::PowerCut);
+            self.end_process(node, Termination::PowerCut);
         }
     }
 
-    fn end(&mut self, node: NodeId, end: End) {
-        let is_flushed = self.chance.random_range(0..2) == 0;
+    fn end_process(&mut self, node: NodeId, end: Termination) {
+        let is_flushed = self.rng.random_range(0..2) == 0;
         let member = self.members.get_mut(&node).unwrap();
         if member.process.is_some() {
             member.end(end, is_flushed, &self.wires, &self.tasks);
@@ -304,7 +309,7 @@ impl Cluster {
         let stopped = self.members.get_mut(&node).unwrap().stop(&self.wires).await;
         if let Err(error) = stopped {
             // Its disk may have failed.
-            self.trace.note(format_args!("{node} did not shut down cleanly: {error}"));
+            self.trace.record(format_args!("{node} did not shut down cleanly: {error}"));
         }
         self.stopped.remove(&node);
         self.schedule(Repair::Start(node), 0..3000);
@@ -316,7 +321,7 @@ impl Cluster {
             return;
         }
         if let Err(error) = member.start(&self.topology, &self.wires, &self.tasks).await {
-            self.trace.note(format_args!("{node} failed to start: {error}"));
+            self.trace.record(format_args!("{node} failed to start: {error}"));
             self.schedule(Repair::Start(node), 500..1000);
         }
     }
@@ -325,31 +330,31 @@ impl Cluster {
         match repair {
             Repair::Start(node) => self.start(node).await,
             Repair::Mend(mending) => {
-                mending.carry_out(&self.wires, |node| &self.members[&node].machine);
+                mending.apply(&self.wires, |node| &self.members[&node].machine);
             }
         }
     }
 
     /// Repairs all active faults.
-    async fn mend(&mut self) {
+    async fn repair_all(&mut self) {
         self.skewed = None;
         self.processes().for_each(|(_, process)| process.life.store.clock().set_skew(0));
-        for repair in self.schedule.all_repairs() {
+        for repair in self.schedule.drain_repairs() {
             self.repair(repair).await;
         }
     }
 
     /// Acts as the operator: restarts nodes that have exited on their own, and nodes with replicas that a disk failure
     /// has stopped.
-    async fn care(&mut self) {
+    async fn supervise(&mut self) {
         for (_, broker) in self.brokers().collect::<Vec<_>>() {
             self.memberships.check(&broker);
         }
         self.operate().await;
         for node in self.topology.nodes.clone() {
             if let Some(failure) = self.members[&node].failure() {
-                self.trace.note(format_args!("{node} exits on its own: {}", failure.why));
-                self.end(node, End::Killed);
+                self.trace.record(format_args!("{node} exits on its own: {}", failure.why));
+                self.end_process(node, Termination::Killed);
                 continue;
             }
             let Some(process) = &self.members[&node].process else { continue };
@@ -357,13 +362,13 @@ impl Cluster {
             let is_stopped = |reason: &String| {
                 reason.contains(" is stopped: ") || reason.contains(" is damaged on this node: ")
             };
-            let Some(why) = reasons.iter().find(|reason| is_stopped(reason)) else {
+            let Some(stop_reason) = reasons.iter().find(|reason| is_stopped(reason)) else {
                 self.stopped.remove(&node);
                 continue;
             };
             if self.stopped.entry(node).or_insert_with(Instant::now).elapsed() > STOPPED_MAX {
-                self.trace.note(format_args!("restarting {node}: {why}"));
-                self.end(node, End::Killed);
+                self.trace.record(format_args!("restarting {node}: {stop_reason}"));
+                self.end_process(node, Termination::Killed);
             }
         }
     }
@@ -372,15 +377,15 @@ impl Cluster {
         let (mut led, mut is_behind) = (0, false);
         let (mut partitions, mut is_moving, mut has_controller) = (0, false, false);
         for (_, broker) in self.brokers() {
-            let here = broker.cluster().led_here().await;
-            led += here.len();
-            is_behind |= here.iter().any(|partition| partition.in_sync < partition.replicas);
+            let led_here = broker.cluster().led_partitions().await;
+            led += led_here.len();
+            is_behind |= led_here.iter().any(|partition| partition.in_sync < partition.replicas);
             let image = broker.cluster().metadata();
             partitions = partitions.max(image.topics().map(|(_, it)| it.partitions.len()).sum());
             is_moving |= image.moves().next().is_some();
             has_controller |= broker.cluster().metadata_quorum().leader.is_some();
         }
-        let found = [
+        let conditions = [
             (State::OtherFault, self.schedule.has_repairs()),
             (State::NoController, !has_controller),
             (State::NoLeader, led < partitions),
@@ -389,27 +394,27 @@ impl Cluster {
             (State::Operation, self.agenda.due().is_some()),
         ];
         let states: Vec<State> =
-            found.iter().filter(|(_, is)| *is).map(|(state, _)| *state).collect();
+            conditions.iter().filter(|(_, holds)| *holds).map(|(state, _)| *state).collect();
         if states.is_empty() { vec![State::Calm] } else { states }
     }
 
     /// Repairs all faults, and waits until the cluster reports that it is healthy.
     pub async fn settle(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
         loop {
-            self.care().await;
-            self.mend().await;
-            let Some(why) = self.unsettled().await else { return };
+            self.supervise().await;
+            self.repair_all().await;
+            let Some(reason) = self.unsettled_reason().await else { return };
             assert!(
                 Instant::now() < deadline,
-                "the cluster did not recover within {PATIENCE:?} of the last repair: {why}"
+                "the cluster did not recover within {RECOVERY_TIMEOUT:?} of the last repair: {reason}"
             );
             sleep(Duration::from_millis(500)).await;
         }
     }
 
     /// Returns why the cluster has not recovered yet, or `None` if it has.
-    async fn unsettled(&self) -> Option<String> {
+    async fn unsettled_reason(&self) -> Option<String> {
         if let Some(step) = self.agenda.due() {
             return Some(format!("an operation is stuck at {step:?}"));
         }

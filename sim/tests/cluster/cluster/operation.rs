@@ -10,7 +10,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use server::broker::Broker;
 use server::error::Error;
 use server::metadata::{BrokerState, Image};
-use simulation::End;
+use simulation::Termination;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use storage::disk::Disk;
 use tokio::time::Instant;
 
 /// The timeout of an admin request. The request is repeated until the metadata reflects it.
-const ORDER_PATIENCE: Duration = Duration::from_secs(1);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A byte that the checksum of a segment's header covers.
 const HEADER_BYTE: u64 = 20;
 
@@ -78,14 +78,14 @@ pub struct Agenda {
     operation: Option<(Operation, Instant)>,
     steps: VecDeque<(NodeId, Step)>,
     /// The node that left the cluster during the operation.
-    gone: Option<NodeId>,
+    departed: Option<NodeId>,
 }
 
 impl Agenda {
     /// Returns the step that is due now, if any.
     pub fn due(&self) -> Option<(NodeId, Step)> {
-        let (_, begins) = self.operation?;
-        self.steps.front().copied().filter(|_| begins <= Instant::now())
+        let (_, start) = self.operation?;
+        self.steps.front().copied().filter(|_| start <= Instant::now())
     }
 
     /// Returns the replica counts that a move may choose during this operation. A sole replica must not be lost, and
@@ -104,13 +104,13 @@ impl Cluster {
     /// Schedules an operation to start after `after`. Returns the current nodes, plus the node that will join, if any.
     pub fn plan(&mut self, operation: Option<Operation>, after: Duration) -> Vec<NodeId> {
         let mut nodes = self.nodes().to_vec();
-        let old = *nodes.choose(&mut self.chance).unwrap();
+        let old = *nodes.choose(&mut self.rng).unwrap();
         let new = NodeId(self.members.len() as u64 + 1);
         self.agenda = Agenda::default();
         let operation =
             operation.filter(|it| *it != Operation::BitFlip || self.engine == EngineKind::Segment);
         let operation =
-            operation.filter(|it| *it != Operation::LostDisk || !self.has_an_only_copy(old));
+            operation.filter(|it| *it != Operation::LostDisk || !self.hosts_sole_replica(old));
         let Some(operation) = operation.filter(|_| new < CLIENTS) else { return nodes };
         let steps = match operation {
             Operation::LostDisk => {
@@ -130,24 +130,24 @@ impl Cluster {
         nodes.extend(steps.contains(&(new, Step::Join)).then_some(new));
         let steps = [(old, Step::Begin(operation))].into_iter().chain(steps).collect();
         self.agenda =
-            Agenda { operation: Some((operation, Instant::now() + after)), steps, gone: None };
+            Agenda { operation: Some((operation, Instant::now() + after)), steps, departed: None };
         nodes
     }
 
     /// Returns whether `node` hosts the only replica of a partition. A topic can outlive the round in which it was
     /// moved.
-    fn has_an_only_copy(&self, node: NodeId) -> bool {
+    fn hosts_sole_replica(&self, node: NodeId) -> bool {
         self.brokers().any(|(_, broker)| {
             broker.cluster().metadata().hosted_by(node).any(|(_, it)| it.replicas == [node])
         })
     }
 
     /// Restarts the node that left in this round with its old disk, and asserts that it exits on its own.
-    pub async fn refuse_the_removed(&mut self) {
-        let Some(node) = self.agenda.gone else { return };
+    pub async fn assert_removed_node_rejected(&mut self) {
+        let Some(node) = self.agenda.departed else { return };
         let member = self.members.get_mut(&node).unwrap();
-        let is_refused = member.is_refused(&self.topology, &self.wires, &self.tasks).await;
-        assert!(is_refused, "node {node} was removed but keeps running");
+        let is_rejected = member.is_rejected(&self.topology, &self.wires, &self.tasks).await;
+        assert!(is_rejected, "node {node} was removed but keeps running");
     }
 
     /// Executes or retries the step that is due.
@@ -158,55 +158,56 @@ impl Cluster {
             // A delayed drain request may have been applied after the request that ended the drain.
             for node in self.nodes().to_vec() {
                 if image.state_of(node) == BrokerState::Draining {
-                    self.take(node, Step::Become(BrokerState::Active), &image).await;
+                    self.execute_step(node, Step::Become(BrokerState::Active), &image).await;
                 }
             }
             return;
         };
-        if self.take(node, step, &image).await {
-            self.trace.happens(node, format!("{step:?}"));
+        if self.execute_step(node, step, &image).await {
+            self.trace.record_node_event(node, format!("{step:?}"));
             self.agenda.steps.pop_front();
             self.schedule.set_nodes(&self.topology.nodes);
         }
     }
 
     /// Returns whether the step is done.
-    async fn take(&mut self, node: NodeId, step: Step, image: &Image) -> bool {
+    async fn execute_step(&mut self, node: NodeId, step: Step, image: &Image) -> bool {
         match step {
             Step::Begin(operation) => {
                 let states: Vec<&str> = self.states().await.iter().map(|it| it.name()).collect();
-                self.coverage.count(operation.name(), &states);
+                self.coverage.record(operation.name(), &states);
             }
             Step::Join => {
                 let level = self.members[&self.nodes()[0]].level;
-                self.members
-                    .insert(node, Member::new(node, self.engine, self.chance.random(), level));
+                self.members.insert(node, Member::new(node, self.engine, self.rng.random(), level));
                 self.topology.nodes.push(node);
                 self.start(node).await;
             }
             Step::Vanish => {
-                self.end(node, End::PowerCut);
+                self.end_process(node, Termination::PowerCut);
                 self.topology.nodes.retain(|other| *other != node);
-                self.agenda.gone = Some(node);
+                self.agenda.departed = Some(node);
             }
             Step::Remove | Step::Become(_) if image.removed().any(|it| it == node) => {}
             Step::Become(state)
                 if state != BrokerState::Leaving && image.state_of(node) == state => {}
             Step::Finalize { level } if image.software().level == level => {}
             Step::Remove => {
-                self.order(move |to, until| async move {
-                    to.cluster().remove_broker(node, until).await
+                self.send_admin(move |broker, deadline| async move {
+                    broker.cluster().remove_broker(node, deadline).await
                 });
                 return false;
             }
             Step::Become(state) => {
-                self.order(move |to, until| async move {
-                    to.cluster().set_broker_state(node, (state, None), until).await
+                self.send_admin(move |broker, deadline| async move {
+                    broker.cluster().set_broker_state(node, (state, None), deadline).await
                 });
                 return false;
             }
             Step::Finalize { .. } => {
-                self.order(|to, until| async move { to.cluster().finalize(until).await.map(drop) });
+                self.send_admin(|broker, deadline| async move {
+                    broker.cluster().finalize(deadline).await.map(drop)
+                });
                 return false;
             }
             Step::Install { level } => {
@@ -223,30 +224,32 @@ impl Cluster {
     }
 
     /// Sends an admin request to a random node, without waiting for the response.
-    fn order<F>(&mut self, order: impl FnOnce(Broker, Instant) -> F)
+    fn send_admin<F>(&mut self, request: impl FnOnce(Broker, Instant) -> F)
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
-        let broker = brokers.choose(&mut self.chance).unwrap().clone();
-        let (ordered, trace) =
-            (order(broker, Instant::now() + ORDER_PATIENCE), Arc::clone(&self.trace));
+        let broker = brokers.choose(&mut self.rng).unwrap().clone();
+        let (response, trace) =
+            (request(broker, Instant::now() + ADMIN_TIMEOUT), Arc::clone(&self.trace));
         self.tasks.spawn(async move {
-            let outcome = ordered.await;
-            trace.note(format_args!("admin request result: {outcome:?}"));
+            let outcome = response.await;
+            trace.record(format_args!("admin request result: {outcome:?}"));
         });
     }
 
     /// Corrupts a segment header of one of the node's replicated logs, so that the node detects it at its next start.
     fn flip_bit(&mut self, node: NodeId, image: &Image) {
-        self.end(node, End::Killed);
+        self.end_process(node, Termination::Killed);
         let machine = &self.members[&node].machine;
-        let placed =
-            image.hosted_by(node).map(|(_, placed)| placed).chain(image.coordinators_on(node));
-        let logs = placed.filter(|placed| placed.replicas.len() > 1);
-        let logs = logs.map(|placed| machine.segments_of(placed.group));
+        let placement = image
+            .hosted_by(node)
+            .map(|(_, placement)| placement)
+            .chain(image.coordinators_on(node));
+        let logs = placement.filter(|placement| placement.replicas.len() > 1);
+        let logs = logs.map(|placement| machine.segments_of(placement.group));
         let segments = logs.flat_map(|log| machine.disk.list(&log).unwrap_or_default());
-        if let Some(segment) = segments.choose(&mut self.chance) {
+        if let Some(segment) = segments.choose(&mut self.rng) {
             machine.disk.flip(&segment, HEADER_BYTE, 1);
         }
     }
@@ -254,8 +257,8 @@ impl Cluster {
 
 /// Returns the steps of a rolling upgrade. It begins with one node that is upgraded and then rolled back.
 fn upgrade(nodes: &[NodeId], first: NodeId, level: u32) -> Vec<(NodeId, Step)> {
-    let tried = [level, level - 1].map(|level| (first, level));
-    let installs = tried.into_iter().chain(nodes.iter().map(|node| (*node, level)));
+    let trial = [level, level - 1].map(|level| (first, level));
+    let installs = trial.into_iter().chain(nodes.iter().map(|node| (*node, level)));
     let steps = installs.flat_map(|(node, level)| {
         let (drain, undrain) =
             (Step::Become(BrokerState::Draining), Step::Become(BrokerState::Active));

@@ -1,15 +1,15 @@
 //! Random numbers that depend only on a seed.
 
-use super::{length, position};
+use super::{to_u64, to_usize};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A seeded `SplitMix64` generator (Steele, Lea and Flood, 2014).
 pub(super) struct SeededRng(u64);
 
 impl SeededRng {
-    pub(super) fn new(seed: u64, of: &impl Hash) -> Self {
+    pub(super) fn new(seed: u64, salt: &impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
-        of.hash(&mut hasher);
+        salt.hash(&mut hasher);
         Self(seed ^ hasher.finish())
     }
 
@@ -23,7 +23,7 @@ impl SeededRng {
 
     /// Returns a number in `0..bound`. `bound` must be at least 1.
     pub(super) fn below(&mut self, bound: usize) -> usize {
-        let bound = length(bound);
-        position(self.next() % bound)
+        let bound = to_u64(bound);
+        to_usize(self.next() % bound)
     }
 }

@@ -20,8 +20,8 @@ impl FileChange {
     }
 }
 
-fn write_clipped(image: &mut [u8], at: usize, bytes: &[u8]) {
-    for (to, from) in image.iter_mut().skip(at).zip(bytes) {
+fn write_clipped(image: &mut [u8], offset: usize, bytes: &[u8]) {
+    for (to, from) in image.iter_mut().skip(offset).zip(bytes) {
         *to = *from;
     }
 }
@@ -43,16 +43,16 @@ impl FileState {
         Self { volatile: bytes.clone(), durable: bytes, ..Self::default() }
     }
 
-    pub(super) fn write(&mut self, at: usize, bytes: &[u8]) {
+    pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
         }
-        let end = at + bytes.len();
+        let end = offset + bytes.len();
         if end > self.volatile.len() {
             self.set_len(end);
         }
-        write_clipped(&mut self.volatile, at, bytes);
-        for number in at / SECTOR_BYTES..=(end - 1) / SECTOR_BYTES {
+        write_clipped(&mut self.volatile, offset, bytes);
+        for number in offset / SECTOR_BYTES..=(end - 1) / SECTOR_BYTES {
             let start = number * SECTOR_BYTES;
             let stop = self.volatile.len().min(start + SECTOR_BYTES);
             let bytes = self.volatile.get(start..stop).unwrap_or_default().to_vec();
@@ -67,8 +67,8 @@ impl FileState {
 
     /// Applies the pending changes to the medium. A failed sync discards the pending sector writes, but keeps the
     /// length changes pending, as a file system journal would.
-    pub(super) fn sync(&mut self, works: bool) {
-        if works {
+    pub(super) fn sync(&mut self, succeeds: bool) {
+        if succeeds {
             for change in self.pending.drain(..) {
                 change.apply(&mut self.durable);
             }
@@ -90,12 +90,12 @@ impl FileState {
         }
     }
 
-    pub(super) fn after_power_cut(&self, chance: &mut SeededRng) -> Vec<u8> {
+    pub(super) fn after_power_cut(&self, rng: &mut SeededRng) -> Vec<u8> {
         let mut image = self.durable.clone();
         let lengths = self.pending.iter().filter(|c| matches!(c, FileChange::SetLen(_))).count();
-        let mut lengths_kept = chance.below(lengths + 1);
+        let mut lengths_kept = rng.below(lengths + 1);
         // Sometimes keep all sectors or none, because these are the most common outcomes on real disks.
-        let (all, none) = (chance.below(6) == 0, chance.below(6) == 0);
+        let (keep_all, keep_none) = (rng.below(6) == 0, rng.below(6) == 0);
         for change in &self.pending {
             match change {
                 FileChange::SetLen(_) if lengths_kept > 0 => {
@@ -104,11 +104,11 @@ impl FileState {
                 }
                 FileChange::SetLen(_) => {}
                 FileChange::Sector { number, bytes } => {
-                    let kept = match chance.below(4) {
-                        _ if all => bytes.len(),
-                        _ if none => 0,
+                    let kept = match rng.below(4) {
+                        _ if keep_all => bytes.len(),
+                        _ if keep_none => 0,
                         0 => 0,
-                        1 => chance.below(bytes.len() + 1),
+                        1 => rng.below(bytes.len() + 1),
                         _ => bytes.len(),
                     };
                     let bytes = bytes.get(..kept).unwrap_or(bytes);

@@ -3,7 +3,7 @@
 use super::chance::SeededRng;
 use super::file_state::FileState;
 use super::names::{DirEntryChange, DirEntryKind, FileId};
-use super::{SyncCounts, length, missing, position};
+use super::{SyncCounts, path_error, to_u64, to_usize};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -20,7 +20,7 @@ pub(super) enum Power {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum SyncBehavior {
     #[default]
-    Done,
+    Honored,
     Ignored,
 }
 
@@ -29,20 +29,20 @@ pub(super) struct SimulatedMachine {
     pub(super) seed: u64,
     pub(super) power: Power,
     /// The number of calls that succeed before the power goes off.
-    pub(super) calls_left: Option<u32>,
-    pub(super) mount: bool,
-    pub(super) names: BTreeMap<PathBuf, DirEntryKind>,
-    durable_names: BTreeMap<PathBuf, DirEntryKind>,
+    pub(super) calls_remaining: Option<u32>,
+    pub(super) is_mount: bool,
+    pub(super) entries: BTreeMap<PathBuf, DirEntryKind>,
+    durable_entries: BTreeMap<PathBuf, DirEntryKind>,
     pub(super) pending: Vec<DirEntryChange>,
     pub(super) files: HashMap<FileId, FileState>,
     pub(super) next_id: FileId,
     pub(super) syncs: SyncBehavior,
     pub(super) failing_syncs: u32,
     pub(super) sync_delay: Duration,
-    pub(super) space: Option<u64>,
-    /// The number of open handles, which `open_max` limits.
-    pub(super) open: u64,
-    pub(super) open_max: Option<u64>,
+    pub(super) free_bytes: Option<u64>,
+    /// The number of open handles, which `open_files_max` limits.
+    pub(super) open_files: u64,
+    pub(super) open_files_max: Option<u64>,
     pub(super) failing_reads: u32,
     pub(super) short_write: Option<usize>,
     pub(super) counts: SyncCounts,
@@ -53,11 +53,11 @@ impl SimulatedMachine {
         Self { seed, ..Self::default() }
     }
 
-    /// Counts a call against `calls_left`, and fails if the power is off.
+    /// Counts a call against `calls_remaining`, and fails if the power is off.
     pub(super) fn count_call(&mut self) -> io::Result<()> {
-        if let Some(left) = &mut self.calls_left {
-            match left.checked_sub(1) {
-                Some(fewer) => *left = fewer,
+        if let Some(remaining) = &mut self.calls_remaining {
+            match remaining.checked_sub(1) {
+                Some(next) => *remaining = next,
                 None => self.power = Power::Off,
             }
         }
@@ -69,11 +69,11 @@ impl SimulatedMachine {
 
     /// Checks that `dir` is a directory. The root always exists.
     pub(super) fn check_dir(&self, dir: &Path) -> io::Result<()> {
-        match self.names.get(dir) {
+        match self.entries.get(dir) {
             Some(DirEntryKind::Dir) => Ok(()),
-            Some(DirEntryKind::File(_)) => Err(missing(io::ErrorKind::NotADirectory, dir)),
+            Some(DirEntryKind::File(_)) => Err(path_error(io::ErrorKind::NotADirectory, dir)),
             None if dir.parent().is_none() => Ok(()),
-            None => Err(missing(io::ErrorKind::NotFound, dir)),
+            None => Err(path_error(io::ErrorKind::NotFound, dir)),
         }
     }
 
@@ -82,29 +82,29 @@ impl SimulatedMachine {
     }
 
     pub(super) fn file_at(&self, path: &Path) -> io::Result<FileId> {
-        match self.names.get(path) {
+        match self.entries.get(path) {
             Some(DirEntryKind::File(id)) => Ok(*id),
-            Some(DirEntryKind::Dir) => Err(missing(io::ErrorKind::IsADirectory, path)),
-            None => Err(missing(io::ErrorKind::NotFound, path)),
+            Some(DirEntryKind::Dir) => Err(path_error(io::ErrorKind::IsADirectory, path)),
+            None => Err(path_error(io::ErrorKind::NotFound, path)),
         }
     }
 
     pub(super) fn change(&mut self, change: DirEntryChange) {
-        change.apply(&mut self.names);
+        change.apply(&mut self.entries);
         self.pending.push(change);
     }
 
-    pub(super) fn keep_names(&mut self, count: usize) {
+    pub(super) fn persist_entries(&mut self, count: usize) {
         for change in self.pending.drain(..count) {
-            change.apply(&mut self.durable_names);
+            change.apply(&mut self.durable_entries);
         }
     }
 
-    pub(super) fn fail_this_sync(&mut self) -> io::Result<()> {
+    pub(super) fn inject_sync_fault(&mut self) -> io::Result<()> {
         match self.failing_syncs.checked_sub(1) {
             None => Ok(()),
-            Some(left) => {
-                self.failing_syncs = left;
+            Some(remaining) => {
+                self.failing_syncs = remaining;
                 Err(Errno::IO.into())
             }
         }
@@ -112,7 +112,7 @@ impl SimulatedMachine {
 
     /// Consumes free space for a preallocation.
     pub(super) fn reserve(&mut self, bytes: u64) -> io::Result<()> {
-        match &mut self.space {
+        match &mut self.free_bytes {
             Some(space) if *space < bytes => Err(Errno::NOSPC.into()),
             Some(space) => {
                 *space -= bytes;
@@ -123,53 +123,53 @@ impl SimulatedMachine {
     }
 
     /// Counts an open file.
-    pub(super) fn open_one(&mut self) -> io::Result<()> {
-        if self.open_max.is_some_and(|most| self.open >= most) {
+    pub(super) fn count_open_file(&mut self) -> io::Result<()> {
+        if self.open_files_max.is_some_and(|limit| self.open_files >= limit) {
             return Err(Errno::MFILE.into());
         }
-        self.open += 1;
+        self.open_files += 1;
         Ok(())
     }
 
-    pub(super) fn fail_this_read(&mut self) -> io::Result<()> {
+    pub(super) fn inject_read_fault(&mut self) -> io::Result<()> {
         match self.failing_reads.checked_sub(1) {
             None => Ok(()),
-            Some(left) => {
-                self.failing_reads = left;
+            Some(remaining) => {
+                self.failing_reads = remaining;
                 Err(Errno::IO.into())
             }
         }
     }
 
     /// Returns how many bytes of a write are stored, and the result to return to the writer.
-    pub(super) fn admit(&mut self, len: usize) -> (usize, io::Result<()>) {
+    pub(super) fn admit_write(&mut self, len: usize) -> (usize, io::Result<()>) {
         if let Some(short) = self.short_write.take() {
             return (short.min(len), Err(Errno::IO.into()));
         }
-        let Some(space) = self.space else { return (len, Ok(())) };
-        let wanted = length(len);
-        self.space = Some(space.saturating_sub(wanted));
-        if wanted <= space { (len, Ok(())) } else { (position(space), Err(Errno::NOSPC.into())) }
+        let Some(space) = self.free_bytes else { return (len, Ok(())) };
+        let requested = to_u64(len);
+        self.free_bytes = Some(space.saturating_sub(requested));
+        if requested <= space { (len, Ok(())) } else { (to_usize(space), Err(Errno::NOSPC.into())) }
     }
 
     /// Returns the machine as the next process sees it after a kill. Unlinked files are dropped, unless a power loss
     /// could still restore their directory entries.
     pub(super) fn after_kill(&mut self) -> Self {
-        let named = self.names.values().chain(self.durable_names.values());
+        let linked = self.entries.values().chain(self.durable_entries.values());
         let pending = self.pending.iter().filter_map(DirEntryChange::added);
         let reachable: BTreeSet<FileId> =
-            named.chain(pending).filter_map(DirEntryKind::file).collect();
+            linked.chain(pending).filter_map(DirEntryKind::file).collect();
         let mut files = std::mem::take(&mut self.files);
         files.retain(|id, _| reachable.contains(id));
         Self {
             seed: SeededRng::new(self.seed, &"kill").next(),
-            mount: self.mount,
-            names: std::mem::take(&mut self.names),
-            durable_names: std::mem::take(&mut self.durable_names),
+            is_mount: self.is_mount,
+            entries: std::mem::take(&mut self.entries),
+            durable_entries: std::mem::take(&mut self.durable_entries),
             pending: std::mem::take(&mut self.pending),
             files,
             next_id: self.next_id,
-            space: self.space,
+            free_bytes: self.free_bytes,
             ..Self::default()
         }
     }
@@ -177,14 +177,14 @@ impl SimulatedMachine {
     /// Returns the machine after a power loss. The random choices for a file depend only on the seed and its path, not
     /// on other files.
     pub(super) fn after_power_cut(&self) -> Self {
-        let mut names = self.durable_names.clone();
-        let mut chance = SeededRng::new(self.seed, &"names");
-        let kept = chance.below(self.pending.len() + 1);
+        let mut entries = self.durable_entries.clone();
+        let mut rng = SeededRng::new(self.seed, &"names");
+        let kept = rng.below(self.pending.len() + 1);
         for change in self.pending.iter().take(kept) {
-            change.apply(&mut names);
+            change.apply(&mut entries);
         }
         let mut files = HashMap::new();
-        for (path, node) in &names {
+        for (path, node) in &entries {
             if let DirEntryKind::File(id) = node {
                 let file = self.files.get(id).expect("every directory entry has a file");
                 let image = file.after_power_cut(&mut SeededRng::new(self.seed, path));
@@ -192,10 +192,10 @@ impl SimulatedMachine {
             }
         }
         Self {
-            seed: chance.next(),
-            mount: self.mount,
-            durable_names: names.clone(),
-            names,
+            seed: rng.next(),
+            is_mount: self.is_mount,
+            durable_entries: entries.clone(),
+            entries,
             files,
             next_id: self.next_id,
             ..Self::default()

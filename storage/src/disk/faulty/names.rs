@@ -43,25 +43,28 @@ impl DirEntryChange {
         }
     }
 
-    pub(super) fn apply(&self, names: &mut BTreeMap<PathBuf, DirEntryKind>) {
+    pub(super) fn apply(&self, entries: &mut BTreeMap<PathBuf, DirEntryKind>) {
         match self {
             Self::Add(path, node) => {
-                names.insert(path.clone(), *node);
+                entries.insert(path.clone(), *node);
             }
             Self::Remove(path) => {
-                names.remove(path);
+                entries.remove(path);
             }
             Self::Rename(from, to) => {
                 let moved: Vec<PathBuf> =
-                    names.keys().filter(|path| path.starts_with(from)).cloned().collect();
+                    entries.keys().filter(|path| path.starts_with(from)).cloned().collect();
                 for path in moved {
-                    let node = names.remove(&path).expect("it was just listed");
-                    let inside =
+                    let node = entries.remove(&path).expect("it was just listed");
+                    let relative =
                         path.strip_prefix(from).expect("the path is under the renamed one");
                     // Joining an empty path would leave a trailing slash.
-                    let goal =
-                        if inside.as_os_str().is_empty() { to.clone() } else { to.join(inside) };
-                    names.insert(goal, node);
+                    let target = if relative.as_os_str().is_empty() {
+                        to.clone()
+                    } else {
+                        to.join(relative)
+                    };
+                    entries.insert(target, node);
                 }
             }
         }

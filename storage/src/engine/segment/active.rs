@@ -2,7 +2,7 @@
 
 use super::extent::Extent;
 use super::file::SegmentFile;
-use super::frame::{FrameWriteBatch, in_memory, length};
+use super::frame::{FrameWriteBatch, to_u64, to_usize};
 use super::sealed::SealedSegmentHandle;
 use crate::Index;
 use crate::engine::Frame;
@@ -37,21 +37,21 @@ impl ActiveSegmentWriter {
 
     /// Appends frames with a single write call.
     pub(super) fn write(&self, frames: &[Frame]) -> io::Result<()> {
-        let _alone = self.writer.lock();
+        let _writer = self.writer.lock();
         self.file.check_health()?;
         let (mut next, end) = self.file.with_extent(|extent| (extent.next, extent.end));
         for frame in frames {
             let index = frame.header.position.index;
             if index != next {
-                let text =
+                let message =
                     format!("{}: entry {index} after {next} entries", self.file.path.display());
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
             next = next.next();
         }
-        let run = FrameWriteBatch::lay_out(frames, self.file.seed)?;
-        let written = self.file.file.write_all_at(end, &mut run.slices());
-        written.map_err(|error| self.file.failed("write", &error))?;
+        let batch = FrameWriteBatch::encode(frames, self.file.seed)?;
+        let written = self.file.file.write_all_at(end, &mut batch.slices());
+        written.map_err(|error| self.file.poison_with("write", &error))?;
         self.file.publish(|extent| {
             for frame in frames {
                 extent.push(super::frame_bytes(frame.header.payload_len));
@@ -62,24 +62,24 @@ impl ActiveSegmentWriter {
 
     /// Durably removes every entry after `last`. The file is shortened and extended again before a single sync, so
     /// after a power loss either all of the removed entries remain or none do, and none can reappear later.
-    pub(super) fn cut(&self, last: Option<Index>) -> io::Result<()> {
-        let _alone = self.writer.lock();
+    pub(super) fn truncate(&self, last: Option<Index>) -> io::Result<()> {
+        let _writer = self.writer.lock();
         self.file.check_health()?;
-        let _no_reader = self.file.keep_readers_out();
+        let _exclusive = self.file.block_readers();
         let next = last.map_or(self.file.id.first, Index::next).max(self.file.id.first);
         let end = match self.file.locate(next)? {
-            Some(at) => at,
+            Some(position) => position,
             None if next == self.file.id.first => Extent::empty(next).end,
-            None => return self.nothing_to_cut(next),
+            None => return self.check_ends_at(next),
         };
         self.shorten(end).inspect_err(|_| self.file.poison())?;
-        self.file.publish(|extent| extent.cut(next, end));
-        self.file.synced_to(end);
+        self.file.publish(|extent| extent.truncate(next, end));
+        self.file.mark_synced(end);
         Ok(())
     }
 
     /// Removes the bytes that recovery found after the last intact frame.
-    pub(super) fn cut_beyond_extent(&self) -> io::Result<()> {
+    pub(super) fn truncate_to_extent(&self) -> io::Result<()> {
         self.shorten(self.file.with_extent(|extent| extent.end))
     }
 
@@ -88,17 +88,17 @@ impl ActiveSegmentWriter {
     /// not write them.
     pub(super) fn rewrite_from(&self, from: u64) -> io::Result<()> {
         let end = self.file.with_extent(|extent| extent.end);
-        let mut buffer = vec![0; in_memory(REWRITE_BYTES.min(end.saturating_sub(from)))];
-        let mut at = from;
-        while at < end {
-            let wanted = buffer.len().min(in_memory(end - at));
-            let piece = buffer.get_mut(..wanted).unwrap_or_default();
-            let read = self.file.file.read_at(at, piece)?;
-            if read < wanted {
+        let mut buffer = vec![0; to_usize(REWRITE_BYTES.min(end.saturating_sub(from)))];
+        let mut position = from;
+        while position < end {
+            let len = buffer.len().min(to_usize(end - position));
+            let chunk = buffer.get_mut(..len).unwrap_or_default();
+            let read = self.file.file.read_at(position, chunk)?;
+            if read < len {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.file.file.write_all_at(at, &mut [IoSlice::new(piece)])?;
-            at += length(wanted);
+            self.file.file.write_all_at(position, &mut [IoSlice::new(chunk)])?;
+            position += to_u64(len);
         }
         self.file.sync()
     }
@@ -109,15 +109,15 @@ impl ActiveSegmentWriter {
         self.file.sync()
     }
 
-    fn nothing_to_cut(&self, next: Index) -> io::Result<()> {
-        let has = self.file.with_extent(|extent| extent.next);
-        if next == has {
+    fn check_ends_at(&self, next: Index) -> io::Result<()> {
+        let actual = self.file.with_extent(|extent| extent.next);
+        if next == actual {
             return Ok(());
         }
-        let text = format!(
-            "{}: cannot cut to entry {next}: the segment ends before {has}",
+        let message = format!(
+            "{}: cannot cut to entry {next}: the segment ends before {actual}",
             self.file.path.display()
         );
-        Err(io::Error::new(io::ErrorKind::InvalidInput, text))
+        Err(io::Error::new(io::ErrorKind::InvalidInput, message))
     }
 }

@@ -18,10 +18,10 @@ use std::thread::{Builder, JoinHandle};
 
 /// The largest number of files for which sequential `fdatasync` calls are, by measurement, no slower than one combined
 /// barrier.
-const ONE_BY_ONE_MAX: usize = 4;
+const SEQUENTIAL_SYNCS_MAX: usize = 4;
 /// The maximum number of concurrent syncs, including the commit thread's. The file system's journal merges them into
 /// shared flushes.
-const SYNCS_MAX: usize = 8;
+const CONCURRENT_SYNCS_MAX: usize = 8;
 
 /// A strategy for making a set of files durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum Barrier {
 pub fn plan_barrier(dirty: usize, _is_mount: bool) -> Barrier {
     match dirty {
         0 => Barrier::Nothing,
-        1..=ONE_BY_ONE_MAX => Barrier::OneByOne,
+        1..=SEQUENTIAL_SYNCS_MAX => Barrier::OneByOne,
         _ => Barrier::Parallel,
     }
 }
@@ -59,15 +59,15 @@ struct SyncThread {
 
 struct Job {
     files: Vec<Arc<SegmentFile>>,
-    done: Sender<io::Result<()>>,
+    reply: Sender<io::Result<()>>,
 }
 
 impl SyncPool {
     pub(super) fn start() -> io::Result<Self> {
-        let threads = (1..SYNCS_MAX).map(|number| {
-            let (jobs, received) = sync_channel(1);
+        let threads = (1..CONCURRENT_SYNCS_MAX).map(|number| {
+            let (jobs, receiver) = sync_channel(1);
             let name = format!("segment-sync-{number}");
-            let handle = Builder::new().name(name).spawn(move || work(&received))?;
+            let handle = Builder::new().name(name).spawn(move || run_sync_thread(&receiver))?;
             Ok(SyncThread { jobs: Some(jobs), handle: Some(handle) })
         });
         Ok(Self { threads: threads.collect::<io::Result<_>>()? })
@@ -76,32 +76,32 @@ impl SyncPool {
     /// Syncs all files, using this thread for the first share. Waits for all syncs to finish, and returns the first
     /// error.
     pub(super) fn sync(&self, files: &[Arc<SegmentFile>]) -> io::Result<()> {
-        let each = files.len().div_ceil(SYNCS_MAX).max(1);
-        let mut shares = files.chunks(each);
-        let own = shares.next().unwrap_or_default();
-        let (done, outcomes) = channel();
-        for (thread, share) in self.threads.iter().zip(shares) {
-            let job = Job { files: share.to_vec(), done: done.clone() };
+        let chunk_size = files.len().div_ceil(CONCURRENT_SYNCS_MAX).max(1);
+        let mut chunks = files.chunks(chunk_size);
+        let local = chunks.next().unwrap_or_default();
+        let (reply, outcomes) = channel();
+        for (thread, chunk) in self.threads.iter().zip(chunks) {
+            let job = Job { files: chunk.to_vec(), reply: reply.clone() };
             let jobs = thread.jobs.as_ref().expect("the threads run until the pool is dropped");
             jobs.send(job).expect("a sync thread ends only when the pool is dropped");
         }
-        drop(done);
-        let own = sync_files(own);
+        drop(reply);
+        let local = sync_files(local);
         let outcomes: Vec<_> = outcomes.iter().collect();
-        if outcomes.len() + 1 < files.len().div_ceil(each) {
+        if outcomes.len() + 1 < files.len().div_ceil(chunk_size) {
             return Err(io::Error::other("a sync thread exited during a sync"));
         }
-        outcomes.into_iter().chain([own]).collect()
+        outcomes.into_iter().chain([local]).collect()
     }
 }
 
-fn work(jobs: &Receiver<Job>) {
-    for Job { files, done } in jobs {
+fn run_sync_thread(jobs: &Receiver<Job>) {
+    for Job { files, reply } in jobs {
         let outcome = sync_files(&files);
         // Release the files before reporting the result, so that the caller never finds them still in use by this
         // thread.
         drop(files);
-        if done.send(outcome).is_err() {
+        if reply.send(outcome).is_err() {
             tracing::debug!("the caller is no longer waiting for this sync");
         }
     }

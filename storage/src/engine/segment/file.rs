@@ -4,7 +4,9 @@
 //! them, so it waits for in-flight reads, and later reads see the shorter extent.
 
 use super::extent::Extent;
-use super::frame::{ChecksumSeed, FrameHeader, FrameHeaderError, HEAD_BYTES, in_memory, length};
+use super::frame::{
+    ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, FrameHeaderError, to_u64, to_usize,
+};
 use super::header::HEADER_BYTES;
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The read buffer size for skipping from one frame header to the next.
-const HOP_BYTES: usize = 64 << 10;
+const SCAN_BUFFER_BYTES: usize = 64 << 10;
 /// The extra bytes read beyond the requested payload size, to cover the frame headers between small payloads.
 const READ_SLACK_BYTES: u64 = 16 << 10;
 
@@ -30,10 +32,10 @@ pub(super) struct SegmentFile {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) seed: ChecksumSeed,
     extent: RwLock<Extent>,
-    cutting: RwLock<()>,
+    truncation_lock: RwLock<()>,
     poisoned: AtomicBool,
     /// The position up to which the bytes are durable, either in this file or in the journal.
-    synced: AtomicU64,
+    synced_position: AtomicU64,
 }
 
 impl SegmentFile {
@@ -51,15 +53,15 @@ impl SegmentFile {
             file,
             seed,
             extent: RwLock::new(extent),
-            cutting: RwLock::new(()),
+            truncation_lock: RwLock::new(()),
             poisoned: AtomicBool::new(false),
-            synced,
+            synced_position: synced,
         }
     }
 
-    /// Calls `look` with the extent while holding its read lock, so `look` must be brief.
-    pub(super) fn with_extent<T>(&self, look: impl FnOnce(&Extent) -> T) -> T {
-        look(&self.extent.read())
+    /// Calls `inspect` with the extent while holding its read lock, so `inspect` must be brief.
+    pub(super) fn with_extent<T>(&self, inspect: impl FnOnce(&Extent) -> T) -> T {
+        inspect(&self.extent.read())
     }
 
     /// Returns the memory used by the sparse index.
@@ -73,8 +75,8 @@ impl SegmentFile {
     }
 
     /// Blocks readers until the guard is dropped, for the duration of a truncation.
-    pub(super) fn keep_readers_out(&self) -> RwLockWriteGuard<'_, ()> {
-        self.cutting.write()
+    pub(super) fn block_readers(&self) -> RwLockWriteGuard<'_, ()> {
+        self.truncation_lock.write()
     }
 
     /// Rejects all writes and syncs until recovery, because the disk contents are unknown after a failed write or sync.
@@ -84,8 +86,9 @@ impl SegmentFile {
 
     pub(super) fn check_health(&self) -> io::Result<()> {
         if self.poisoned.load(Ordering::Acquire) {
-            let text = format!("{}: a write or sync failed; recover it first", self.path.display());
-            return Err(io::Error::other(text));
+            let message =
+                format!("{}: a write or sync failed; recover it first", self.path.display());
+            return Err(io::Error::other(message));
         }
         Ok(())
     }
@@ -94,131 +97,136 @@ impl SegmentFile {
     pub(super) fn sync(&self) -> io::Result<()> {
         self.check_health()?;
         let end = self.with_extent(|extent| extent.end);
-        self.file.sync_data().map_err(|error| self.failed("sync", &error))?;
-        self.synced_to(end);
+        self.file.sync_data().map_err(|error| self.poison_with("sync", &error))?;
+        self.mark_synced(end);
         Ok(())
     }
 
     /// Returns the byte range that is written but not yet durable.
     pub(super) fn unsynced(&self) -> Range<u64> {
         let end = self.with_extent(|extent| extent.end);
-        self.synced.load(Ordering::Acquire).min(end)..end
+        self.synced_position.load(Ordering::Acquire).min(end)..end
     }
 
-    /// Reads the unsynced frames that start at byte `at` into `buffer`, and returns the number of bytes read.
+    /// Reads the unsynced frames that start at byte `position` into `buffer`, and returns the number of bytes read.
     ///
     /// After a failed writeback the kernel may drop the written pages, and a read then returns the old content of the disk
     /// without an error. The checksums detect that.
-    pub(super) fn read_back(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(at, buffer)?;
+    pub(super) fn read_back(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(position, buffer)?;
         let mut rest = buffer.get(..read).unwrap_or_default();
         while !rest.is_empty() {
-            let frame_at = at + length(read - rest.len());
-            rest = self
-                .after_frame(rest)
-                .ok_or_else(|| self.bad(frame_at, "a write was lost before it was synced"))?;
+            let frame_position = position + to_u64(read - rest.len());
+            rest = self.skip_intact_frame(rest).ok_or_else(|| {
+                self.corrupt_frame(frame_position, "a write was lost before it was synced")
+            })?;
         }
         Ok(read)
     }
 
     /// Returns the bytes after the first frame of `bytes`, or `None` if that frame is not intact.
-    fn after_frame<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
-        let head = FrameHeader::decode(head, self.seed).ok()?;
-        let payload = body.get(..in_memory(u64::from(head.header.payload_len)))?;
-        let rest = bytes.get(in_memory(head.frame_bytes())..)?;
-        (self.seed.checksum(payload) == head.payload_crc).then_some(rest)
+    fn skip_intact_frame<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (frame_header, body) = bytes.split_at_checked(FRAME_HEADER_BYTES)?;
+        let frame_header = FrameHeader::decode(frame_header, self.seed).ok()?;
+        let payload = body.get(..to_usize(u64::from(frame_header.header.payload_len)))?;
+        let rest = bytes.get(to_usize(frame_header.frame_bytes())..)?;
+        (self.seed.checksum(payload) == frame_header.payload_crc).then_some(rest)
     }
 
     /// Records that the file is durable up to byte `end`.
-    pub(super) fn synced_to(&self, end: u64) {
-        self.synced.store(end, Ordering::Release);
+    pub(super) fn mark_synced(&self, end: u64) {
+        self.synced_position.store(end, Ordering::Release);
     }
 
     /// Poisons the file after a failed write or sync, and returns the error with the path and operation added.
-    pub(super) fn failed(&self, what: &str, error: &io::Error) -> io::Error {
+    pub(super) fn poison_with(&self, operation: &str, error: &io::Error) -> io::Error {
         self.poison();
-        fault::named(error, format!("{}: {what}: {error}", self.path.display()))
+        fault::with_message(error, format!("{}: {operation}: {error}", self.path.display()))
     }
 
     pub(super) fn read(&self, from: Index, bytes_max: usize) -> io::Result<Vec<StoredEntry>> {
-        let _no_cut = self.cutting.read();
+        let _guard = self.truncation_lock.read();
         let from = from.max(self.id.first);
-        let Some(at) = self.locate(from)? else { return Ok(Vec::new()) };
+        let Some(position) = self.locate(from)? else { return Ok(Vec::new()) };
         let end = self.with_extent(|extent| extent.end);
-        let mut reading = SegmentReadState { at, next: from, left: bytes_max, entries: Vec::new() };
-        while reading.at < end && self.read_chunk(&mut reading, end)? {}
-        Ok(reading.entries)
+        let mut state =
+            SegmentReadState { position, next: from, remaining: bytes_max, entries: Vec::new() };
+        while state.position < end && self.read_chunk(&mut state, end)? {}
+        Ok(state.entries)
     }
 
     /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns whether to continue
     /// reading.
-    fn read_chunk(&self, reading: &mut SegmentReadState, end: u64) -> io::Result<bool> {
-        let rest = end - reading.at;
-        let wanted = length(reading.left).saturating_add(READ_SLACK_BYTES);
-        let mut chunk = self.bytes_at(reading.at, in_memory(rest.min(wanted)))?;
+    fn read_chunk(&self, state: &mut SegmentReadState, end: u64) -> io::Result<bool> {
+        let remaining = end - state.position;
+        let requested = to_u64(state.remaining).saturating_add(READ_SLACK_BYTES);
+        let mut chunk = self.bytes_at(state.position, to_usize(remaining.min(requested)))?;
         let mut start = 0;
-        while let Some(head_bytes) = chunk.get(start..start + HEAD_BYTES) {
-            let head = self.expect_head(head_bytes, reading.at, reading.next)?;
-            let payload_len = in_memory(u64::from(head.header.payload_len));
-            if !reading.entries.is_empty() && payload_len > reading.left {
+        while let Some(header_bytes) = chunk.get(start..start + FRAME_HEADER_BYTES) {
+            let frame = self.expect_header(header_bytes, state.position, state.next)?;
+            let payload_len = to_usize(u64::from(frame.header.payload_len));
+            if !state.entries.is_empty() && payload_len > state.remaining {
                 return Ok(false);
             }
-            if reading.at + head.frame_bytes() > end {
-                return Err(self.bad(reading.at, "a frame longer than the segment"));
+            if state.position + frame.frame_bytes() > end {
+                return Err(self.corrupt_frame(state.position, "a frame longer than the segment"));
             }
-            let payload_at = start + HEAD_BYTES;
-            if payload_at + payload_len > chunk.len() {
+            let payload_start = start + FRAME_HEADER_BYTES;
+            if payload_start + payload_len > chunk.len() {
                 if start > 0 {
                     return Ok(true);
                 }
                 // The first frame is larger than the requested size, so read all of it.
-                chunk = self.bytes_at(reading.at, in_memory(head.frame_bytes()))?;
-                if chunk.len() < payload_at + payload_len {
-                    return Err(self.bad(reading.at, "the file ends within the frame"));
+                chunk = self.bytes_at(state.position, to_usize(frame.frame_bytes()))?;
+                if chunk.len() < payload_start + payload_len {
+                    return Err(
+                        self.corrupt_frame(state.position, "the file ends within the frame")
+                    );
                 }
                 continue;
             }
-            let payload = chunk.slice(payload_at..payload_at + payload_len);
-            self.check_payload(&head, &payload, reading.at)?;
-            reading.entries.push(StoredEntry { header: head.header, payload });
-            reading.left = reading.left.saturating_sub(payload_len);
-            reading.at += head.frame_bytes();
-            reading.next = reading.next.next();
-            start += in_memory(head.frame_bytes());
-            if reading.left == 0 {
+            let payload = chunk.slice(payload_start..payload_start + payload_len);
+            self.check_payload(&frame, &payload, state.position)?;
+            state.entries.push(StoredEntry { header: frame.header, payload });
+            state.remaining = state.remaining.saturating_sub(payload_len);
+            state.position += frame.frame_bytes();
+            state.next = state.next.next();
+            start += to_usize(frame.frame_bytes());
+            if state.remaining == 0 {
                 return Ok(false);
             }
         }
         if start == 0 {
-            return Err(self.bad(reading.at, "the file ends within the frame header"));
+            return Err(self.corrupt_frame(state.position, "the file ends within the frame header"));
         }
         Ok(true)
     }
 
     pub(super) fn headers(&self, from: Index, count_max: usize) -> io::Result<Vec<StoredEntry>> {
-        let _no_cut = self.cutting.read();
+        let _guard = self.truncation_lock.read();
         let mut index = from.max(self.id.first);
-        let Some(mut at) = self.locate(index)? else { return Ok(Vec::new()) };
+        let Some(mut position) = self.locate(index)? else { return Ok(Vec::new()) };
         let end = self.with_extent(|extent| extent.end);
-        let mut window = ReadAheadBuffer::new(&*self.file, HOP_BYTES);
+        let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
         let mut entries = Vec::new();
-        while at < end && entries.len() < count_max {
-            let head = self.head_at(&mut window, at, index)?;
-            let payload = match head.header.kind {
+        while position < end && entries.len() < count_max {
+            let frame = self.header_at(&mut buffer, position, index)?;
+            let payload = match frame.header.kind {
                 EntryKind::Data => {
-                    let len = in_memory(u64::from(head.header.payload_len)).min(BATCH_HEADER_BYTES);
-                    Bytes::copy_from_slice(window.bytes(at + length(HEAD_BYTES), len)?)
+                    let len = to_usize(u64::from(frame.header.payload_len)).min(BATCH_HEADER_BYTES);
+                    Bytes::copy_from_slice(
+                        buffer.bytes(position + to_u64(FRAME_HEADER_BYTES), len)?,
+                    )
                 }
                 EntryKind::Blank | EntryKind::Membership | EntryKind::Trim | EntryKind::Command => {
-                    let len = in_memory(u64::from(head.header.payload_len));
-                    let payload = window.bytes(at + length(HEAD_BYTES), len)?;
-                    self.check_payload(&head, payload, at)?;
+                    let len = to_usize(u64::from(frame.header.payload_len));
+                    let payload = buffer.bytes(position + to_u64(FRAME_HEADER_BYTES), len)?;
+                    self.check_payload(&frame, payload, position)?;
                     Bytes::copy_from_slice(payload)
                 }
             };
-            entries.push(StoredEntry { header: head.header, payload });
-            at += head.frame_bytes();
+            entries.push(StoredEntry { header: frame.header, payload });
+            position += frame.frame_bytes();
             index = index.next();
         }
         Ok(entries)
@@ -226,86 +234,95 @@ impl SegmentFile {
 
     /// Returns the file position of an entry's frame, or `None` if the segment does not contain the entry.
     pub(super) fn locate(&self, index: Index) -> io::Result<Option<u64>> {
-        let Some(row) = self.with_extent(|extent| extent.row(index)) else { return Ok(None) };
-        let (mut at, mut here) = (row.at, row.index);
-        let mut window = ReadAheadBuffer::new(&*self.file, HOP_BYTES);
-        while here < index {
-            at += self.head_at(&mut window, at, here)?.frame_bytes();
-            here = here.next();
+        let Some(row) = self.with_extent(|extent| extent.floor_row(index)) else { return Ok(None) };
+        let (mut position, mut current) = (row.position, row.index);
+        let mut buffer = ReadAheadBuffer::new(&*self.file, SCAN_BUFFER_BYTES);
+        while current < index {
+            position += self.header_at(&mut buffer, position, current)?.frame_bytes();
+            current = current.next();
         }
-        Ok(Some(at))
+        Ok(Some(position))
     }
 
-    fn head_at(
+    fn header_at(
         &self,
-        window: &mut ReadAheadBuffer<'_>,
-        at: u64,
+        buffer: &mut ReadAheadBuffer<'_>,
+        position: u64,
         index: Index,
     ) -> io::Result<FrameHeader> {
-        let bytes = window.bytes(at, HEAD_BYTES)?;
-        if bytes.len() < HEAD_BYTES {
-            return Err(self.bad(at, "the file ends within the frame header"));
+        let bytes = buffer.bytes(position, FRAME_HEADER_BYTES)?;
+        if bytes.len() < FRAME_HEADER_BYTES {
+            return Err(self.corrupt_frame(position, "the file ends within the frame header"));
         }
-        self.expect_head(bytes, at, index)
+        self.expect_header(bytes, position, index)
     }
 
-    fn expect_head(&self, bytes: &[u8], at: u64, index: Index) -> io::Result<FrameHeader> {
+    fn expect_header(&self, bytes: &[u8], position: u64, index: Index) -> io::Result<FrameHeader> {
         match FrameHeader::decode(bytes, self.seed) {
-            Ok(head) if head.header.position.index == index => Ok(head),
-            Ok(head) => {
-                let found = head.header.position.index;
-                Err(self.bad(at, &format!("entry {found} where entry {index} should be")))
+            Ok(frame) if frame.header.position.index == index => Ok(frame),
+            Ok(frame) => {
+                let found = frame.header.position.index;
+                Err(self.corrupt_frame(
+                    position,
+                    &format!("entry {found} where entry {index} should be"),
+                ))
             }
-            Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => Err(self.bad(at, "crc")),
+            Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => {
+                Err(self.corrupt_frame(position, "crc"))
+            }
         }
     }
 
-    fn check_payload(&self, head: &FrameHeader, payload: &[u8], at: u64) -> io::Result<()> {
-        let whole = length(payload.len()) == u64::from(head.header.payload_len);
-        let is_right =
-            planted!(ChecksumUnchecked) || self.seed.checksum(payload) == head.payload_crc;
-        if whole && is_right {
+    fn check_payload(&self, frame: &FrameHeader, payload: &[u8], position: u64) -> io::Result<()> {
+        let is_complete = to_u64(payload.len()) == u64::from(frame.header.payload_len);
+        let crc_matches =
+            planted!(ChecksumUnchecked) || self.seed.checksum(payload) == frame.payload_crc;
+        if is_complete && crc_matches {
             return Ok(());
         }
-        Err(self.bad(at, "crc"))
+        Err(self.corrupt_frame(position, "crc"))
     }
 
-    fn bytes_at(&self, at: u64, len: usize) -> io::Result<Bytes> {
-        Ok(self.file.read_to_vec(at, len)?.into())
+    fn bytes_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
+        Ok(self.file.read_to_vec(position, len)?.into())
     }
 
-    pub(super) fn bad(&self, at: u64, why: &str) -> io::Error {
-        let text = format!("{}: frame at byte {at}: {why}", self.path.display());
-        io::Error::new(io::ErrorKind::InvalidData, text)
+    pub(super) fn corrupt_frame(&self, position: u64, reason: &str) -> io::Error {
+        let message = format!("{}: frame at byte {position}: {reason}", self.path.display());
+        io::Error::new(io::ErrorKind::InvalidData, message)
     }
 }
 
 /// The state of a read in progress.
 struct SegmentReadState {
-    at: u64,
+    position: u64,
     next: Index,
     /// The remaining payload budget, in bytes.
-    left: usize,
+    remaining: usize,
     entries: Vec<StoredEntry>,
 }
 
 /// Builds the extent of a file from its frame headers alone, stopping at the first position that does not hold the next
 /// frame.
-pub(super) fn hop(file: &dyn DiskFile, seed: ChecksumSeed, first: Index) -> io::Result<Extent> {
+pub(super) fn scan_headers(
+    file: &dyn DiskFile,
+    seed: ChecksumSeed,
+    first: Index,
+) -> io::Result<Extent> {
     let len = file.len()?;
     let mut extent = Extent::empty(first);
-    let mut window = ReadAheadBuffer::new(file, HOP_BYTES);
-    while extent.end.max(HEADER_BYTES) + length(HEAD_BYTES) <= len {
-        let bytes = window.bytes(extent.end, HEAD_BYTES)?;
-        if bytes.len() < HEAD_BYTES {
+    let mut buffer = ReadAheadBuffer::new(file, SCAN_BUFFER_BYTES);
+    while extent.end.max(HEADER_BYTES) + to_u64(FRAME_HEADER_BYTES) <= len {
+        let bytes = buffer.bytes(extent.end, FRAME_HEADER_BYTES)?;
+        if bytes.len() < FRAME_HEADER_BYTES {
             break;
         }
         match FrameHeader::decode(bytes, seed) {
-            Ok(head) if head.header.position.index == extent.next => {
-                if extent.end + head.frame_bytes() > len {
+            Ok(frame) if frame.header.position.index == extent.next => {
+                if extent.end + frame.frame_bytes() > len {
                     break;
                 }
-                extent.push(head.frame_bytes());
+                extent.push(frame.frame_bytes());
             }
             Ok(_) | Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => break,
         }

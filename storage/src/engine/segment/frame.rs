@@ -2,7 +2,7 @@
 //! bytes.
 //!
 //! ```text
-//!  0 head crc   u32   over bytes 4..64          32 base offset    u64
+//!  0 header crc u32   over bytes 4..64          32 base offset    u64
 //!  4 payload crc u32  over the stored payload   40 max timestamp  i64
 //!  8 payload len u32                            48 durable        u64  index + 1; 0 is none
 //! 12 records    u32                             56 kind           u8
@@ -16,12 +16,12 @@
 
 use crate::engine::Frame;
 use crate::{EntryKind, Header, Index, Offset, Position, Term};
-use protocol::batch::{self, stamped_head};
+use protocol::batch::{self, stamped_prefix};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 
 /// The size of a frame header.
-pub(super) const HEAD_BYTES: usize = 64;
+pub(super) const FRAME_HEADER_BYTES: usize = 64;
 /// The alignment of frames in the file.
 pub(super) const ALIGN_BYTES: u64 = 8;
 /// The length of the data payload's prefix that holds the base offset and leader epoch.
@@ -31,17 +31,17 @@ const COPY_BYTES_MAX: usize = 512;
 
 /// Returns the size of the frame for a payload of `payload_len` bytes, including header and padding.
 pub fn frame_bytes(payload_len: u32) -> u64 {
-    let unpadded = length(HEAD_BYTES) + u64::from(payload_len);
+    let unpadded = to_u64(FRAME_HEADER_BYTES) + u64::from(payload_len);
     unpadded.next_multiple_of(ALIGN_BYTES)
 }
 
 /// Converts an in-memory length to a file length.
-pub(super) fn length(bytes: usize) -> u64 {
+pub(super) fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).expect("a length in memory fits 64 bits")
 }
 
 /// Converts a file length to an in-memory length.
-pub(super) fn in_memory(bytes: u64) -> usize {
+pub(super) fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).expect("only 64-bit targets are supported")
 }
 
@@ -50,7 +50,7 @@ pub(super) fn in_memory(bytes: u64) -> usize {
 pub(super) struct ChecksumSeed(u32);
 
 impl ChecksumSeed {
-    pub(super) fn of(salt: u64) -> Self {
+    pub(super) fn from_salt(salt: u64) -> Self {
         Self(crc32c::crc32c(&salt.to_le_bytes()))
     }
 
@@ -92,48 +92,50 @@ impl FrameHeader {
         frame_bytes(self.header.payload_len)
     }
 
-    pub(super) fn encode(&self, seed: ChecksumSeed) -> [u8; HEAD_BYTES] {
+    pub(super) fn encode(&self, seed: ChecksumSeed) -> [u8; FRAME_HEADER_BYTES] {
         let header = &self.header;
-        let mut head = [0; HEAD_BYTES];
-        head[4..8].copy_from_slice(&self.payload_crc.to_le_bytes());
-        head[8..12].copy_from_slice(&header.payload_len.to_le_bytes());
-        head[12..16].copy_from_slice(&header.record_count.to_le_bytes());
-        head[16..24].copy_from_slice(&header.position.index.get().to_le_bytes());
-        head[24..32].copy_from_slice(&header.position.term.get().to_le_bytes());
-        head[32..40].copy_from_slice(&header.base_offset.get().to_le_bytes());
-        head[40..48].copy_from_slice(&header.max_timestamp.to_le_bytes());
+        let mut bytes = [0; FRAME_HEADER_BYTES];
+        bytes[4..8].copy_from_slice(&self.payload_crc.to_le_bytes());
+        bytes[8..12].copy_from_slice(&header.payload_len.to_le_bytes());
+        bytes[12..16].copy_from_slice(&header.record_count.to_le_bytes());
+        bytes[16..24].copy_from_slice(&header.position.index.get().to_le_bytes());
+        bytes[24..32].copy_from_slice(&header.position.term.get().to_le_bytes());
+        bytes[32..40].copy_from_slice(&header.base_offset.get().to_le_bytes());
+        bytes[40..48].copy_from_slice(&header.max_timestamp.to_le_bytes());
         let durable = self.durable.map_or(0, |index| index.next().get());
-        head[48..56].copy_from_slice(&durable.to_le_bytes());
-        head[56] = kind_byte(header.kind);
-        let crc = seed.checksum(&head[4..]);
-        head[..4].copy_from_slice(&crc.to_le_bytes());
-        head
+        bytes[48..56].copy_from_slice(&durable.to_le_bytes());
+        bytes[56] = kind_byte(header.kind);
+        let crc = seed.checksum(&bytes[4..]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+        bytes
     }
 
-    /// Decodes a frame header. `bytes` must be at least [`HEAD_BYTES`] long.
+    /// Decodes a frame header. `bytes` must be at least [`FRAME_HEADER_BYTES`] long.
     pub(super) fn decode(bytes: &[u8], seed: ChecksumSeed) -> Result<Self, FrameHeaderError> {
-        let head: &[u8; HEAD_BYTES] =
+        let encoded: &[u8; FRAME_HEADER_BYTES] =
             bytes.first_chunk().expect("the caller reads at least a full header");
-        if *head == [0; HEAD_BYTES] {
+        if *encoded == [0; FRAME_HEADER_BYTES] {
             return Err(FrameHeaderError::Zero);
         }
-        let mut rest = head.as_slice();
+        let mut rest = encoded.as_slice();
         // Reject any header that recovery's search for later frames would skip as implausible.
-        if u32::from_le_bytes(take(&mut rest)) != seed.checksum(rest) || !Self::plausible(bytes) {
+        if u32::from_le_bytes(take_array(&mut rest)) != seed.checksum(rest)
+            || !Self::is_plausible(bytes)
+        {
             return Err(FrameHeaderError::Crc);
         }
-        let payload_crc = u32::from_le_bytes(take(&mut rest));
-        let payload_len = u32::from_le_bytes(take(&mut rest));
-        let record_count = u32::from_le_bytes(take(&mut rest));
-        let index = Index::new(u64::from_le_bytes(take(&mut rest)));
-        let term = Term::new(u64::from_le_bytes(take(&mut rest)));
-        let base_offset = Offset::new(u64::from_le_bytes(take(&mut rest)));
-        let max_timestamp = i64::from_le_bytes(take(&mut rest));
-        let durable = Index::new(u64::from_le_bytes(take(&mut rest))).previous();
-        let [kind] = take(&mut rest);
+        let payload_crc = u32::from_le_bytes(take_array(&mut rest));
+        let payload_len = u32::from_le_bytes(take_array(&mut rest));
+        let record_count = u32::from_le_bytes(take_array(&mut rest));
+        let index = Index::new(u64::from_le_bytes(take_array(&mut rest)));
+        let term = Term::new(u64::from_le_bytes(take_array(&mut rest)));
+        let base_offset = Offset::new(u64::from_le_bytes(take_array(&mut rest)));
+        let max_timestamp = i64::from_le_bytes(take_array(&mut rest));
+        let durable = Index::new(u64::from_le_bytes(take_array(&mut rest))).previous();
+        let [kind] = take_array(&mut rest);
         let header = Header {
             position: Position::new(term, index),
-            kind: kind_of(kind).ok_or(FrameHeaderError::Crc)?,
+            kind: kind_from_byte(kind).ok_or(FrameHeaderError::Crc)?,
             base_offset,
             record_count,
             max_timestamp,
@@ -143,15 +145,15 @@ impl FrameHeader {
     }
 
     /// Returns whether `bytes` could be a frame header. This is a cheap filter to apply before computing the checksum.
-    pub(super) fn plausible(bytes: &[u8]) -> bool {
-        matches!(bytes.get(56..HEAD_BYTES), Some([kind, 0, 0, 0, 0, 0, 0, 0]) if kind_of(*kind).is_some())
+    pub(super) fn is_plausible(bytes: &[u8]) -> bool {
+        matches!(bytes.get(56..FRAME_HEADER_BYTES), Some([kind, 0, 0, 0, 0, 0, 0, 0]) if kind_from_byte(*kind).is_some())
     }
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
-    let (head, rest) = bytes.split_first_chunk().expect("the fields fit in the header");
+fn take_array<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
+    let (field, rest) = bytes.split_first_chunk().expect("the fields fit in the header");
     *bytes = rest;
-    *head
+    *field
 }
 
 const KINDS: [EntryKind; 5] =
@@ -167,7 +169,7 @@ fn kind_byte(kind: EntryKind) -> u8 {
     }
 }
 
-fn kind_of(byte: u8) -> Option<EntryKind> {
+fn kind_from_byte(byte: u8) -> Option<EntryKind> {
     KINDS.get(usize::from(byte)).copied()
 }
 
@@ -175,9 +177,9 @@ fn kind_of(byte: u8) -> Option<EntryKind> {
 /// large payloads are borrowed.
 pub(super) struct FrameWriteBatch<'a> {
     buffer: Vec<u8>,
-    pieces: Vec<FrameWriteSlice<'a>>,
-    /// The start of the unfinished piece in the buffer.
-    piece_start: usize,
+    parts: Vec<FrameWriteSlice<'a>>,
+    /// The start of the unfinished part in the buffer.
+    part_start: usize,
 }
 
 enum FrameWriteSlice<'a> {
@@ -186,49 +188,50 @@ enum FrameWriteSlice<'a> {
 }
 
 impl<'a> FrameWriteBatch<'a> {
-    pub(super) fn lay_out(frames: &'a [Frame], seed: ChecksumSeed) -> io::Result<Self> {
-        let mut run = Self {
-            buffer: Vec::with_capacity(frames.len() * (HEAD_BYTES + 2 * STAMP_BYTES)),
-            pieces: Vec::with_capacity(frames.len() * 2 + 1),
-            piece_start: 0,
+    pub(super) fn encode(frames: &'a [Frame], seed: ChecksumSeed) -> io::Result<Self> {
+        let mut batch = Self {
+            buffer: Vec::with_capacity(frames.len() * (FRAME_HEADER_BYTES + 2 * STAMP_BYTES)),
+            parts: Vec::with_capacity(frames.len() * 2 + 1),
+            part_start: 0,
         };
         for frame in frames {
-            run.push(frame, seed)?;
+            batch.push(frame, seed)?;
         }
-        run.finish_piece();
-        Ok(run)
+        batch.finish_part();
+        Ok(batch)
     }
 
     pub(super) fn slices(&self) -> Vec<IoSlice<'_>> {
-        let slice = |piece: &'_ FrameWriteSlice<'a>| match piece {
+        let slice = |part: &'_ FrameWriteSlice<'a>| match part {
             FrameWriteSlice::Buffer(range) => self.buffer.get(range.clone()).unwrap_or_default(),
             FrameWriteSlice::Payload(payload) => payload,
         };
-        self.pieces.iter().map(|piece| IoSlice::new(slice(piece))).collect()
+        self.parts.iter().map(|part| IoSlice::new(slice(part))).collect()
     }
 
     fn push(&mut self, frame: &'a Frame, seed: ChecksumSeed) -> io::Result<()> {
         let (stamp, rest) = stamp(frame)?;
         let payload_crc = crc32c::crc32c_append(seed.checksum(&stamp), rest);
-        let head = FrameHeader { header: frame.header, durable: frame.durable, payload_crc };
-        self.buffer.extend_from_slice(&head.encode(seed));
+        let frame_header =
+            FrameHeader { header: frame.header, durable: frame.durable, payload_crc };
+        self.buffer.extend_from_slice(&frame_header.encode(seed));
         self.buffer.extend_from_slice(&stamp);
         if rest.len() <= COPY_BYTES_MAX {
             self.buffer.extend_from_slice(rest);
         } else {
-            self.finish_piece();
-            self.pieces.push(FrameWriteSlice::Payload(rest));
+            self.finish_part();
+            self.parts.push(FrameWriteSlice::Payload(rest));
         }
-        let unpadded = length(HEAD_BYTES) + u64::from(frame.header.payload_len);
-        let padding = in_memory(head.frame_bytes() - unpadded);
+        let unpadded = to_u64(FRAME_HEADER_BYTES) + u64::from(frame.header.payload_len);
+        let padding = to_usize(frame_header.frame_bytes() - unpadded);
         self.buffer.resize(self.buffer.len() + padding, 0);
         Ok(())
     }
 
-    fn finish_piece(&mut self) {
-        if self.piece_start < self.buffer.len() {
-            self.pieces.push(FrameWriteSlice::Buffer(self.piece_start..self.buffer.len()));
-            self.piece_start = self.buffer.len();
+    fn finish_part(&mut self) {
+        if self.part_start < self.buffer.len() {
+            self.parts.push(FrameWriteSlice::Buffer(self.part_start..self.buffer.len()));
+            self.part_start = self.buffer.len();
         }
     }
 }
@@ -237,28 +240,28 @@ impl<'a> FrameWriteBatch<'a> {
 /// is empty for a non-data entry.
 fn stamp(frame: &Frame) -> io::Result<(Vec<u8>, &[u8])> {
     let header = &frame.header;
-    let refuse = |why: &str| {
+    let reject = |reason: &str| {
         let index = header.position.index;
         let len = frame.payload.len();
-        let text = format!("entry {index}: {why} (payload of {len} bytes)");
-        Err(io::Error::new(io::ErrorKind::InvalidInput, text))
+        let message = format!("entry {index}: {reason} (payload of {len} bytes)");
+        Err(io::Error::new(io::ErrorKind::InvalidInput, message))
     };
     if u32::try_from(frame.payload.len()) != Ok(header.payload_len) {
-        return refuse("the header specifies a different length");
+        return reject("the header specifies a different length");
     }
     if header.kind != EntryKind::Data {
         return Ok((Vec::new(), &frame.payload));
     }
     let rest = match frame.payload.get(STAMP_BYTES..) {
         Some(rest) if frame.payload.len() >= batch::HEADER_BYTES => rest,
-        Some(_) | None => return refuse("too short for a record batch"),
+        Some(_) | None => return reject("too short for a record batch"),
     };
     let (Ok(offset), Ok(epoch)) =
         (i64::try_from(header.base_offset.get()), i32::try_from(header.position.term.get()))
     else {
-        return refuse("the base offset or term is too large for a record batch");
+        return reject("the base offset or term is too large for a record batch");
     };
-    Ok((stamped_head(&frame.payload, offset, epoch).to_vec(), rest))
+    Ok((stamped_prefix(&frame.payload, offset, epoch).to_vec(), rest))
 }
 
 #[cfg(test)]
@@ -279,70 +282,80 @@ mod tests {
         Frame { header, payload: Bytes::copy_from_slice(payload), durable }
     }
 
-    fn stored(frames: &[Frame], seed: ChecksumSeed) -> Vec<u8> {
-        let run = FrameWriteBatch::lay_out(frames, seed).unwrap();
-        run.slices().iter().flat_map(|slice| slice.to_vec()).collect()
+    fn encoded(frames: &[Frame], seed: ChecksumSeed) -> Vec<u8> {
+        let batch = FrameWriteBatch::encode(frames, seed).unwrap();
+        batch.slices().iter().flat_map(|slice| slice.to_vec()).collect()
     }
 
     #[test]
     fn a_frame_header_round_trips_and_precedes_its_payload() {
-        let seed = ChecksumSeed::of(42);
+        let seed = ChecksumSeed::from_salt(42);
         for payload in [vec![], vec![1; 5], vec![2; 5000]] {
             let frame = frame(7, &payload);
-            let bytes = stored(std::slice::from_ref(&frame), seed);
-            let head = FrameHeader::decode(&bytes, seed).unwrap();
-            assert_eq!((head.header, head.durable), (frame.header, frame.durable));
-            assert_eq!(bytes[HEAD_BYTES..HEAD_BYTES + payload.len()], payload);
-            assert_eq!(head.payload_crc, seed.checksum(&payload));
-            assert!(FrameHeader::plausible(&bytes));
+            let bytes = encoded(std::slice::from_ref(&frame), seed);
+            let decoded = FrameHeader::decode(&bytes, seed).unwrap();
+            assert_eq!((decoded.header, decoded.durable), (frame.header, frame.durable));
+            assert_eq!(bytes[FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + payload.len()], payload);
+            assert_eq!(decoded.payload_crc, seed.checksum(&payload));
+            assert!(FrameHeader::is_plausible(&bytes));
         }
     }
 
     #[test]
     fn frames_are_aligned_to_eight_bytes() {
-        let seed = ChecksumSeed::of(42);
+        let seed = ChecksumSeed::from_salt(42);
         let frames = [frame(0, &[1; 3]), frame(1, &[2; 4001]), frame(2, &[])];
-        let bytes = stored(&frames, seed);
-        let mut at = 0;
+        let bytes = encoded(&frames, seed);
+        let mut position = 0;
         for frame in &frames {
-            let head = FrameHeader::decode(&bytes[at..], seed).unwrap();
-            assert_eq!(head.header, frame.header);
-            at += in_memory(head.frame_bytes());
-            assert_eq!(at % 8, 0);
+            let decoded = FrameHeader::decode(&bytes[position..], seed).unwrap();
+            assert_eq!(decoded.header, frame.header);
+            position += to_usize(decoded.frame_bytes());
+            assert_eq!(position % 8, 0);
         }
-        assert_eq!(at, bytes.len());
+        assert_eq!(position, bytes.len());
     }
 
     #[test]
     fn a_frame_from_a_previous_use_of_the_file_is_invalid() {
-        let bytes = stored(&[frame(0, b"old")], ChecksumSeed::of(1));
-        assert_eq!(FrameHeader::decode(&bytes, ChecksumSeed::of(2)), Err(FrameHeaderError::Crc));
-        assert_eq!(FrameHeader::decode(&[0; 64], ChecksumSeed::of(2)), Err(FrameHeaderError::Zero));
+        let bytes = encoded(&[frame(0, b"old")], ChecksumSeed::from_salt(1));
+        assert_eq!(
+            FrameHeader::decode(&bytes, ChecksumSeed::from_salt(2)),
+            Err(FrameHeaderError::Crc)
+        );
+        assert_eq!(
+            FrameHeader::decode(&[0; 64], ChecksumSeed::from_salt(2)),
+            Err(FrameHeaderError::Zero)
+        );
     }
 
     #[test]
     fn the_header_search_accepts_a_zero_crc_but_not_nonzero_reserved_bytes() {
-        let seed = ChecksumSeed::of(1);
-        let mut bytes = stored(&[frame(5, b"")], seed);
+        let seed = ChecksumSeed::from_salt(1);
+        let mut bytes = encoded(&[frame(5, b"")], seed);
         // A checksum of zero is legitimate: one header in four billion has it.
         bytes[..4].copy_from_slice(&[0; 4]);
-        assert!(FrameHeader::plausible(&bytes));
+        assert!(FrameHeader::is_plausible(&bytes));
         // The reserved bytes must be zero, even if the checksum is valid.
         bytes[60] = 1;
-        let crc = seed.checksum(&bytes[4..HEAD_BYTES]).to_le_bytes();
+        let crc = seed.checksum(&bytes[4..FRAME_HEADER_BYTES]).to_le_bytes();
         bytes[..4].copy_from_slice(&crc);
-        assert!(!FrameHeader::plausible(&bytes));
+        assert!(!FrameHeader::is_plausible(&bytes));
         assert_eq!(FrameHeader::decode(&bytes, seed), Err(FrameHeaderError::Crc));
     }
 
     #[test]
     fn every_bit_flip_in_a_frame_header_is_detected() {
-        let seed = ChecksumSeed::of(1);
-        let bytes = stored(&[frame(5, b"")], seed);
-        for bit in 0..HEAD_BYTES * 8 {
-            let mut bad = bytes.clone();
-            bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(FrameHeader::decode(&bad, seed), Err(FrameHeaderError::Crc), "bit {bit}");
+        let seed = ChecksumSeed::from_salt(1);
+        let bytes = encoded(&[frame(5, b"")], seed);
+        for bit in 0..FRAME_HEADER_BYTES * 8 {
+            let mut corrupted = bytes.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(
+                FrameHeader::decode(&corrupted, seed),
+                Err(FrameHeaderError::Crc),
+                "bit {bit}"
+            );
         }
     }
 
@@ -350,6 +363,6 @@ mod tests {
     fn a_payload_length_that_differs_from_the_header_is_rejected() {
         let mut frame = frame(5, b"four");
         frame.header.payload_len = 5;
-        assert!(FrameWriteBatch::lay_out(&[frame], ChecksumSeed::of(1)).is_err());
+        assert!(FrameWriteBatch::encode(&[frame], ChecksumSeed::from_salt(1)).is_err());
     }
 }

@@ -8,7 +8,7 @@
 //! The header is made durable before the file is renamed to its segment name (see `spares`). A segment file without a
 //! valid header is therefore corrupt, unless the whole file is empty.
 
-use super::frame::length;
+use super::frame::to_u64;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
 use crate::{GroupId, Index, Offset};
@@ -19,8 +19,8 @@ pub const HEADER_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"OttlaSeg";
 /// The version of the header and frame layout.
 const FORMAT: u32 = 1;
-const CRC_AT: usize = 48;
-const USED_BYTES: usize = CRC_AT + 4;
+const CRC_POSITION: usize = 48;
+const USED_BYTES: usize = CRC_POSITION + 4;
 
 /// A segment file's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +36,9 @@ pub(super) struct FileHeader {
 pub(super) enum FileHeaderOutcome {
     Header(FileHeader),
     /// Only zeros, or no bytes at all.
-    Nothing,
+    Blank,
     /// The bytes are not a valid header, for the given reason.
-    Damaged(String),
+    Corrupt(String),
 }
 
 impl FileHeader {
@@ -49,7 +49,7 @@ impl FileHeader {
 
     pub(super) fn write(&self, file: &dyn DiskFile) -> io::Result<()> {
         let mut block = self.encode().to_vec();
-        block.resize(super::frame::in_memory(HEADER_BYTES), 0);
+        block.resize(super::frame::to_usize(HEADER_BYTES), 0);
         file.write_all_at(0, &mut [IoSlice::new(&block)])
     }
 
@@ -67,37 +67,37 @@ impl FileHeader {
         bytes[24..32].copy_from_slice(&self.id.first.get().to_le_bytes());
         bytes[32..40].copy_from_slice(&self.base_offset.get().to_le_bytes());
         bytes[40..48].copy_from_slice(&self.salt.to_le_bytes());
-        let crc = crc32c::crc32c(&bytes[..CRC_AT]);
-        bytes[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32c::crc32c(&bytes[..CRC_POSITION]);
+        bytes[CRC_POSITION..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8; USED_BYTES]) -> FileHeaderOutcome {
         if *bytes == [0; USED_BYTES] {
-            return FileHeaderOutcome::Nothing;
+            return FileHeaderOutcome::Blank;
         }
-        let u64_of = |field: &[u8]| {
+        let read_u64 = |field: &[u8]| {
             u64::from_le_bytes(field.try_into().expect("each field is cut to eight bytes"))
         };
-        let found = crc32c::crc32c(&bytes[..CRC_AT]).to_le_bytes();
+        let crc = crc32c::crc32c(&bytes[..CRC_POSITION]).to_le_bytes();
         if bytes[..8] != *MAGIC {
-            return FileHeaderOutcome::Damaged("not a segment file: magic".into());
+            return FileHeaderOutcome::Corrupt("not a segment file: magic".into());
         }
-        if bytes[CRC_AT..] != found {
-            return FileHeaderOutcome::Damaged("header at byte 0: crc".into());
+        if bytes[CRC_POSITION..] != crc {
+            return FileHeaderOutcome::Corrupt("header at byte 0: crc".into());
         }
         if bytes[8..12] != FORMAT.to_le_bytes() {
-            return FileHeaderOutcome::Damaged(format!(
+            return FileHeaderOutcome::Corrupt(format!(
                 "header at byte 8: only format {FORMAT} is known"
             ));
         }
         FileHeaderOutcome::Header(Self {
             id: SegmentId {
-                group: GroupId::new(u64_of(&bytes[16..24])),
-                first: Index::new(u64_of(&bytes[24..32])),
+                group: GroupId::new(read_u64(&bytes[16..24])),
+                first: Index::new(read_u64(&bytes[24..32])),
             },
-            base_offset: Offset::new(u64_of(&bytes[32..40])),
-            salt: u64_of(&bytes[40..48]),
+            base_offset: Offset::new(read_u64(&bytes[32..40])),
+            salt: read_u64(&bytes[40..48]),
         })
     }
 }
@@ -105,8 +105,8 @@ impl FileHeader {
 /// Returns whether the file contains only zeros.
 pub(super) fn is_blank(file: &dyn DiskFile) -> io::Result<bool> {
     let mut block = vec![0; 1 << 16];
-    let mut at = 0;
-    while let Some(data) = file.next_data(at)? {
+    let mut position = 0;
+    while let Some(data) = file.next_data(position)? {
         let read = file.read_at(data, &mut block)?;
         if block.iter().take(read).any(|byte| *byte != 0) {
             return Ok(false);
@@ -114,7 +114,7 @@ pub(super) fn is_blank(file: &dyn DiskFile) -> io::Result<bool> {
         if read == 0 {
             break;
         }
-        at = data + length(read);
+        position = data + to_u64(read);
     }
     Ok(true)
 }
@@ -145,10 +145,10 @@ mod tests {
             let mut bytes = header().encode();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(
-                matches!(FileHeader::decode(&bytes), FileHeaderOutcome::Damaged(_)),
+                matches!(FileHeader::decode(&bytes), FileHeaderOutcome::Corrupt(_)),
                 "bit {bit}"
             );
         }
-        assert_eq!(FileHeader::decode(&[0; USED_BYTES]), FileHeaderOutcome::Nothing);
+        assert_eq!(FileHeader::decode(&[0; USED_BYTES]), FileHeaderOutcome::Blank);
     }
 }

@@ -37,9 +37,9 @@ mod window;
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
-pub(crate) use spares::{HelperThreadMode, discard_left};
+pub(crate) use spares::{HelperThreadMode, discard_leftovers};
 
-use super::{Engine, Frame, Known, NextFrames, RecoverError, SegmentId};
+use super::{Engine, Frame, KnownSegmentState, NextFrames, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use active::ActiveSegmentWriter;
@@ -71,7 +71,7 @@ pub struct SegmentEngine {
     segments_dir: PathBuf,
     segment_bytes: u64,
     slots: RwLock<BTreeMap<SegmentId, SegmentSlot>>,
-    open_sealed: SealedFileCache,
+    sealed_files: SealedFileCache,
     spares: Spares,
     journal: Journal,
     pool: Option<SyncPool>,
@@ -113,7 +113,7 @@ impl SegmentEngine {
             segments_dir,
             segment_bytes,
             slots: RwLock::default(),
-            open_sealed: SealedFileCache::new(),
+            sealed_files: SealedFileCache::new(),
             spares,
             journal,
             pool,
@@ -139,8 +139,8 @@ impl SegmentEngine {
     fn slot(&self, id: SegmentId) -> io::Result<SegmentSlot> {
         let slot = self.slots().get(&id).cloned();
         slot.ok_or_else(|| {
-            let text = format!("{}: the segment is not open", self.path(id).display());
-            io::Error::new(io::ErrorKind::NotFound, text)
+            let message = format!("{}: the segment is not open", self.path(id).display());
+            io::Error::new(io::ErrorKind::NotFound, message)
         })
     }
 
@@ -151,22 +151,22 @@ impl SegmentEngine {
         (next.group == id.group).then_some(next.first)
     }
 
-    fn readable(&self, id: SegmentId) -> io::Result<Arc<SegmentFile>> {
+    fn segment_file(&self, id: SegmentId) -> io::Result<Arc<SegmentFile>> {
         match self.slot(id)? {
             SegmentSlot::Active(active) => Ok(Arc::clone(active.file())),
-            SegmentSlot::Sealed(sealed) => self.with_descriptors(|| {
-                self.open_sealed.get(&sealed, &*self.disk, self.next_first(id))
+            SegmentSlot::Sealed(sealed) => self.retry_on_emfile(|| {
+                self.sealed_files.get(&sealed, &*self.disk, self.next_first(id))
             }),
         }
     }
 
-    /// Runs `act`. If it fails for lack of file descriptors, closes idle files and retries once.
-    fn with_descriptors<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        match act() {
+    /// Runs `operation`. If it fails for lack of file descriptors, closes idle files and retries once.
+    fn retry_on_emfile<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        match operation() {
             Err(error)
-                if Fault::of(&error) == Fault::NoDescriptors && self.open_sealed.close_idle() =>
+                if Fault::of(&error) == Fault::NoDescriptors && self.sealed_files.close_idle() =>
             {
-                act()
+                operation()
             }
             outcome => outcome,
         }
@@ -185,28 +185,28 @@ impl SegmentEngine {
         let id = active.file().id;
         let mut slots = self.slots_mut();
         for (_, slot) in slots.range_mut(SegmentId { group: id.group, first: Index::ZERO }..id) {
-            if let SegmentSlot::Active(before) = slot {
+            if let SegmentSlot::Active(previous) = slot {
                 // Keep the file open. Its last writes may still need a barrier, which must observe their errors.
-                self.open_sealed.insert(Arc::clone(before.file()));
-                *slot = SegmentSlot::Sealed(Arc::clone(before).seal());
+                self.sealed_files.insert(Arc::clone(previous.file()));
+                *slot = SegmentSlot::Sealed(Arc::clone(previous).seal());
             }
         }
-        self.open_sealed.forget(id);
+        self.sealed_files.forget(id);
         slots.insert(id, SegmentSlot::Active(Arc::new(active)));
     }
 
-    fn active(
+    fn new_writer(
         &self,
         header: FileHeader,
         file: Arc<dyn DiskFile>,
         extent: Extent,
     ) -> ActiveSegmentWriter {
-        let (id, seed) = (header.id, ChecksumSeed::of(header.salt));
+        let (id, seed) = (header.id, ChecksumSeed::from_salt(header.salt));
         let file = SegmentFile::new(id, self.path(id), file, seed, extent);
         ActiveSegmentWriter::new(Arc::new(file), self.segment_bytes)
     }
 
-    fn make_group_dir(&self, group: GroupId) -> io::Result<PathBuf> {
+    fn ensure_group_dir(&self, group: GroupId) -> io::Result<PathBuf> {
         let dir = self.group_dir(group);
         if none_if_missing(self.disk.list(&dir))?.is_none() {
             self.disk.create_dir(&dir)?;
@@ -216,31 +216,31 @@ impl SegmentEngine {
     }
 
     /// Reads and validates the file header. Writes a new header if the file is blank and never held durable entries.
-    fn header_or_newborn(
+    fn read_or_init_header(
         &self,
         id: SegmentId,
-        known: Known,
+        known: KnownSegmentState,
         file: &dyn DiskFile,
     ) -> Result<FileHeader, RecoverError> {
-        let beginning = match FileHeader::read(file)? {
+        let contents = match FileHeader::read(file)? {
             FileHeaderOutcome::Header(header)
                 if header.id == id && header.base_offset == known.base_offset =>
             {
                 return Ok(header);
             }
-            FileHeaderOutcome::Header(header) => HeaderlessContents::Damaged(format!(
+            FileHeaderOutcome::Header(header) => HeaderlessContents::Corrupt(format!(
                 "header: group {}, entry {}, base offset {} where base offset {} was expected",
                 header.id.group, header.id.first, header.base_offset, known.base_offset
             )),
-            FileHeaderOutcome::Nothing if header::is_blank(file)? => HeaderlessContents::Blank,
-            FileHeaderOutcome::Nothing => {
-                HeaderlessContents::Damaged("header at byte 0: zeros".into())
+            FileHeaderOutcome::Blank if header::is_blank(file)? => HeaderlessContents::Blank,
+            FileHeaderOutcome::Blank => {
+                HeaderlessContents::Corrupt("header at byte 0: zeros".into())
             }
-            FileHeaderOutcome::Damaged(why) => HeaderlessContents::Damaged(why),
+            FileHeaderOutcome::Corrupt(reason) => HeaderlessContents::Corrupt(reason),
         };
-        match beginning.decide(id.first, known.durable) {
-            HeaderlessFileDecision::Refuse { why } => Err(self.corrupt(id, why)),
-            HeaderlessFileDecision::Newborn => {
+        match contents.decide(id.first, known.durable) {
+            HeaderlessFileDecision::Reject { reason } => Err(self.corrupt(id, reason)),
+            HeaderlessFileDecision::Initialize => {
                 let header = FileHeader::new(id, known.base_offset);
                 header.write(file)?;
                 file.sync_data()?;
@@ -251,18 +251,22 @@ impl SegmentEngine {
 
     /// Replaces `error` with `NotFound` if the segment has been removed, because a read that raced with the removal
     /// does not indicate a disk fault.
-    fn unless_removed(&self, id: SegmentId, error: io::Error) -> io::Error {
+    fn not_found_if_removed(&self, id: SegmentId, error: io::Error) -> io::Error {
         self.slot(id).err().unwrap_or(error)
     }
 
-    fn corrupt(&self, id: SegmentId, why: String) -> RecoverError {
-        RecoverError::Corrupt { place: self.path(id).display().to_string(), why }
+    fn corrupt(&self, id: SegmentId, reason: String) -> RecoverError {
+        RecoverError::Corrupt { place: self.path(id).display().to_string(), why: reason }
     }
 
-    fn open_named(&self, id: SegmentId, known: Known) -> Result<Arc<dyn DiskFile>, RecoverError> {
-        let claimed = known.durable.is_some_and(|durable| durable >= id.first);
-        match self.with_descriptors(|| self.disk.open(&self.path(id))) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && claimed => {
+    fn open_file(
+        &self,
+        id: SegmentId,
+        known: KnownSegmentState,
+    ) -> Result<Arc<dyn DiskFile>, RecoverError> {
+        let was_durable = known.durable.is_some_and(|durable| durable >= id.first);
+        match self.retry_on_emfile(|| self.disk.open(&self.path(id))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && was_durable => {
                 Err(self.corrupt(id, "the file is gone, and it held durable entries".into()))
             }
             opened => Ok(opened?),
@@ -271,7 +275,7 @@ impl SegmentEngine {
 
     /// Renames a replacement file over the segment, unless the segment was removed while the replacement was being
     /// written.
-    fn put_in_place(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
+    fn install_replacement(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
         let mut slots = self.slots_mut();
         let Some(slot) = slots.get_mut(&segment) else {
             return Err(io::ErrorKind::NotFound.into());
@@ -280,21 +284,21 @@ impl SegmentEngine {
         self.disk.rename(spare, &path)?;
         // Readers that hold the old file continue to use it, but it is never opened again.
         *slot = SegmentSlot::Sealed(match slot {
-            SegmentSlot::Sealed(sealed) => sealed.reborn(),
+            SegmentSlot::Sealed(sealed) => sealed.next_generation(),
             // The log has sealed this segment, but has not created its successor yet.
-            SegmentSlot::Active(active) => Arc::clone(active).seal().reborn(),
+            SegmentSlot::Active(active) => Arc::clone(active).seal().next_generation(),
         });
         drop(slots);
-        self.open_sealed.forget(segment);
+        self.sealed_files.forget(segment);
         self.disk.sync_dir(&self.group_dir(segment.group))
     }
 
     /// Recycles the file of a removed segment, or discards it if it is still being read or is poisoned.
-    fn lay_aside(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<()> {
+    fn retire_file(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<()> {
         match Arc::into_inner(file) {
             // A file that still has a reader, or whose state is unknown, must not be overwritten.
-            None => self.spares.throw_away(path),
-            Some(file) if file.check_health().is_err() => self.spares.throw_away(path),
+            None => self.spares.discard(path),
+            Some(file) if file.check_health().is_err() => self.spares.discard(path),
             Some(file) => self.spares.recycle(path, file.file),
         }
     }
@@ -303,14 +307,14 @@ impl SegmentEngine {
 impl Engine for SegmentEngine {
     fn segments(&self, group: GroupId) -> io::Result<Vec<SegmentId>> {
         let paths = none_if_missing(self.disk.list(&self.group_dir(group)))?.unwrap_or_default();
-        let firsts = paths.iter().filter_map(|path| number(path.file_stem()));
-        Ok(firsts.map(|first| SegmentId { group, first: Index::new(first) }).collect())
+        let first_indexes = paths.iter().filter_map(|path| parse_number(path.file_stem()));
+        Ok(first_indexes.map(|first| SegmentId { group, first: Index::new(first) }).collect())
     }
 
     fn groups(&self) -> io::Result<Vec<GroupId>> {
         let mut groups = Vec::new();
         for path in self.disk.list(&self.segments_dir)? {
-            if let Some(group) = number(path.file_name())
+            if let Some(group) = parse_number(path.file_name())
                 && !self.disk.list(&path)?.is_empty()
             {
                 groups.push(GroupId::new(group));
@@ -322,54 +326,59 @@ impl Engine for SegmentEngine {
 
     fn create(&self, segment: SegmentId, base_offset: Offset) -> io::Result<()> {
         let path = self.path(segment);
-        if none_if_missing(self.with_descriptors(|| self.disk.open(&path)))?.is_some() {
-            let text = format!("{}: exists", path.display());
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
+        if none_if_missing(self.retry_on_emfile(|| self.disk.open(&path)))?.is_some() {
+            let message = format!("{}: exists", path.display());
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
-        let group_dir = self.make_group_dir(segment.group)?;
-        let spare = self.with_descriptors(|| self.spares.take())?;
+        let group_dir = self.ensure_group_dir(segment.group)?;
+        let spare = self.retry_on_emfile(|| self.spares.take())?;
         let header = FileHeader::new(segment, base_offset);
-        let placed = header
+        let installed = header
             .write(&*spare.file)
             .and_then(|()| spare.file.sync_data())
             .and_then(|()| self.disk.rename(&spare.path, &path));
-        if placed.is_err() {
-            none_if_missing(self.spares.throw_away(&spare.path))?;
+        if installed.is_err() {
+            none_if_missing(self.spares.discard(&spare.path))?;
         }
-        placed?;
+        installed?;
         self.disk.sync_dir(&group_dir)?;
-        self.activate(self.active(header, spare.file, Extent::empty(segment.first)));
+        self.activate(self.new_writer(header, spare.file, Extent::empty(segment.first)));
         Ok(())
     }
 
-    fn recover(&self, segment: SegmentId, known: Known) -> Result<Vec<Header>, RecoverError> {
-        let file = self.open_named(segment, known)?;
+    fn recover(
+        &self,
+        segment: SegmentId,
+        known: KnownSegmentState,
+    ) -> Result<Vec<Header>, RecoverError> {
+        let file = self.open_file(segment, known)?;
         // A process that was killed while creating the segment may have left its directory entry only in the page
         // cache.
         self.disk.sync_dir(&self.group_dir(segment.group))?;
-        let header = self.header_or_newborn(segment, known, &*file)?;
+        let header = self.read_or_init_header(segment, known, &*file)?;
         self.journal.recover(segment, &*file)?;
-        let seed = ChecksumSeed::of(header.salt);
+        let seed = ChecksumSeed::from_salt(header.salt);
         let scan = scan::scan(&*file, seed, segment.first, known)?;
         if file.len()? < self.segment_bytes {
             file.set_len(self.segment_bytes)?;
         }
         let end = scan.extent.end;
-        let active = self.active(header, file, scan.extent);
-        match scan.seen.decide() {
-            TailRecoveryDecision::Whole => {}
-            TailRecoveryDecision::Cut { after } => {
-                let (path, later) = (active.file().path.display(), scan.seen.later);
-                let stop = scan.seen.stop;
+        let active = self.new_writer(header, file, scan.extent);
+        match scan.observations.decide() {
+            TailRecoveryDecision::Intact => {}
+            TailRecoveryDecision::Truncate { after } => {
+                let (path, later) =
+                    (active.file().path.display(), scan.observations.has_later_frames);
+                let stop = scan.observations.stop;
                 tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
-                active.cut_beyond_extent()?;
+                active.truncate_to_extent()?;
             }
-            TailRecoveryDecision::Refuse { why } => {
-                return Err(self.corrupt(segment, format!("frame at byte {end}: {why}")));
+            TailRecoveryDecision::Reject { reason } => {
+                return Err(self.corrupt(segment, format!("frame at byte {end}: {reason}")));
             }
         }
-        if scan.unclaimed_at < end {
-            active.rewrite_from(scan.unclaimed_at)?;
+        if scan.unclaimed_position < end {
+            active.rewrite_from(scan.unclaimed_position)?;
         }
         self.activate(active);
         Ok(scan.headers)
@@ -377,12 +386,12 @@ impl Engine for SegmentEngine {
 
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError> {
         // The segment was durable when it was sealed, so a missing file is corruption.
-        let known = Known { base_offset, durable: Some(segment.first) };
-        let file = self.open_named(segment, known)?;
-        self.header_or_newborn(segment, known, &*file)?;
+        let known = KnownSegmentState { base_offset, durable: Some(segment.first) };
+        let file = self.open_file(segment, known)?;
+        self.read_or_init_header(segment, known, &*file)?;
         let sealed = SealedSegmentHandle::new(segment, self.path(segment));
         // If the log is being reopened, drop the file handle cached from before.
-        self.open_sealed.forget(segment);
+        self.sealed_files.forget(segment);
         self.slots_mut().insert(segment, SegmentSlot::Sealed(sealed));
         Ok(())
     }
@@ -391,11 +400,11 @@ impl Engine for SegmentEngine {
         match self.slot(segment)? {
             SegmentSlot::Active(active) => active.write(frames),
             SegmentSlot::Sealed(sealed) => {
-                let text = format!(
+                let message = format!(
                     "{}: the segment is sealed and accepts no writes",
                     sealed.path.display()
                 );
-                Err(io::Error::new(io::ErrorKind::InvalidInput, text))
+                Err(io::Error::new(io::ErrorKind::InvalidInput, message))
             }
         }
     }
@@ -403,28 +412,29 @@ impl Engine for SegmentEngine {
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()> {
         let mut files = Vec::with_capacity(dirty.len());
         for segment in dirty {
-            match self.readable(*segment) {
+            match self.segment_file(*segment) {
                 Ok(file) => files.push(file),
                 // The segment was removed after it was written.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
-        if files.is_empty() || self.journal.gather(&files, |files| self.sync(files))? {
+        if files.is_empty() || self.journal.try_commit(&files, |files| self.sync(files))? {
             return Ok(());
         }
         self.sync(&files)?;
-        self.journal.synced(&files, |files| self.sync(files));
+        self.journal.mark_synced(&files, |files| self.sync(files));
         Ok(())
     }
 
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()> {
-        self.journal.settle(&*self.readable(segment)?)?;
+        self.journal.settle(&*self.segment_file(segment)?)?;
         match self.slot(segment)? {
-            SegmentSlot::Active(active) => active.cut(last),
+            SegmentSlot::Active(active) => active.truncate(last),
             SegmentSlot::Sealed(_) => {
-                let active = ActiveSegmentWriter::new(self.readable(segment)?, self.segment_bytes);
-                active.cut(last)?;
+                let active =
+                    ActiveSegmentWriter::new(self.segment_file(segment)?, self.segment_bytes);
+                active.truncate(last)?;
                 self.activate(active);
                 Ok(())
             }
@@ -432,17 +442,17 @@ impl Engine for SegmentEngine {
     }
 
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()> {
-        let former = self.readable(segment)?;
-        let found = FileHeader::read(&*former.file)?;
-        let base_offset = expect_header(&found, segment, &former.path)?.base_offset;
-        let next = former.with_extent(|extent| extent.next);
-        let spare = self.spares.blank()?;
+        let previous = self.segment_file(segment)?;
+        let outcome = FileHeader::read(&*previous.file)?;
+        let base_offset = expect_header(&outcome, segment, &previous.path)?.base_offset;
+        let next = previous.with_extent(|extent| extent.next);
+        let spare = self.spares.create_empty()?;
         let replaced = Replacement::begin(&spare, FileHeader::new(segment, base_offset))
             .and_then(|replacement| replacement.fill(frames, next))
-            .and_then(|()| self.put_in_place(segment, &spare.path));
+            .and_then(|()| self.install_replacement(segment, &spare.path));
         if replaced.is_err() {
             // The spare may already have been renamed into place, or removed with its group.
-            none_if_missing(self.spares.throw_away(&spare.path))?;
+            none_if_missing(self.spares.discard(&spare.path))?;
         }
         replaced
     }
@@ -450,18 +460,18 @@ impl Engine for SegmentEngine {
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
         self.journal.forget(|id| id == segment);
         let slot = self.slots_mut().remove(&segment);
-        let open = self.open_sealed.forget(segment);
+        let open = self.sealed_files.forget(segment);
         let path = self.path(segment);
-        let laid_aside = match (slot, open) {
+        let retired = match (slot, open) {
             (Some(SegmentSlot::Active(active)), _) => {
                 let file = Arc::clone(active.file());
                 drop(active);
-                self.lay_aside(&path, file)
+                self.retire_file(&path, file)
             }
-            (_, Some(file)) => self.lay_aside(&path, file),
+            (_, Some(file)) => self.retire_file(&path, file),
             (_, None) => self.disk.open(&path).and_then(|file| self.spares.recycle(&path, file)),
         };
-        match none_if_missing(laid_aside)? {
+        match none_if_missing(retired)? {
             Some(()) => self.disk.sync_dir(&self.group_dir(segment.group)),
             None => Ok(()),
         }
@@ -471,11 +481,11 @@ impl Engine for SegmentEngine {
         self.journal.forget(|id| id.group == group);
         self.slots_mut().retain(|id, _| {
             if id.group == group {
-                self.open_sealed.forget(*id);
+                self.sealed_files.forget(*id);
             }
             id.group != group
         });
-        match none_if_missing(self.spares.throw_away(&self.group_dir(group)))? {
+        match none_if_missing(self.spares.discard(&self.group_dir(group)))? {
             Some(()) => self.disk.sync_dir(&self.segments_dir),
             None => Ok(()),
         }
@@ -487,8 +497,8 @@ impl Engine for SegmentEngine {
         from: Index,
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let read = self.readable(segment).and_then(|file| file.read(from, bytes_max));
-        read.map_err(|error| self.unless_removed(segment, error))
+        let read = self.segment_file(segment).and_then(|file| file.read(from, bytes_max));
+        read.map_err(|error| self.not_found_if_removed(segment, error))
     }
 
     fn headers(
@@ -497,8 +507,8 @@ impl Engine for SegmentEngine {
         from: Index,
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>> {
-        let read = self.readable(segment).and_then(|file| file.headers(from, count_max));
-        read.map_err(|error| self.unless_removed(segment, error))
+        let read = self.segment_file(segment).and_then(|file| file.headers(from, count_max));
+        read.map_err(|error| self.not_found_if_removed(segment, error))
     }
 
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64> {
@@ -511,7 +521,7 @@ impl Engine for SegmentEngine {
     }
 
     fn written_ms(&self, segment: SegmentId) -> io::Result<Option<i64>> {
-        let file = self.with_descriptors(|| self.disk.open(&self.path(segment)));
+        let file = self.retry_on_emfile(|| self.disk.open(&self.path(segment)));
         none_if_missing(file)?.map_or(Ok(None), |file| file.written_ms())
     }
 
@@ -520,21 +530,22 @@ impl Engine for SegmentEngine {
     }
 
     fn memory(&self) -> MemoryPart {
-        let sealed = self.open_sealed.index_bytes();
+        let sealed = self.sealed_files.index_bytes();
         let slots = self.slots();
         let active = slots.values().map(|slot| match slot {
             SegmentSlot::Active(active) => active.file().index_bytes(),
             SegmentSlot::Sealed(_) => 0,
         });
         let indexes = sealed + active.sum::<usize>();
-        let others = slots.len() * SEGMENT_MEMORY_BYTES;
-        MemoryPart::without_limit("segment_index", indexes + others)
+        let overhead = slots.len() * SEGMENT_MEMORY_BYTES;
+        MemoryPart::without_limit("segment_index", indexes + overhead)
     }
 
     fn open_files(&self) -> u64 {
         let is_active = |slot: &&SegmentSlot| matches!(slot, SegmentSlot::Active(_));
         let active = self.slots().values().filter(is_active).count();
-        let others = self.open_sealed.count() + self.spares.ready() + self.journal.open_files();
+        let others =
+            self.sealed_files.count() + self.spares.ready_count() + self.journal.open_files();
         u64::try_from(active + others).unwrap_or(u64::MAX)
     }
 }
@@ -552,6 +563,6 @@ fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn number(name: Option<&std::ffi::OsStr>) -> Option<u64> {
+fn parse_number(name: Option<&std::ffi::OsStr>) -> Option<u64> {
     name?.to_str()?.parse().ok()
 }

@@ -1,7 +1,7 @@
 //! Decides how to treat the tail of a segment that was open when the node stopped. This module performs no I/O.
 //!
 //! A *claim* is a recorded index up to which all entries were durable. It comes from the caller
-//! ([`Known::durable`](crate::engine::Known)) or from any valid frame, before or after the invalid one. *Later frames*
+//! ([`KnownSegmentState::durable`](crate::engine::KnownSegmentState)) or from any valid frame, before or after the invalid one. *Later frames*
 //! are valid frame headers, written during the file's current use, that follow the first invalid position.
 //!
 //! | first position without a valid frame | later frames | claim ≥ its index | verdict |
@@ -31,7 +31,7 @@ pub(super) enum ScanStopReason {
     /// The bytes are zero, so they were never written.
     Zero,
     /// The frame header is torn, corrupt, or left over from the file's previous use.
-    Head,
+    Header,
     /// The payload's checksum does not match.
     Payload,
     /// The frame is longer than the rest of the file.
@@ -52,7 +52,7 @@ pub(super) struct ScanObservations {
     pub(super) missing: Index,
     pub(super) stop: ScanStopReason,
     /// Whether valid frame headers follow the position where the scan stopped.
-    pub(super) later: bool,
+    pub(super) has_later_frames: bool,
     /// The highest claim.
     pub(super) claim: Option<Index>,
 }
@@ -61,38 +61,40 @@ pub(super) struct ScanObservations {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum TailRecoveryDecision {
     /// The segment is intact: no current frame follows the last intact one.
-    Whole,
+    Intact,
     /// The segment must be truncated after this entry, or emptied if `None`.
-    Cut { after: Option<Index> },
+    Truncate { after: Option<Index> },
     /// Durable data is corrupt.
-    Refuse { why: String },
+    Reject { reason: String },
 }
 
 impl ScanObservations {
     pub(super) fn decide(&self) -> TailRecoveryDecision {
         if let Some(claim) = self.claim.filter(|claim| *claim >= self.missing) {
-            let (what, missing) = (self.stop.describe(), self.missing);
-            let why = format!(
-                "{what} where entry {missing} was durable (entries up to {claim} were durable)"
+            let (description, missing) = (self.stop.describe(), self.missing);
+            let reason = format!(
+                "{description} where entry {missing} was durable (entries up to {claim} were durable)"
             );
-            return TailRecoveryDecision::Refuse { why };
+            return TailRecoveryDecision::Reject { reason };
         }
         match self.stop {
             ScanStopReason::Offset => {
-                let why = format!("{} at entry {}", self.stop.describe(), self.missing);
-                TailRecoveryDecision::Refuse { why }
+                let reason = format!("{} at entry {}", self.stop.describe(), self.missing);
+                TailRecoveryDecision::Reject { reason }
             }
-            ScanStopReason::End | ScanStopReason::Zero | ScanStopReason::Head if !self.later => {
-                TailRecoveryDecision::Whole
+            ScanStopReason::End | ScanStopReason::Zero | ScanStopReason::Header
+                if !self.has_later_frames =>
+            {
+                TailRecoveryDecision::Intact
             }
             ScanStopReason::End
             | ScanStopReason::Zero
-            | ScanStopReason::Head
+            | ScanStopReason::Header
             | ScanStopReason::Payload
             | ScanStopReason::Length
             | ScanStopReason::Gap => {
                 let after = self.missing.previous().filter(|last| *last >= self.first);
-                TailRecoveryDecision::Cut { after }
+                TailRecoveryDecision::Truncate { after }
             }
         }
     }
@@ -103,7 +105,7 @@ impl ScanStopReason {
         match self {
             Self::End => "the file ends",
             Self::Zero => "zeros",
-            Self::Head => "crc (head)",
+            Self::Header => "crc (head)",
             Self::Payload => "crc (payload)",
             Self::Length => "a frame longer than the file",
             Self::Gap => "a frame of another index",
@@ -118,25 +120,25 @@ pub(super) enum HeaderlessContents {
     /// The whole file is zeros.
     Blank,
     /// The header is invalid, for the given reason.
-    Damaged(String),
+    Corrupt(String),
 }
 
 /// The recovery decision for a file that has no valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HeaderlessFileDecision {
     /// The file is new, so its header must be written.
-    Newborn,
+    Initialize,
     /// Durable data is corrupt.
-    Refuse { why: String },
+    Reject { reason: String },
 }
 
 impl HeaderlessContents {
     pub(super) fn decide(self, first: Index, claim: Option<Index>) -> HeaderlessFileDecision {
         match (self, claim.filter(|claim| *claim >= first)) {
-            (Self::Damaged(why), _) => HeaderlessFileDecision::Refuse { why },
-            (Self::Blank, None) => HeaderlessFileDecision::Newborn,
-            (Self::Blank, Some(claim)) => HeaderlessFileDecision::Refuse {
-                why: format!("empty where entries {first} to {claim} were durable"),
+            (Self::Corrupt(reason), _) => HeaderlessFileDecision::Reject { reason },
+            (Self::Blank, None) => HeaderlessFileDecision::Initialize,
+            (Self::Blank, Some(claim)) => HeaderlessFileDecision::Reject {
+                reason: format!("empty where entries {first} to {claim} were durable"),
             },
         }
     }
@@ -151,30 +153,35 @@ mod tests {
     }
 
     /// Returns the verdict for a segment that starts at index 10 and whose scan stopped at index 15.
-    fn seen(stop: ScanStopReason, later: bool, claim: Option<u64>) -> TailRecoveryDecision {
+    fn decision(
+        stop: ScanStopReason,
+        has_later_frames: bool,
+        claim: Option<u64>,
+    ) -> TailRecoveryDecision {
         let claim = claim.map(index);
-        ScanObservations { first: index(10), missing: index(15), stop, later, claim }.decide()
+        ScanObservations { first: index(10), missing: index(15), stop, has_later_frames, claim }
+            .decide()
     }
 
-    const NOTHING_HERE: [ScanStopReason; 3] =
-        [ScanStopReason::End, ScanStopReason::Zero, ScanStopReason::Head];
+    const NO_FRAME: [ScanStopReason; 3] =
+        [ScanStopReason::End, ScanStopReason::Zero, ScanStopReason::Header];
     const BAD_FRAME: [ScanStopReason; 3] =
         [ScanStopReason::Payload, ScanStopReason::Length, ScanStopReason::Gap];
 
     #[test]
     fn a_segment_with_no_data_after_its_last_frame_is_intact() {
-        for stop in NOTHING_HERE {
-            assert_eq!(seen(stop, false, None), TailRecoveryDecision::Whole);
-            assert_eq!(seen(stop, false, Some(14)), TailRecoveryDecision::Whole);
+        for stop in NO_FRAME {
+            assert_eq!(decision(stop, false, None), TailRecoveryDecision::Intact);
+            assert_eq!(decision(stop, false, Some(14)), TailRecoveryDecision::Intact);
         }
     }
 
     #[test]
     fn frames_after_a_hole_are_truncated() {
-        for stop in NOTHING_HERE {
+        for stop in NO_FRAME {
             assert_eq!(
-                seen(stop, true, Some(14)),
-                TailRecoveryDecision::Cut { after: Some(index(14)) }
+                decision(stop, true, Some(14)),
+                TailRecoveryDecision::Truncate { after: Some(index(14)) }
             );
         }
     }
@@ -183,8 +190,8 @@ mod tests {
     fn a_torn_frame_is_truncated() {
         for (stop, later) in BAD_FRAME.into_iter().flat_map(|stop| [(stop, false), (stop, true)]) {
             assert_eq!(
-                seen(stop, later, None),
-                TailRecoveryDecision::Cut { after: Some(index(14)) }
+                decision(stop, later, None),
+                TailRecoveryDecision::Truncate { after: Some(index(14)) }
             );
         }
     }
@@ -192,30 +199,37 @@ mod tests {
     #[test]
     fn a_frame_with_the_wrong_base_offset_always_fails_recovery() {
         for (later, claim) in [(false, None), (true, None), (false, Some(14)), (true, Some(99))] {
-            let TailRecoveryDecision::Refuse { why } = seen(ScanStopReason::Offset, later, claim)
+            let TailRecoveryDecision::Reject { reason } =
+                decision(ScanStopReason::Offset, later, claim)
             else {
                 panic!("{later} {claim:?} was not rejected")
             };
-            assert!(why.contains("base offset") && why.contains("entry 15"), "{why}");
+            assert!(reason.contains("base offset") && reason.contains("entry 15"), "{reason}");
         }
     }
 
     #[test]
     fn a_torn_first_frame_leaves_an_empty_segment() {
         let (first, stop) = (index(10), ScanStopReason::Payload);
-        let seen =
-            ScanObservations { first, missing: first, stop, later: false, claim: Some(index(9)) };
-        assert_eq!(seen.decide(), TailRecoveryDecision::Cut { after: None });
+        let observations = ScanObservations {
+            first,
+            missing: first,
+            stop,
+            has_later_frames: false,
+            claim: Some(index(9)),
+        };
+        assert_eq!(observations.decide(), TailRecoveryDecision::Truncate { after: None });
     }
 
     #[test]
     fn corruption_at_or_below_the_durable_index_fails_recovery() {
-        for stop in NOTHING_HERE.into_iter().chain(BAD_FRAME) {
+        for stop in NO_FRAME.into_iter().chain(BAD_FRAME) {
             for (later, claim) in [(false, 15), (true, 15), (false, 99), (true, 99)] {
-                let TailRecoveryDecision::Refuse { why } = seen(stop, later, Some(claim)) else {
+                let TailRecoveryDecision::Reject { reason } = decision(stop, later, Some(claim))
+                else {
                     panic!("{stop:?} {later} {claim} was not rejected")
                 };
-                assert!(why.contains("entry 15"), "{why}");
+                assert!(reason.contains("entry 15"), "{reason}");
             }
         }
     }
@@ -224,23 +238,25 @@ mod tests {
     fn a_blank_file_without_durable_entries_is_a_new_segment() {
         assert_eq!(
             HeaderlessContents::Blank.decide(index(10), None),
-            HeaderlessFileDecision::Newborn
+            HeaderlessFileDecision::Initialize
         );
         assert_eq!(
             HeaderlessContents::Blank.decide(index(10), Some(index(9))),
-            HeaderlessFileDecision::Newborn
+            HeaderlessFileDecision::Initialize
         );
     }
 
     #[test]
-    fn a_blank_file_that_held_durable_entries_is_refused() {
-        let birth = HeaderlessContents::Blank.decide(index(10), Some(index(10)));
-        assert!(matches!(birth, HeaderlessFileDecision::Refuse { why } if why.contains("10")));
+    fn a_blank_file_that_held_durable_entries_is_rejected() {
+        let decision = HeaderlessContents::Blank.decide(index(10), Some(index(10)));
+        assert!(
+            matches!(decision, HeaderlessFileDecision::Reject { reason } if reason.contains("10"))
+        );
     }
 
     #[test]
-    fn a_damaged_header_is_refused() {
-        let birth = HeaderlessContents::Damaged("crc".into()).decide(index(10), None);
-        assert_eq!(birth, HeaderlessFileDecision::Refuse { why: "crc".into() });
+    fn a_corrupt_header_is_rejected() {
+        let decision = HeaderlessContents::Corrupt("crc".into()).decide(index(10), None);
+        assert_eq!(decision, HeaderlessFileDecision::Reject { reason: "crc".into() });
     }
 }

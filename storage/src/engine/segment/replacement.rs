@@ -28,39 +28,39 @@ impl<'a> Replacement<'a> {
     /// Starts the replacement by writing its file header.
     pub(super) fn begin(spare: &'a Spare, header: FileHeader) -> io::Result<Self> {
         header.write(&*spare.file)?;
-        let (segment, seed) = (header.id, ChecksumSeed::of(header.salt));
+        let (segment, seed) = (header.id, ChecksumSeed::from_salt(header.salt));
         Ok(Self { spare, segment, seed, end: HEADER_BYTES, next: segment.first })
     }
 
     /// Writes all frames and syncs the file. The frames must cover exactly the segment's entries before `next`.
     pub(super) fn fill(mut self, frames: NextFrames<'_>, next: Index) -> io::Result<()> {
         loop {
-            let some = frames()?;
-            if some.is_empty() {
+            let chunk = frames()?;
+            if chunk.is_empty() {
                 break;
             }
-            for frame in &some {
+            for frame in &chunk {
                 if frame.header.position.index != self.next {
-                    return Err(self.refuse(frame.header.position.index));
+                    return Err(self.index_mismatch(frame.header.position.index));
                 }
                 self.next = self.next.next();
             }
-            let run = FrameWriteBatch::lay_out(&some, self.seed)?;
-            self.spare.file.write_all_at(self.end, &mut run.slices())?;
-            let bytes = some.iter().map(|frame| super::frame_bytes(frame.header.payload_len));
+            let batch = FrameWriteBatch::encode(&chunk, self.seed)?;
+            self.spare.file.write_all_at(self.end, &mut batch.slices())?;
+            let bytes = chunk.iter().map(|frame| super::frame_bytes(frame.header.payload_len));
             self.end += bytes.sum::<u64>();
         }
         if self.next != next {
-            return Err(self.refuse(next));
+            return Err(self.index_mismatch(next));
         }
         self.spare.file.sync_data()
     }
 
-    fn refuse(&self, found: Index) -> io::Error {
+    fn index_mismatch(&self, found: Index) -> io::Error {
         let (segment, next) = (self.segment.first, self.next);
-        let text = format!(
+        let message = format!(
             "replacing segment {segment}: entry {found} does not match the next index {next}"
         );
-        io::Error::new(io::ErrorKind::InvalidInput, text)
+        io::Error::new(io::ErrorKind::InvalidInput, message)
     }
 }

@@ -3,12 +3,12 @@
 
 use super::extent::Extent;
 use super::frame::{
-    ALIGN_BYTES, ChecksumSeed, FrameHeader, FrameHeaderError, HEAD_BYTES, in_memory, length,
+    ALIGN_BYTES, ChecksumSeed, FRAME_HEADER_BYTES, FrameHeader, FrameHeaderError, to_u64, to_usize,
 };
 use super::recovery::{ScanObservations, ScanStopReason};
 use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
-use crate::engine::Known;
+use crate::engine::KnownSegmentState;
 use crate::{Header, Index, planted};
 use std::io;
 
@@ -20,8 +20,8 @@ pub(super) struct Scan {
     pub(super) headers: Vec<Header>,
     pub(super) extent: Extent,
     /// The position of the first frame that no durability claim covers.
-    pub(super) unclaimed_at: u64,
-    pub(super) seen: ScanObservations,
+    pub(super) unclaimed_position: u64,
+    pub(super) observations: ScanObservations,
 }
 
 /// Scans a file whose first entry is `first`. `known` supplies the base offset and the caller's durability claim.
@@ -29,75 +29,81 @@ pub(super) fn scan(
     file: &dyn DiskFile,
     seed: ChecksumSeed,
     first: Index,
-    known: Known,
+    known: KnownSegmentState,
 ) -> io::Result<Scan> {
-    let (mut window, file_bytes) = (ReadAheadBuffer::new(file, SCAN_BYTES), file.len()?);
+    let (mut buffer, file_bytes) = (ReadAheadBuffer::new(file, SCAN_BYTES), file.len()?);
     let (mut headers, mut ends) = (Vec::new(), Vec::new());
     let mut extent = Extent::empty(first);
     let mut claim = known.durable;
     let mut next_offset = known.base_offset;
-    let (stop, stopped_head) = loop {
-        match next_frame(&mut window, seed, &extent, file_bytes)? {
-            Ok(head) if head.header.base_offset != next_offset => {
-                break (ScanStopReason::Offset, Some(head));
+    let (stop, stop_header) = loop {
+        match next_frame(&mut buffer, seed, &extent, file_bytes)? {
+            Ok(frame) if frame.header.base_offset != next_offset => {
+                break (ScanStopReason::Offset, Some(frame));
             }
-            Ok(head) => {
-                claim = claim.max(head.durable);
-                next_offset = head.header.next_offset();
-                headers.push(head.header);
-                extent.push(head.frame_bytes());
+            Ok(frame) => {
+                claim = claim.max(frame.durable);
+                next_offset = frame.header.next_offset();
+                headers.push(frame.header);
+                extent.push(frame.frame_bytes());
                 ends.push(extent.end);
             }
             Err(stopped) => break stopped,
         }
     };
-    claim = claim.max(stopped_head.and_then(|head| head.durable));
-    let later = search(file, seed, extent.end + ALIGN_BYTES)?;
+    claim = claim.max(stop_header.and_then(|frame| frame.durable));
+    let later = search_later_frames(file, seed, extent.end + ALIGN_BYTES)?;
     claim = claim.max(later.and_then(|later| later.claim));
     let claimed = claim.map_or(0, |claim| claim.next().get().saturating_sub(first.get()));
-    let unclaimed_at = match in_memory(claimed).checked_sub(1) {
+    let unclaimed_position = match to_usize(claimed).checked_sub(1) {
         None => Extent::empty(first).end,
         Some(last) => ends.get(last).copied().unwrap_or(extent.end),
     };
-    let observed =
-        ScanObservations { first, missing: extent.next, stop, later: later.is_some(), claim };
-    Ok(Scan { headers, extent, unclaimed_at, seen: observed })
+    let observations = ScanObservations {
+        first,
+        missing: extent.next,
+        stop,
+        has_later_frames: later.is_some(),
+        claim,
+    };
+    Ok(Scan { headers, extent, unclaimed_position, observations })
 }
 
 /// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with the frame header if
 /// that is valid.
 fn next_frame(
-    window: &mut ReadAheadBuffer<'_>,
+    buffer: &mut ReadAheadBuffer<'_>,
     seed: ChecksumSeed,
     extent: &Extent,
     file_bytes: u64,
 ) -> io::Result<Result<FrameHeader, (ScanStopReason, Option<FrameHeader>)>> {
-    let at = extent.end;
-    let bytes = window.bytes(at, HEAD_BYTES)?;
-    if bytes.len() < HEAD_BYTES {
+    let position = extent.end;
+    let bytes = buffer.bytes(position, FRAME_HEADER_BYTES)?;
+    if bytes.len() < FRAME_HEADER_BYTES {
         return Ok(Err((ScanStopReason::End, None)));
     }
-    let head = match FrameHeader::decode(bytes, seed) {
-        Ok(head) => head,
+    let decoded = match FrameHeader::decode(bytes, seed) {
+        Ok(decoded) => decoded,
         Err(FrameHeaderError::Zero) => return Ok(Err((ScanStopReason::Zero, None))),
-        Err(FrameHeaderError::Crc) => return Ok(Err((ScanStopReason::Head, None))),
+        Err(FrameHeaderError::Crc) => return Ok(Err((ScanStopReason::Header, None))),
     };
-    if head.header.position.index != extent.next {
-        return Ok(Err((ScanStopReason::Gap, Some(head))));
+    if decoded.header.position.index != extent.next {
+        return Ok(Err((ScanStopReason::Gap, Some(decoded))));
     }
-    let len = in_memory(head.frame_bytes());
+    let len = to_usize(decoded.frame_bytes());
     // A header can declare up to 4 GiB, so never allocate for bytes that the file does not contain.
-    let is_there = at + length(len) <= file_bytes;
-    let frame = if is_there { window.bytes(at, len)? } else { &[] };
+    let fits_in_file = position + to_u64(len) <= file_bytes;
+    let frame = if fits_in_file { buffer.bytes(position, len)? } else { &[] };
     if frame.len() < len {
-        return Ok(Err((ScanStopReason::Length, Some(head))));
+        return Ok(Err((ScanStopReason::Length, Some(decoded))));
     }
-    let payload_len = in_memory(u64::from(head.header.payload_len));
-    let payload = frame.get(HEAD_BYTES..HEAD_BYTES + payload_len).unwrap_or_default();
-    if !planted!(ChecksumUnchecked) && seed.checksum(payload) != head.payload_crc {
-        return Ok(Err((ScanStopReason::Payload, Some(head))));
+    let payload_len = to_usize(u64::from(decoded.header.payload_len));
+    let payload =
+        frame.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + payload_len).unwrap_or_default();
+    if !planted!(ChecksumUnchecked) && seed.checksum(payload) != decoded.payload_crc {
+        return Ok(Err((ScanStopReason::Payload, Some(decoded))));
     }
-    Ok(Ok(head))
+    Ok(Ok(decoded))
 }
 
 /// Evidence of valid frame headers after the position where the scan stopped, with their highest claim.
@@ -107,33 +113,34 @@ struct FramesAfterStop {
 }
 
 /// Searches every aligned position from `from` to the end of the file for valid frame headers, skipping holes.
-fn search(
+fn search_later_frames(
     file: &dyn DiskFile,
     seed: ChecksumSeed,
     from: u64,
 ) -> io::Result<Option<FramesAfterStop>> {
     let mut later: Option<FramesAfterStop> = None;
     let mut buffer = vec![0; SCAN_BYTES];
-    let mut at = from;
-    while let Some(data) = file.next_data(at)? {
+    let mut position = from;
+    while let Some(data) = file.next_data(position)? {
         // The data may start in the middle of a frame header, so step back to where that header could begin.
-        at = at.max(data.saturating_sub(length(HEAD_BYTES)).next_multiple_of(ALIGN_BYTES));
-        let read = file.read_at(at, &mut buffer)?;
+        position = position
+            .max(data.saturating_sub(to_u64(FRAME_HEADER_BYTES)).next_multiple_of(ALIGN_BYTES));
+        let read = file.read_at(position, &mut buffer)?;
         let bytes = buffer.get(..read).unwrap_or_default();
         let mut start = 0;
-        while let Some(place) = bytes.get(start..start + HEAD_BYTES) {
-            if FrameHeader::plausible(place)
-                && let Ok(head) = FrameHeader::decode(place, seed)
+        while let Some(candidate) = bytes.get(start..start + FRAME_HEADER_BYTES) {
+            if FrameHeader::is_plausible(candidate)
+                && let Ok(frame) = FrameHeader::decode(candidate, seed)
             {
-                let claim = later.and_then(|later| later.claim).max(head.durable);
+                let claim = later.and_then(|later| later.claim).max(frame.durable);
                 later = Some(FramesAfterStop { claim });
             }
-            start += in_memory(ALIGN_BYTES);
+            start += to_usize(ALIGN_BYTES);
         }
         if read < buffer.len() {
             break;
         }
-        at += length(start);
+        position += to_u64(start);
     }
     Ok(later)
 }
@@ -149,18 +156,18 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     /// A file wrapper that records the size of the largest read.
-    struct Watched {
+    struct ReadTrackingFile {
         file: Arc<dyn DiskFile>,
-        most: AtomicUsize,
+        largest_read: AtomicUsize,
     }
 
-    impl DiskFile for Watched {
-        fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-            self.file.write_all_at(at, slices)
+    impl DiskFile for ReadTrackingFile {
+        fn write_all_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+            self.file.write_all_at(offset, slices)
         }
-        fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-            self.most.fetch_max(buffer.len(), Ordering::Relaxed);
-            self.file.read_at(at, buffer)
+        fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+            self.largest_read.fetch_max(buffer.len(), Ordering::Relaxed);
+            self.file.read_at(offset, buffer)
         }
         fn sync_data(&self) -> io::Result<()> {
             self.file.sync_data()
@@ -174,8 +181,8 @@ mod tests {
         fn len(&self) -> io::Result<u64> {
             self.file.len()
         }
-        fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
-            self.file.next_data(at)
+        fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
+            self.file.next_data(offset)
         }
         fn allocated(&self) -> io::Result<u64> {
             self.file.allocated()
@@ -184,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_frame_length_beyond_the_file_size_causes_no_large_allocation() {
-        let (seed, first) = (ChecksumSeed::of(1), Index::ZERO);
+        let (seed, first) = (ChecksumSeed::from_salt(1), Index::ZERO);
         let header = Header {
             position: Position::new(Term::new(1), first),
             kind: EntryKind::Command,
@@ -193,13 +200,13 @@ mod tests {
             max_timestamp: -1,
             payload_len: u32::MAX,
         };
-        let head = FrameHeader { header, durable: None, payload_crc: 0 }.encode(seed);
+        let encoded = FrameHeader { header, durable: None, payload_crc: 0 }.encode(seed);
         let file = FaultyDisk::new(0).create(Path::new("/segment")).unwrap();
-        file.write_all_at(Extent::empty(first).end, &mut [IoSlice::new(&head)]).unwrap();
-        let file = Watched { file, most: AtomicUsize::new(0) };
-        let known = Known { base_offset: Offset::ZERO, durable: None };
-        let stopped = scan(&file, seed, first, known).unwrap().seen;
-        assert_eq!((stopped.stop, stopped.missing), (ScanStopReason::Length, first));
-        assert!(file.most.into_inner() <= SCAN_BYTES);
+        file.write_all_at(Extent::empty(first).end, &mut [IoSlice::new(&encoded)]).unwrap();
+        let file = ReadTrackingFile { file, largest_read: AtomicUsize::new(0) };
+        let known = KnownSegmentState { base_offset: Offset::ZERO, durable: None };
+        let observations = scan(&file, seed, first, known).unwrap().observations;
+        assert_eq!((observations.stop, observations.missing), (ScanStopReason::Length, first));
+        assert!(file.largest_read.into_inner() <= SCAN_BYTES);
     }
 }

@@ -24,16 +24,16 @@ use std::time::{Duration, Instant};
 /// The maximum number of spare files, new or recycled. Recycled files keep their disk space.
 pub(super) const SPARE_SEGMENTS_MAX: usize = 4;
 /// The number of spare files that the helper keeps ready. New spares are sparse and use no space yet.
-const SPARE_SEGMENTS_AHEAD: usize = 2;
+const SPARE_SEGMENTS_MIN: usize = 2;
 /// A file is recycled only if the disk has free space for this many more segments.
-const SPARE_ROOM: u64 = 64;
+const RECYCLE_FREE_SEGMENTS_MIN: u64 = 64;
 /// The step by which a file in the trash is truncated. Freeing all its blocks at once stalls every sync on the file
 /// system for tens of milliseconds, especially if freed blocks are discarded.
-const FREED_BYTES_MAX: u64 = 1 << 20;
+const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 /// The pause after each truncation step: a multiple of the step's duration, and a minimum.
-const FREEING_REST: (u32, Duration) = (3, Duration::from_millis(2));
+const TRUNCATE_PAUSE: (u32, Duration) = (3, Duration::from_millis(2));
 /// If less than 1/N of the disk is free, files are deleted without pauses, because space matters more than latency.
-const FREE_PART_MIN: u64 = 5;
+const LOW_SPACE_DIVISOR: u64 = 5;
 
 /// Specifies which threads create spare files, empty the trash and run parallel syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ struct SparesShared {
     segment_bytes: u64,
     serial: AtomicU64,
     /// The highest amount of free space, in bytes, at which the store has been short of space.
-    short_at: AtomicU64,
+    low_space_bytes: AtomicU64,
     pool: Mutex<Pool>,
     wake: Condvar,
     helpers: HelperThreadMode,
@@ -73,14 +73,14 @@ struct SparesShared {
 #[derive(Default)]
 struct Pool {
     ready: Vec<Spare>,
-    wanted: BTreeSet<Job>,
+    jobs: BTreeSet<Job>,
 }
 
 /// A job for the helper thread. Duplicate requests are coalesced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     Stop,
-    MakeSpares,
+    CreateSpares,
     EmptyTrash,
 }
 
@@ -94,8 +94,8 @@ impl Spares {
         let (spare_dir, trash_dir) = (dir.join("spare"), dir.join("trash"));
         disk.create_dir(&spare_dir)?;
         disk.create_dir(&trash_dir)?;
-        for left in disk.list(&spare_dir)? {
-            disk.remove(&left)?;
+        for leftover in disk.list(&spare_dir)? {
+            disk.remove(&leftover)?;
         }
         let serial = disk.list(&trash_dir)?.iter().filter_map(|path| serial_of(path)).max();
         let shared = Arc::new(SparesShared {
@@ -104,18 +104,18 @@ impl Spares {
             trash_dir,
             segment_bytes,
             serial: AtomicU64::new(serial.map_or(0, |last| last + 1)),
-            short_at: AtomicU64::new(0),
+            low_space_bytes: AtomicU64::new(0),
             pool: Mutex::default(),
             wake: Condvar::new(),
             helpers,
         });
-        shared.ask(Job::MakeSpares);
-        shared.ask(Job::EmptyTrash);
+        shared.schedule(Job::CreateSpares);
+        shared.schedule(Job::EmptyTrash);
         let helper = match helpers {
             HelperThreadMode::Threads => {
-                let of_helper = Arc::clone(&shared);
-                let named = Builder::new().name("segment-spares".into());
-                Some(named.spawn(move || of_helper.help())?)
+                let helper_shared = Arc::clone(&shared);
+                let builder = Builder::new().name("segment-spares".into());
+                Some(builder.spawn(move || helper_shared.run_helper())?)
             }
             HelperThreadMode::None => None,
         };
@@ -125,12 +125,12 @@ impl Spares {
     /// Returns a spare file, creating one if none is ready.
     pub(super) fn take(&self) -> io::Result<Spare> {
         let ready = self.shared.lock().ready.pop();
-        self.shared.ask(Job::MakeSpares);
-        ready.map_or_else(|| self.shared.make(), Ok)
+        self.shared.schedule(Job::CreateSpares);
+        ready.map_or_else(|| self.shared.create_spare(), Ok)
     }
 
     /// Creates an empty file outside the pool of spares.
-    pub(super) fn blank(&self) -> io::Result<Spare> {
+    pub(super) fn create_empty(&self) -> io::Result<Spare> {
         let path = self.shared.spare_dir.join(self.shared.next_name());
         let file = self.shared.disk.create(&path)?;
         Ok(Spare { path, file })
@@ -139,22 +139,22 @@ impl Spares {
     /// Recycles the unused file at `path` as a spare. Moves it to the trash instead if the pool is full, the disk is
     /// low on space, or the file has hard links or the wrong size.
     pub(super) fn recycle(&self, path: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
-        let room = self.shared.disk.room(&self.shared.spare_dir)?;
+        let space = self.shared.disk.room(&self.shared.spare_dir)?;
         if self.shared.lock().ready.len() >= SPARE_SEGMENTS_MAX
             || file.has_other_names()?
             || file.len()? != self.shared.segment_bytes
-            || room.free / SPARE_ROOM < self.shared.segment_bytes
+            || space.free / RECYCLE_FREE_SEGMENTS_MIN < self.shared.segment_bytes
         {
-            return self.throw_away(path);
+            return self.discard(path);
         }
-        let spare = self.shared.spare_dir.join(self.shared.next_name());
-        self.shared.disk.rename(path, &spare)?;
-        self.shared.lock().ready.push(Spare { path: spare, file });
+        let spare_path = self.shared.spare_dir.join(self.shared.next_name());
+        self.shared.disk.rename(path, &spare_path)?;
+        self.shared.lock().ready.push(Spare { path: spare_path, file });
         Ok(())
     }
 
     /// Moves a file or a directory of files into the trash; the helper removes it.
-    pub(super) fn throw_away(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn discard(&self, path: &Path) -> io::Result<()> {
         let trash = self.shared.trash_dir.join(self.shared.next_name());
         match self.shared.disk.rename(path, &trash) {
             // The disk has no space even for a directory entry, so remove the file directly.
@@ -163,37 +163,37 @@ impl Spares {
             }
             renamed => renamed?,
         }
-        self.shared.ask(Job::EmptyTrash);
+        self.shared.schedule(Job::EmptyTrash);
         Ok(())
     }
 
     /// Discards the spare files that occupy disk space. From now on, the trash is emptied without pauses whenever the
     /// disk is this full.
     pub(super) fn shrink(&self) {
-        if let Ok(room) = self.shared.disk.room(&self.shared.trash_dir) {
-            self.shared.short_at.fetch_max(room.free, Ordering::Relaxed);
+        if let Ok(space) = self.shared.disk.room(&self.shared.trash_dir) {
+            self.shared.low_space_bytes.fetch_max(space.free, Ordering::Relaxed);
         }
-        let holds = |spare: &mut Spare| spare.file.allocated().is_ok_and(|bytes| bytes > 0);
-        let held: Vec<Spare> = self.shared.lock().ready.extract_if(.., holds).collect();
-        for spare in held {
-            if let Err(error) = self.throw_away(&spare.path) {
+        let uses_space = |spare: &mut Spare| spare.file.allocated().is_ok_and(|bytes| bytes > 0);
+        let allocated: Vec<Spare> = self.shared.lock().ready.extract_if(.., uses_space).collect();
+        for spare in allocated {
+            if let Err(error) = self.discard(&spare.path) {
                 tracing::warn!(%error, "cannot remove a spare segment file");
             }
         }
     }
 
     /// Returns the number of spare files that are ready.
-    pub(super) fn ready(&self) -> usize {
+    pub(super) fn ready_count(&self) -> usize {
         self.shared.lock().ready.len()
     }
 }
 
 /// Removes the spare and trash files that an earlier process left in a data directory. Used only when starting on a
 /// full disk, where the space is needed before the engine can be opened.
-pub(crate) fn discard_left(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+pub(crate) fn discard_leftovers(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for dir in [dir.join("spare"), dir.join("trash")] {
         match disk.list(&dir) {
-            Ok(left) => left.iter().try_for_each(|path| remove(disk, path))?,
+            Ok(leftovers) => leftovers.iter().try_for_each(|path| remove(disk, path))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -216,7 +216,7 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 impl Drop for Spares {
     fn drop(&mut self) {
         let Some(helper) = self.helper.take() else { return };
-        self.shared.ask(Job::Stop);
+        self.shared.schedule(Job::Stop);
         if helper.join().is_err() {
             tracing::error!("the segment file helper thread panicked");
         }
@@ -228,10 +228,10 @@ impl SparesShared {
         self.pool.lock()
     }
 
-    fn ask(&self, job: Job) {
+    fn schedule(&self, job: Job) {
         match self.helpers {
             HelperThreadMode::Threads => {
-                self.lock().wanted.insert(job);
+                self.lock().jobs.insert(job);
                 self.wake.notify_one();
             }
             HelperThreadMode::None => self.perform(job),
@@ -242,18 +242,18 @@ impl SparesShared {
         format!("{:020}.log", self.serial.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn make(&self) -> io::Result<Spare> {
+    fn create_spare(&self) -> io::Result<Spare> {
         let path = self.spare_dir.join(self.next_name());
         let file = self.disk.create(&path)?;
         file.set_len(self.segment_bytes)?;
         Ok(Spare { path, file })
     }
 
-    fn help(&self) {
+    fn run_helper(&self) {
         loop {
             match self.next_job() {
                 Job::Stop => return,
-                job @ (Job::MakeSpares | Job::EmptyTrash) => self.perform(job),
+                job @ (Job::CreateSpares | Job::EmptyTrash) => self.perform(job),
             }
         }
     }
@@ -261,7 +261,7 @@ impl SparesShared {
     fn perform(&self, job: Job) {
         let outcome = match job {
             Job::Stop => Ok(()),
-            Job::MakeSpares => self.make_spares(),
+            Job::CreateSpares => self.fill_pool(),
             Job::EmptyTrash => self.empty_trash(),
         };
         if let Err(error) = outcome {
@@ -273,16 +273,16 @@ impl SparesShared {
     fn next_job(&self) -> Job {
         let mut pool = self.lock();
         loop {
-            match pool.wanted.pop_first() {
+            match pool.jobs.pop_first() {
                 Some(job) => return job,
                 None => self.wake.wait(&mut pool),
             }
         }
     }
 
-    fn make_spares(&self) -> io::Result<()> {
-        while self.lock().ready.len() < SPARE_SEGMENTS_AHEAD {
-            let spare = self.make()?;
+    fn fill_pool(&self) -> io::Result<()> {
+        while self.lock().ready.len() < SPARE_SEGMENTS_MIN {
+            let spare = self.create_spare()?;
             self.lock().ready.push(spare);
         }
         Ok(())
@@ -293,10 +293,10 @@ impl SparesShared {
             if self.helpers == HelperThreadMode::Threads {
                 for file in self.disk.list(&path).unwrap_or_else(|_| vec![path.clone()]) {
                     // Ignore errors: the removal below frees whatever remains in one step.
-                    drop(self.free_slowly(&file));
+                    drop(self.truncate_gradually(&file));
                 }
             }
-            if self.lock().wanted.contains(&Job::Stop) {
+            if self.lock().jobs.contains(&Job::Stop) {
                 return Ok(());
             }
             remove(&*self.disk, &path)?;
@@ -306,24 +306,25 @@ impl SparesShared {
 
     /// Frees the blocks of a file in the trash gradually. Stops early if the disk is low on space or the engine is
     /// closing.
-    fn free_slowly(&self, path: &Path) -> io::Result<()> {
+    fn truncate_gradually(&self, path: &Path) -> io::Result<()> {
         let file = self.disk.open(path)?;
         let mut len = file.allocated()?.min(file.len()?);
-        if len <= FREED_BYTES_MAX || file.has_other_names()? {
+        if len <= TRUNCATE_STEP_BYTES || file.has_other_names()? {
             return Ok(());
         }
         // Make the rename durable first, so that a power loss cannot restore the truncated file under its old name.
         self.disk.sync_dir(&self.trash_dir)?;
         while len > 0 {
-            let room = self.disk.room(&self.trash_dir)?;
-            let plenty = room.total / FREE_PART_MIN + self.short_at.load(Ordering::Relaxed);
-            if room.free < plenty || self.lock().wanted.contains(&Job::Stop) {
+            let space = self.disk.room(&self.trash_dir)?;
+            let threshold =
+                space.total / LOW_SPACE_DIVISOR + self.low_space_bytes.load(Ordering::Relaxed);
+            if space.free < threshold || self.lock().jobs.contains(&Job::Stop) {
                 break;
             }
-            let (began, (times, least)) = (Instant::now(), FREEING_REST);
-            len = len.saturating_sub(FREED_BYTES_MAX);
+            let (start, (factor, pause_min)) = (Instant::now(), TRUNCATE_PAUSE);
+            len = len.saturating_sub(TRUNCATE_STEP_BYTES);
             file.set_len(len)?;
-            self.wake.wait_for(&mut self.lock(), least.max(began.elapsed() * times));
+            self.wake.wait_for(&mut self.lock(), pause_min.max(start.elapsed() * factor));
         }
         Ok(())
     }
@@ -350,7 +351,7 @@ mod tests {
         fs::write(path("linked"), &content).unwrap();
         fs::hard_link(path("linked"), path("backup")).unwrap();
 
-        spares.throw_away(&path("alone")).unwrap();
+        spares.discard(&path("alone")).unwrap();
         spares.recycle(&path("linked"), RealDisk.open(&path("linked")).unwrap()).unwrap();
         let deadline = Instant::now() + Duration::from_mins(2);
         while !RealDisk.list(&path("trash")).unwrap().is_empty() {

@@ -8,8 +8,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 use storage::disk::{Disk, RealDisk};
 use storage::{
-    Done, EngineKind, Entry, EntryKind, Header, Index, Log, Marker, Offset, Position, Store,
-    StoreOptions, StoredEntry, Term,
+    CompletionCallback, EngineKind, Entry, EntryKind, Header, Index, Log, Marker, Offset, Position,
+    Store, StoreOptions, StoredEntry, Term,
 };
 
 /// A small segment size, so that a few entries fill several segments.
@@ -31,12 +31,14 @@ pub fn open(dir: &Path, engine: EngineKind) -> Store {
 
 /// Builds a batch of `records` records and about `bytes` bytes. `seed` makes its contents unique.
 pub fn batch(records: u32, bytes: usize, seed: u64) -> Bytes {
-    let each = bytes / records as usize + 1;
+    let value_bytes = bytes / records as usize + 1;
     let records: Vec<Record> = (0..records)
         .map(|record| Record {
             timestamp: 1_000 + (seed % 977) as i64 + i64::from(record),
             key: None,
-            value: Some(Bytes::from(format!("{seed:016x}{record:08x}").repeat(each / 24 + 1))),
+            value: Some(Bytes::from(
+                format!("{seed:016x}{record:08x}").repeat(value_bytes / 24 + 1),
+            )),
             headers: Vec::new(),
         })
         .collect();
@@ -52,16 +54,16 @@ pub fn position(term: u64, index: u64) -> Position {
 }
 
 /// Returns a completion callback and the receiver of its result.
-pub fn done() -> (Done, mpsc::Receiver<std::io::Result<()>>) {
-    let (tell, told) = mpsc::sync_channel(1);
-    (Box::new(move |result| tell.send(result).unwrap()), told)
+pub fn done() -> (CompletionCallback, mpsc::Receiver<std::io::Result<()>>) {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    (Box::new(move |result| sender.send(result).unwrap()), receiver)
 }
 
 /// Appends entries and waits until they are flushed.
 pub fn append(log: &Log, entries: Vec<Entry>) -> Vec<Header> {
-    let (done, told) = done();
+    let (done, completion) = done();
     let headers = log.append(entries, done).unwrap();
-    told.recv_timeout(Duration::from_mins(5)).unwrap().unwrap();
+    completion.recv_timeout(Duration::from_mins(5)).unwrap().unwrap();
     headers
 }
 
@@ -74,12 +76,12 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn begin(&self) -> u64 {
+    pub fn first_index(&self) -> u64 {
         self.purged.map_or(0, |marker| marker.first_kept().get())
     }
 
-    pub fn next(&self) -> u64 {
-        self.begin() + self.entries.len() as u64
+    pub fn next_index(&self) -> u64 {
+        self.first_index() + self.entries.len() as u64
     }
 
     pub fn next_offset(&self) -> Offset {
@@ -115,27 +117,27 @@ impl Model {
     }
 
     pub fn truncate(&mut self, next: u64) {
-        self.entries.truncate((next - self.begin()) as usize);
+        self.entries.truncate((next - self.first_index()) as usize);
     }
 
     pub fn purge(&mut self, marker: Marker) {
-        let gone = (marker.first_kept().get() - self.begin()).min(self.entries.len() as u64);
-        self.entries.drain(..gone as usize);
+        let count = (marker.first_kept().get() - self.first_index()).min(self.entries.len() as u64);
+        self.entries.drain(..count as usize);
         self.purged = Some(marker);
     }
 
     /// Applies `edit` to the data entries of the sealed segment that ends at `end`, in both the model and `log`.
     pub fn rewrite(&mut self, end: u64, log: &Log, edit: impl Fn(u64, &Bytes) -> Option<Bytes>) {
         let sealed = log.sealed_ends();
-        let place = sealed.iter().position(|sealed| sealed.marker.position.index.get() == end);
-        let before = place.and_then(|place| place.checked_sub(1));
-        let first = before.map_or(0, |before| sealed[before].marker.position.index.get() + 1);
+        let segment = sealed.iter().position(|sealed| sealed.marker.position.index.get() == end);
+        let previous = segment.and_then(|segment| segment.checked_sub(1));
+        let first = previous.map_or(0, |previous| sealed[previous].marker.position.index.get() + 1);
         // A segment may still contain purged entries, which the model no longer has.
         for (header, payload) in &mut self.entries {
             let index = header.position.index.get();
-            let is_in = place.is_some() && (first..=end).contains(&index);
+            let in_segment = segment.is_some() && (first..=end).contains(&index);
             if header.kind == EntryKind::Data
-                && is_in
+                && in_segment
                 && let Some(edited) = edit(index, payload)
             {
                 header.max_timestamp = protocol::batch::summary(&edited).unwrap().1;
@@ -151,7 +153,7 @@ impl Model {
 
     /// Returns the marker for a purge up to `index`.
     pub fn marker(&self, index: u64) -> Marker {
-        if let Some((header, _)) = self.entries.get((index - self.begin()) as usize) {
+        if let Some((header, _)) = self.entries.get((index - self.first_index()) as usize) {
             return Marker { position: header.position, next_offset: header.next_offset() };
         }
         let term = self.last().map_or(1, |last| last.term.get());
@@ -192,9 +194,9 @@ impl Model {
             assert_eq!(stored.header, *header);
             match header.kind {
                 EntryKind::Data => {
-                    let (found, whole) = (&stored.payload, payload);
-                    assert_eq!(found.len(), HEADER_BYTES);
-                    assert_eq!(found[16..], whole[16..HEADER_BYTES], "the batch's own header");
+                    let (actual, expected) = (&stored.payload, payload);
+                    assert_eq!(actual.len(), HEADER_BYTES);
+                    assert_eq!(actual[16..], expected[16..HEADER_BYTES], "the batch's own header");
                 }
                 _ => assert_eq!(stored.payload, *payload),
             }
@@ -207,16 +209,16 @@ impl Model {
     fn check_records(&self, log: &Log) {
         let batches: Vec<&(Header, Bytes)> =
             self.entries.iter().filter(|(header, _)| header.kind == EntryKind::Data).collect();
-        let mut at = self.purged.map_or(Offset::ZERO, |marker| marker.next_offset);
+        let mut offset = self.purged.map_or(Offset::ZERO, |marker| marker.next_offset);
         let mut read = Vec::new();
         loop {
-            let some = log.read(at, self.next_offset(), 3000).unwrap();
-            let Some(last) = some.last() else { break };
+            let chunk = log.read(offset, self.next_offset(), 3000).unwrap();
+            let Some(last) = chunk.last() else { break };
             let last = RecordBatch::stored(last.clone()).unwrap();
-            at = Offset::new(last.next_offset() as u64);
-            read.extend(some.into_iter().filter(|batch| !protocol::batch::is_empty(batch)));
+            offset = Offset::new(last.next_offset() as u64);
+            read.extend(chunk.into_iter().filter(|batch| !protocol::batch::is_empty(batch)));
         }
-        assert!(at == self.next_offset() || batches.is_empty(), "read to {at}");
+        assert!(offset == self.next_offset() || batches.is_empty(), "read to {offset}");
         let batches: Vec<&&(Header, Bytes)> =
             batches.iter().filter(|(_, batch)| !protocol::batch::is_empty(batch)).collect();
         assert_eq!(read.len(), batches.len());
@@ -244,10 +246,10 @@ fn read_all(read: impl Fn(Index) -> Vec<StoredEntry>) -> Vec<StoredEntry> {
     let mut all: Vec<StoredEntry> = Vec::new();
     loop {
         let from = all.last().map_or(Index::ZERO, |last| last.header.position.index.next());
-        let some = read(from);
-        if some.is_empty() {
+        let chunk = read(from);
+        if chunk.is_empty() {
             return all;
         }
-        all.extend(some);
+        all.extend(chunk);
     }
 }

@@ -1,12 +1,12 @@
 //! Coordinators and the metadata regain three replicas, and health warns until they have.
 
-use crate::cluster::moves::{done, nodes};
+use crate::cluster::moves::{options_with_nodes, ottla_json};
 use crate::harness::{Cluster, eventually};
 use serde_json::{Value, json};
 
 /// Creates the topic `t` and commits an offset, which creates the coordinators.
 async fn commit(cluster: &Cluster) {
-    done(cluster, 0, &["topic", "create", "t"]).await;
+    ottla_json(cluster, 0, &["topic", "create", "t"]).await;
     let offsets = json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 7 }] });
     eventually("the offset is committed", async || {
         let request = cluster.client.put(cluster.url(0, "/v1/groups/g/offsets")).json(&offsets);
@@ -15,7 +15,7 @@ async fn commit(cluster: &Cluster) {
     .await;
 }
 
-async fn until_warnings(cluster: &Cluster, expected: &[&str]) {
+async fn wait_for_warnings(cluster: &Cluster, expected: &[&str]) {
     eventually(&format!("health warns {expected:?}"), async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
         let all = health["warnings"].as_array()?.iter().filter_map(Value::as_str);
@@ -27,16 +27,16 @@ async fn until_warnings(cluster: &Cluster, expected: &[&str]) {
 }
 
 /// Adds two brokers, then kills the first one and checks that the groups survive.
-async fn grow_and_lose_the_first(cluster: &mut Cluster) {
+async fn grow_and_kill_first_node(cluster: &mut Cluster) {
     cluster.join();
     let warnings = [
         "the metadata has only one voter; add 1 broker",
         "4 group coordinators have only one replica; add 1 broker",
     ];
-    until_warnings(cluster, &warnings).await;
+    wait_for_warnings(cluster, &warnings).await;
     cluster.join();
-    until_warnings(cluster, &[]).await;
-    cluster.until_healthy().await;
+    wait_for_warnings(cluster, &[]).await;
+    cluster.wait_until_healthy().await;
     cluster.kill(0);
     let last = cluster.nodes.len() - 1;
     let offsets = async || cluster.get(last, "/v1/groups/g/offsets").await;
@@ -53,51 +53,56 @@ async fn grow_and_lose_the_first(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_grew_from_one_node_survives_its_loss() {
-    let mut cluster = Cluster::start(nodes(1).with_flag("--coordinators", 4)).await;
+    let mut cluster = Cluster::start(options_with_nodes(1).with_flag("--coordinators", 4)).await;
     commit(&cluster).await;
-    until_warnings(&cluster, &[]).await;
-    grow_and_lose_the_first(&mut cluster).await;
+    wait_for_warnings(&cluster, &[]).await;
+    grow_and_kill_first_node(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovered_cluster_survives_the_loss_of_its_survivor() {
-    let mut cluster = Cluster::start(nodes(3).with_flag("--coordinators", 4)).await;
+    let mut cluster = Cluster::start(options_with_nodes(3).with_flag("--coordinators", 4)).await;
     commit(&cluster).await;
     // Once both other nodes are safe to stop, the first node has all data.
     for id in ["2", "3"] {
-        done(&cluster, 0, &["cluster", "safe-to-stop", id, "--wait", "--timeout", "3m"]).await;
+        ottla_json(&cluster, 0, &["cluster", "safe-to-stop", id, "--wait", "--timeout", "3m"])
+            .await;
     }
-    let id = done(&cluster, 0, &["cluster", "info"]).await["cluster_id"].take();
+    let id = ottla_json(&cluster, 0, &["cluster", "info"]).await["cluster_id"].take();
     let (id, data) = (id.as_str().unwrap(), cluster.nodes[0].data.to_str().unwrap().to_owned());
-    for at in 0..3 {
-        cluster.kill(at);
+    for node in 0..3 {
+        cluster.kill(node);
     }
-    done(&cluster, 0, &["recover", "metadata", "--data", &data, "--lost", "2,3", "--cluster", id])
-        .await;
+    ottla_json(
+        &cluster,
+        0,
+        &["recover", "metadata", "--data", &data, "--lost", "2,3", "--cluster", id],
+    )
+    .await;
     cluster.start_node(0);
     eventually("the node lists the topics", async || cluster.get(0, "/v1/topics").await).await;
     eventually("every replica is open", async || {
-        let plan = done(&cluster, 0, &["recover", "plan"]).await;
+        let plan = ottla_json(&cluster, 0, &["recover", "plan"]).await;
         (plan["survivors"].as_array()?.len() == 5).then_some(())
     })
     .await;
-    done(&cluster, 0, &["recover", "apply", "--cluster", id]).await;
+    ottla_json(&cluster, 0, &["recover", "apply", "--cluster", id]).await;
     let warnings = [
         "the metadata has only one voter; add 2 brokers",
         "4 group coordinators have only one replica; add 2 brokers",
     ];
-    until_warnings(&cluster, &warnings).await;
-    grow_and_lose_the_first(&mut cluster).await;
+    wait_for_warnings(&cluster, &warnings).await;
+    grow_and_kill_first_node(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_does_not_ignore_a_broker_that_is_only_down() {
-    let mut cluster = Cluster::start(nodes(7)).await;
-    done(&cluster, 0, &["topic", "create", "t", "--replication-factor", "3"]).await;
+    let mut cluster = Cluster::start(options_with_nodes(7)).await;
+    ottla_json(&cluster, 0, &["topic", "create", "t", "--replication-factor", "3"]).await;
     // Brokers 6 and 7 are not metadata voters, so the metadata group keeps its quorum.
-    done(&cluster, 0, &["partition", "move", "t-0", "--to", "5,6,7", "--wait"]).await;
-    for at in 4..7 {
-        cluster.kill(at);
+    ottla_json(&cluster, 0, &["partition", "move", "t-0", "--to", "5,6,7", "--wait"]).await;
+    for node in 4..7 {
+        cluster.kill(node);
     }
     eventually("the plan is rejected", async || {
         let mut plan = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));

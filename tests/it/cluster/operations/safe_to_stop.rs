@@ -1,6 +1,6 @@
 //! `safe-to-stop` relies only on what the brokers report after the request arrived.
 
-use crate::cluster::moves::nodes;
+use crate::cluster::moves::options_with_nodes;
 use crate::harness::{Cluster, Options, eventually};
 use serde_json::{Value, json};
 
@@ -11,21 +11,22 @@ async fn start(options: Options) -> Cluster {
     cluster
 }
 
-/// Queries node `at` for whether the broker at index `about` is safe to stop.
-async fn ask(cluster: &Cluster, at: usize, about: usize) -> Option<Value> {
-    cluster.get(at, &format!("/v1/brokers/{}/safe-to-stop", cluster.nodes[about].id)).await
+/// Queries node `node` for whether the broker at index `target` is safe to stop.
+async fn safe_to_stop(cluster: &Cluster, node: usize, target: usize) -> Option<Value> {
+    cluster.get(node, &format!("/v1/brokers/{}/safe-to-stop", cluster.nodes[target].id)).await
 }
 
-async fn until_safe(cluster: &Cluster, about: usize) {
+async fn wait_until_safe(cluster: &Cluster, target: usize) {
     eventually("the broker can be stopped", async || {
-        (ask(cluster, about, about).await?["safe"] == true).then_some(())
+        (safe_to_stop(cluster, target, target).await?["safe"] == true).then_some(())
     })
     .await;
 }
 
 /// Asserts that the first response of both nodes is a refusal.
 async fn assert_unsafe(cluster: &Cluster, [one, other]: [usize; 2]) {
-    let views = tokio::join!(ask(cluster, one, other), ask(cluster, other, other));
+    let views =
+        tokio::join!(safe_to_stop(cluster, one, other), safe_to_stop(cluster, other, other));
     for view in [views.0.unwrap(), views.1.unwrap()] {
         assert_eq!(view["safe"], false, "{view}");
     }
@@ -40,44 +41,44 @@ async fn follower_and_others(cluster: &Cluster) -> (usize, [usize; 2]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_to_stop_does_not_count_a_broker_that_just_died_or_hangs() {
-    let mut cluster = start(nodes(3)).await;
+    let mut cluster = start(options_with_nodes(3)).await;
     let (victim, others) = follower_and_others(&cluster).await;
-    until_safe(&cluster, others[1]).await;
+    wait_until_safe(&cluster, others[1]).await;
     cluster.pause(victim).await;
     assert_unsafe(&cluster, others).await;
     cluster.resume(victim);
-    until_safe(&cluster, others[1]).await;
+    wait_until_safe(&cluster, others[1]).await;
     cluster.kill(victim);
     assert_unsafe(&cluster, others).await;
     cluster.start_node(victim);
-    until_safe(&cluster, others[1]).await;
+    wait_until_safe(&cluster, others[1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_to_stop_does_not_count_a_broker_that_is_shutting_down() {
-    let cluster = start(nodes(3).with_flag("--drain-ms", 600_000)).await;
+    let cluster = start(options_with_nodes(3).with_flag("--drain-ms", 600_000)).await;
     let (leaving, others) = follower_and_others(&cluster).await;
-    until_safe(&cluster, others[1]).await;
-    cluster.ask_to_stop(leaving);
+    wait_until_safe(&cluster, others[1]).await;
+    cluster.send_sigterm(leaving);
     eventually("the broker is draining", async || {
         let response = cluster.client.get(cluster.url(leaving, "/readyz")).send().await.ok()?;
         response.text().await.ok()?.contains("shutting down").then_some(())
     })
     .await;
     assert_unsafe(&cluster, others).await;
-    until_safe(&cluster, leaving).await;
+    wait_until_safe(&cluster, leaving).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_keeps_its_minimum_of_in_sync_replicas() {
-    let mut cluster = Cluster::start(nodes(5)).await;
+    let mut cluster = Cluster::start(options_with_nodes(5)).await;
     let topic = json!({ "replication_factor": 5, "config": { "min.insync.replicas": "4" } });
     let created = cluster.client.put(cluster.url(0, "/v1/topics/t")).json(&topic).send().await;
     assert_eq!(created.unwrap().status(), 201);
-    until_safe(&cluster, 0).await;
+    wait_until_safe(&cluster, 0).await;
     cluster.kill(4);
     eventually("the topic is the only obstacle", async || {
-        let view = ask(&cluster, 0, 0).await?;
+        let view = safe_to_stop(&cluster, 0, 0).await?;
         assert_eq!(view["safe"], false, "{view}");
         (view["in_the_way"] == json!(["t-0 would have 3 of 5 replicas in sync"])).then_some(())
     })

@@ -2,17 +2,17 @@
 
 use super::pause_others;
 use crate::harness::{Cluster, Options, eventually};
-use crate::kafka::{Connection, FETCH, fetching};
+use crate::kafka::{Connection, FETCH, fetch_request};
 use protocol::kafka::{self as api, ErrorCode, Request};
 use serde_json::json;
 
 /// Sends a request on a connection of its own, so that it does not wait for the others.
 async fn request<R: Request>(address: &str, version: i16, request: R) -> R::Response {
-    Connection::dial(address).await.ask(version, &request).await
+    Connection::connect(address).await.call(version, &request).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_quorum_tells_readers_to_look_for_another_one() {
+async fn a_leader_without_a_quorum_returns_not_leader_or_follower() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 1, json!({})).await;
     let leader = cluster.leader("t", 0).await;
@@ -27,7 +27,7 @@ async fn a_leader_without_a_quorum_tells_readers_to_look_for_another_one() {
     let delete = api::delete_records::Request { topics, timeout_ms: 1000 };
     // A leader serves fetches until its lease ends.
     let fetch = eventually("the fetch fails", async || {
-        let response = request(address, FETCH, fetching(0, 100)).await;
+        let response = request(address, FETCH, fetch_request(0, 100)).await;
         Some(response.responses[0].partitions[0].error_code).filter(|code| *code != 0)
     });
     let (fetched, listed, deleted, metadata) = tokio::join!(
@@ -49,8 +49,8 @@ async fn a_leader_without_a_quorum_tells_readers_to_look_for_another_one() {
 async fn coordinator(cluster: &Cluster) -> usize {
     eventually("there is a coordinator", async || {
         let find = api::find_coordinator::Request { key: "g".into(), ..Default::default() };
-        let found = request(&cluster.nodes[0].kafka, 3, find).await;
-        cluster.nodes.iter().position(|node| node.id.try_into() == Ok(found.node_id))
+        let response = request(&cluster.nodes[0].kafka, 3, find).await;
+        cluster.nodes.iter().position(|node| node.id.try_into() == Ok(response.node_id))
     })
     .await
 }
@@ -89,21 +89,21 @@ fn commit(group: &str, offset: i64) -> api::offset_commit::Request {
 async fn a_coordinator_without_a_quorum_returns_only_codes_that_clients_retry() {
     let cluster = Cluster::start(Options::three("segment").with_flag("--coordinators", 1)).await;
     cluster.create_topic("t", 1, json!({})).await;
-    let (at, joined, member) = eventually("both members have joined", async || {
-        let at = coordinator(&cluster).await;
-        let address = &cluster.nodes[at].kafka;
+    let (node, joined, member) = eventually("both members have joined", async || {
+        let node = coordinator(&cluster).await;
+        let address = &cluster.nodes[node].kafka;
         let member = request(address, 1, join_consumer("a")).await;
         let committed = request(address, 8, commit("idle", 0)).await;
         if member.error_code != 0 || committed.topics[0].partitions[0].error_code != 0 {
             return None;
         }
         let joined = request(address, 3, join_classic("classic")).await;
-        (joined.error_code == 0).then_some((at, joined, member))
+        (joined.error_code == 0).then_some((node, joined, member))
     })
     .await;
-    pause_others(&cluster, at).await;
+    pause_others(&cluster, node).await;
 
-    let address = &cluster.nodes[at].kafka;
+    let address = &cluster.nodes[node].kafka;
     let (group_id, member_id) = (String::from("classic"), joined.member_id);
     let sync = api::sync_group::Request {
         group_id: group_id.clone(),
@@ -119,7 +119,7 @@ async fn a_coordinator_without_a_quorum_returns_only_codes_that_clients_retry() 
     };
     let fetch = api::offset_fetch::Request { group_id: "idle".into(), ..Default::default() };
     let delete = api::delete_groups::Request { groups_names: vec!["idle".into()] };
-    let (synced, beaten, second, stored, latest, fetched, deleted) = tokio::join!(
+    let (synced, heartbeat_response, second_joined, committed, committed_latest, fetched, deleted) = tokio::join!(
         request(address, 3, sync),
         request(address, 1, heartbeat),
         request(address, 1, join_consumer("b")),
@@ -134,16 +134,16 @@ async fn a_coordinator_without_a_quorum_returns_only_codes_that_clients_retry() 
     let unavailable = [ErrorCode::COORDINATOR_NOT_AVAILABLE.0, ErrorCode::NOT_COORDINATOR.0];
     for (api, code) in [
         ("SyncGroup", synced.error_code),
-        ("ConsumerGroupHeartbeat of a new member", second.error_code),
-        ("OffsetCommit", stored.topics[0].partitions[0].error_code),
-        ("OffsetCommit of the latest offset", latest.topics[0].partitions[0].error_code),
+        ("ConsumerGroupHeartbeat of a new member", second_joined.error_code),
+        ("OffsetCommit", committed.topics[0].partitions[0].error_code),
+        ("OffsetCommit of the latest offset", committed_latest.topics[0].partitions[0].error_code),
         ("DeleteGroups", deleted.results[0].error_code),
     ] {
         assert!(unavailable.contains(&code), "{api}: {code}");
     }
     // The coordinator may serve these from its memory.
     for (api, code) in [
-        ("ConsumerGroupHeartbeat", beaten.error_code),
+        ("ConsumerGroupHeartbeat", heartbeat_response.error_code),
         ("OffsetFetch", fetched.error_code),
         ("LeaveGroup", left.error_code),
     ] {

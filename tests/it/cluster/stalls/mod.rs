@@ -7,8 +7,8 @@ use crate::harness::{Cluster, eventually};
 
 /// Pauses all nodes but `survivor`, and waits until that node has noticed that it has no quorum.
 async fn pause_others(cluster: &Cluster, survivor: usize) {
-    for at in others(cluster, survivor) {
-        cluster.pause(at).await;
+    for node in others(cluster, survivor) {
+        cluster.pause(node).await;
     }
     eventually("the node notices that it has no quorum", async || {
         let response = cluster.client.get(cluster.url(survivor, "/readyz")).send().await.ok()?;
@@ -18,5 +18,5 @@ async fn pause_others(cluster: &Cluster, survivor: usize) {
 }
 
 fn others(cluster: &Cluster, node: usize) -> impl Iterator<Item = usize> + use<> {
-    (0..cluster.nodes.len()).filter(move |at| *at != node)
+    (0..cluster.nodes.len()).filter(move |other| *other != node)
 }

@@ -2,7 +2,7 @@
 
 use super::{others, pause_others};
 use crate::harness::{Cluster, Options, eventually};
-use crate::kafka::{Connection, PRODUCE, producing};
+use crate::kafka::{Connection, PRODUCE, produce_request};
 use protocol::batch::RecordBatch;
 use protocol::kafka::{ErrorCode, produce};
 use serde_json::json;
@@ -17,14 +17,14 @@ const RETRIABLE: [ErrorCode; 3] = [
 
 /// Returns a request with one record, whose value is `PRODUCER:SEQUENCE`.
 fn batch(producer: i64, sequence: i32) -> produce::Request {
-    let mut request = producing("t", &[&format!("{producer}:{sequence}")]);
+    let mut request = produce_request("t", &[&format!("{producer}:{sequence}")]);
     let records = &mut request.topic_data[0].partition_data[0].records;
     let batch = RecordBatch::check(records.take().unwrap()).unwrap();
     *records = Some(batch.with_producer(producer, 0, sequence).into_bytes());
     request
 }
 
-fn code(response: &produce::Response) -> ErrorCode {
+fn error_code(response: &produce::Response) -> ErrorCode {
     ErrorCode(response.responses[0].partition_responses[0].error_code)
 }
 
@@ -32,8 +32,8 @@ fn code(response: &produce::Response) -> ErrorCode {
 async fn deliver(cluster: &Cluster, producer: i64, sequence: i32) {
     eventually("the batch is acknowledged", async || {
         let leader = cluster.leader("t", 0).await;
-        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
-        let code = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
+        let code = error_code(&connection.call(PRODUCE, &batch(producer, sequence)).await);
         assert!(code == ErrorCode::NONE || RETRIABLE.contains(&code), "{:?}", code.name());
         (code == ErrorCode::NONE).then_some(())
     })
@@ -61,33 +61,35 @@ async fn pipelined_batches_survive_a_pause_of_both_followers() {
 
     let mut connections = Vec::new();
     for producer in producers.clone() {
-        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+        let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
         for sequence in 0..2 {
             connection.send(PRODUCE, &batch(producer, sequence)).await;
         }
         connections.push(connection);
     }
-    let mut probing = Connection::dial(&cluster.nodes[leader].kafka).await;
-    let probe = produce::Request { timeout_ms: 1000, ..producing("t", &["probe"]) };
-    let probed = probing.ask(PRODUCE, &probe).await;
-    assert!(RETRIABLE.contains(&code(&probed)), "{probed:?}");
+    let mut probe_connection = Connection::connect(&cluster.nodes[leader].kafka).await;
+    let probe = produce::Request { timeout_ms: 1000, ..produce_request("t", &["probe"]) };
+    let probe_response = probe_connection.call(PRODUCE, &probe).await;
+    assert!(RETRIABLE.contains(&error_code(&probe_response)), "{probe_response:?}");
     // These batches queue behind the first two. The pause ends soon after the leader's wait for a missing batch (250 ms).
     for (producer, connection) in producers.clone().zip(&mut connections) {
         for sequence in 2..5 {
             connection.send(PRODUCE, &batch(producer, sequence)).await;
         }
     }
-    if let Ok(probed) = timeout(Duration::from_millis(400), probing.ask(PRODUCE, &probe)).await {
-        assert!(RETRIABLE.contains(&code(&probed)), "{probed:?}");
+    if let Ok(probe_response) =
+        timeout(Duration::from_millis(400), probe_connection.call(PRODUCE, &probe)).await
+    {
+        assert!(RETRIABLE.contains(&error_code(&probe_response)), "{probe_response:?}");
     }
-    others(&cluster, leader).for_each(|at| cluster.resume(at));
+    others(&cluster, leader).for_each(|node| cluster.resume(node));
 
     for (producer, mut connection) in producers.zip(connections) {
         let mut failed = Vec::new();
         for sequence in 0..5 {
             let (_, response) = connection.receive::<produce::Request>(PRODUCE).await;
-            if code(&response) != ErrorCode::NONE {
-                assert!(RETRIABLE.contains(&code(&response)), "{producer}: {response:?}");
+            if error_code(&response) != ErrorCode::NONE {
+                assert!(RETRIABLE.contains(&error_code(&response)), "{producer}: {response:?}");
                 failed.push(sequence);
             }
         }
@@ -107,21 +109,21 @@ async fn a_batch_does_not_overtake_one_that_failed_temporarily() {
     cluster.kill(follower);
     let mut connection = eventually("the leader rejects writes", async || {
         let leader = cluster.leader("t", 0).await;
-        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
-        let response = connection.ask(PRODUCE, &producing("t", &["probe"])).await;
-        (code(&response) == ErrorCode::NOT_ENOUGH_REPLICAS).then_some(connection)
+        let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
+        let response = connection.call(PRODUCE, &produce_request("t", &["probe"])).await;
+        (error_code(&response) == ErrorCode::NOT_ENOUGH_REPLICAS).then_some(connection)
     })
     .await;
     // Producer 1 has written to the partition, and producer 2 has not.
     for (producer, sequence) in [(1, 1), (2, 0)] {
-        let failed = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        let failed = error_code(&connection.call(PRODUCE, &batch(producer, sequence)).await);
         assert!(RETRIABLE.contains(&failed), "{:?}", failed.name());
     }
 
     cluster.start_node(follower);
-    cluster.until_in_sync("t").await;
+    cluster.wait_until_in_sync("t").await;
     for (producer, sequence) in [(1, 2), (2, 1)] {
-        let next = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        let next = error_code(&connection.call(PRODUCE, &batch(producer, sequence)).await);
         assert!(RETRIABLE.contains(&next), "{:?}", next.name());
         deliver(&cluster, producer, sequence - 1).await;
         deliver(&cluster, producer, sequence).await;
@@ -140,12 +142,13 @@ async fn a_new_leader_waits_for_the_first_batch_of_a_new_producer() {
     // The first batch of producer 2 went to the previous leader.
     let overtaking = eventually("a new leader responds", async || {
         let leader = cluster.leader("t", 0).await;
-        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
-        let plain = code(&connection.ask(PRODUCE, &producing("t", &["probe"])).await);
-        if plain != ErrorCode::NONE {
+        let mut connection = Connection::connect(&cluster.nodes[leader].kafka).await;
+        let probe_code =
+            error_code(&connection.call(PRODUCE, &produce_request("t", &["probe"])).await);
+        if probe_code != ErrorCode::NONE {
             return None;
         }
-        Some(code(&connection.ask(PRODUCE, &batch(2, 1)).await))
+        Some(error_code(&connection.call(PRODUCE, &batch(2, 1)).await))
     })
     .await;
     assert!(RETRIABLE.contains(&overtaking), "{:?}", overtaking.name());

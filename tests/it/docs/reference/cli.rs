@@ -1,6 +1,6 @@
 //! The references of commands and node settings, generated from the clap definitions.
 
-use super::{check, code, escape, table};
+use super::{assert_page_is_current, code, escape, table};
 use clap::{Arg, Command, CommandFactory};
 use ottla::config::{explain, setting_names};
 use ottla::exit::Exit;
@@ -22,7 +22,7 @@ fn default(argument: &Arg) -> String {
     code(&values.collect::<Vec<_>>().join(","))
 }
 
-fn variable(argument: &Arg) -> String {
+fn env_var(argument: &Arg) -> String {
     code(argument.get_env().and_then(|name| name.to_str()).unwrap_or_default())
 }
 
@@ -40,9 +40,9 @@ fn description(argument: &Arg) -> String {
 }
 
 fn arguments(command: &Command) -> String {
-    let shown = command.get_arguments().filter(|it| !it.is_hide_set());
-    let rows = shown.map(|it| {
-        let description = match variable(it).as_str() {
+    let visible = command.get_arguments().filter(|it| !it.is_hide_set());
+    let rows = visible.map(|it| {
+        let description = match env_var(it).as_str() {
             "" => description(it),
             variable => format!("{}. Variable: {variable}", description(it).trim_end_matches('.')),
         };
@@ -84,7 +84,7 @@ fn the_cli_reference_is_current() {
         table(["code", "meaning"], exit_codes),
     ];
     subcommands(&cli, "ottla", &mut sections);
-    check("cli.md", &sections);
+    assert_page_is_current("cli.md", &sections);
 }
 
 #[test]
@@ -102,8 +102,8 @@ fn node_settings_are_current() {
     let rows = flags.into_iter().map(|flag| {
         let is_dynamic = flag.get_long().and_then(explain).is_some_and(|it| it.is_live);
         let dynamic = if is_dynamic { "yes" } else { "" }.to_owned();
-        [syntax(flag), variable(flag), default(flag), dynamic, description(flag)]
+        [syntax(flag), env_var(flag), default(flag), dynamic, description(flag)]
     });
     let table = table(["flag", "variable", "default", "dynamic", "description"], rows);
-    check("node-settings.md", &[introduction.to_owned(), table]);
+    assert_page_is_current("node-settings.md", &[introduction.to_owned(), table]);
 }

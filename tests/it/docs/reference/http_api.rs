@@ -1,6 +1,6 @@
 //! The HTTP API reference, generated from the `OpenAPI` document.
 
-use super::{check, code, escape, table};
+use super::{assert_page_is_current, code, escape, table};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,8 +83,8 @@ fn schema(name: &str, schema: &Value) -> Vec<String> {
         entries(&part["properties"]).map(move |(name, field)| {
             let is_required = items(&part["required"]).any(|it| it == name.as_str());
             // The description of an optional reference is on its non-null alternative.
-            let described = items(&field["oneOf"]).chain([field]).map(|it| &it["description"]);
-            let description = described.filter_map(Value::as_str).last().unwrap_or_default();
+            let descriptions = items(&field["oneOf"]).chain([field]).map(|it| &it["description"]);
+            let description = descriptions.filter_map(Value::as_str).last().unwrap_or_default();
             let required = if is_required { "yes" } else { "" };
             [code(name), type_of(field), required.to_owned(), description.to_owned()]
         })
@@ -103,10 +103,10 @@ fn the_http_api_reference_is_current() {
     let document = serde_json::to_value(ottla::http::description()).unwrap();
     let mut by_tag: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (path, item) in entries(&document["paths"]) {
-        for (method, described) in entries(item).filter(|(_, it)| it["responses"].is_object()) {
+        for (method, spec) in entries(item).filter(|(_, it)| it["responses"].is_object()) {
             let title = format!("{} {path}", method.to_uppercase());
-            let tag = described["tags"][0].as_str().unwrap_or("other");
-            by_tag.entry(tag).or_default().extend(operation(&title, described));
+            let tag = spec["tags"][0].as_str().unwrap_or("other");
+            by_tag.entry(tag).or_default().extend(operation(&title, spec));
         }
     }
     let mut sections = vec![INTRODUCTION.to_owned()];
@@ -116,5 +116,5 @@ fn the_http_api_reference_is_current() {
     }
     sections.push("## Schemas".to_owned());
     sections.extend(entries(&document["components"]["schemas"]).flat_map(|it| schema(it.0, it.1)));
-    check("http-api.md", &sections);
+    assert_page_is_current("http-api.md", &sections);
 }

@@ -1,6 +1,6 @@
 //! The metrics reference, generated from the scrapes of running nodes.
 
-use super::{check, code, table};
+use super::{assert_page_is_current, code, table};
 use crate::harness::demo::Demo;
 use crate::harness::eventually;
 use regex_lite::Regex;
@@ -54,7 +54,7 @@ fn curl(arguments: &[&str]) -> String {
 }
 
 /// Sends a successful and a failing Kafka request, so that all Kafka metrics have series while the connection is open.
-fn use_kafka(demo: &Demo) -> TcpStream {
+fn send_kafka_requests(demo: &Demo) -> TcpStream {
     let api_versions_v3: &[u8] = b"\0\x12\0\x03\0\0\0\x01\xff\xff\0\x05test\x021\0";
     let create_topics_v2_with_an_invalid_name: &[u8] =
         b"\0\x13\0\x02\0\0\0\x02\xff\xff\0\0\0\x01\0\x01?\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x75\x30\0";
@@ -75,29 +75,29 @@ fn use_kafka(demo: &Demo) -> TcpStream {
 async fn the_metrics_reference_is_current() {
     let plain = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);
     let secure = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1", "--secure"]);
-    plain.said(&["topic", "create", "t"]);
+    plain.stdout_of(&["topic", "create", "t"]);
     assert!(plain.produce(&["t"], "one\n").status.success());
-    plain.said(&["consume", "t", "-g", "g", "-o", "earliest", "--no-follow"]);
-    let _connection = use_kafka(&plain);
+    plain.stdout_of(&["consume", "t", "-g", "g", "-o", "earliest", "--no-follow"]);
+    let _connection = send_kafka_requests(&plain);
 
-    let node = eventually("the periodic metrics appear", async || {
+    let node_metrics = eventually("the periodic metrics appear", async || {
         let text = curl(&[&format!("{}/metrics", plain.servers)]);
         let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];
         periodic.iter().all(|it| text.contains(it)).then_some(text)
     })
     .await;
-    assert!(node.contains("ottla_kafka_errors_total{"), "{node}");
+    assert!(node_metrics.contains("ottla_kafka_errors_total{"), "{node_metrics}");
     let files = secure.data.path().join("security");
     let login = std::fs::read_to_string(files.join("admin.password")).unwrap();
     let (ca, url) = (files.join("ca.crt"), format!("https://{}/metrics", secure.servers));
-    let with_tls = curl(&["--cacert", ca.to_str().unwrap(), "-u", login.trim(), &url]);
+    let tls_metrics = curl(&["--cacert", ca.to_str().unwrap(), "-u", login.trim(), &url]);
     let partitions = curl(&[&format!("{}/metrics/partitions", plain.servers)]);
     let sections = [
         INTRODUCTION.to_owned(),
         "## `GET /metrics`".to_owned(),
-        metrics_table(&(node + &with_tls)),
+        metrics_table(&(node_metrics + &tls_metrics)),
         "## `GET /metrics/partitions`".to_owned(),
         metrics_table(&partitions),
     ];
-    check("metrics.md", &sections);
+    assert_page_is_current("metrics.md", &sections);
 }

@@ -13,7 +13,7 @@ use protocol::{ErrorKind, WriteOutcome};
 const NOTICE: &str = "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --workspace --test it docs::reference -->";
 
 /// Compares a generated page with the committed one, or writes it if `UPDATE_REFERENCE` is set.
-fn check(name: &str, sections: &[String]) {
+fn assert_page_is_current(name: &str, sections: &[String]) {
     let path = root().join("docs/reference").join(name);
     let sections = sections.iter().map(|it| it.trim_end()).filter(|it| !it.is_empty());
     let page = sections.chain([NOTICE]).collect::<Vec<_>>().join("\n\n") + "\n";
@@ -60,7 +60,7 @@ fn topic_settings_are_current() {
     let rows =
         TABLE.iter().map(|it| [code(it.name), code(it.default), it.documentation.to_owned()]);
     let table = table(["setting", "default", "description"], rows);
-    check("topic-settings.md", &[introduction.to_owned(), table]);
+    assert_page_is_current("topic-settings.md", &[introduction.to_owned(), table]);
 }
 
 #[test]
@@ -85,5 +85,5 @@ fn error_codes_are_current() {
         ]
     });
     let header = ["`error_code`", "status", "Kafka error", "retriable", "write", "meaning"];
-    check("error-codes.md", &[introduction.to_owned(), table(header, rows)]);
+    assert_page_is_current("error-codes.md", &[introduction.to_owned(), table(header, rows)]);
 }

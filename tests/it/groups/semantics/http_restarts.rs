@@ -1,9 +1,9 @@
 //! An HTTP consumer can leave or restart without committing records that it has not processed.
 
-use crate::consumers::{at, committed, create, produce};
+use crate::consumers::{committed, create_topic, produce, topic_partition};
 use crate::http::cluster::{Client, Cluster, DEADLINE, eventually};
 use client::Consumer;
-use client::consumer::Begin;
+use client::consumer::AutoOffsetReset;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -11,14 +11,14 @@ const VALUES: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
 
 async fn cluster() -> (Cluster, Client) {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
-    create(cluster.broker(0), "t", 1).await;
-    produce(cluster.broker(0), &at("t", 0), &VALUES).await;
+    create_topic(cluster.broker(0), "t", 1).await;
+    produce(cluster.broker(0), &topic_partition("t", 0), &VALUES).await;
     let client = cluster.client(0);
     (cluster, client)
 }
 
 async fn send(client: &Client, method: Method, path: &str, body: &Value) -> StatusCode {
-    client.ask(method, path).json(body).send().await.unwrap().status()
+    client.request(method, path).json(body).send().await.unwrap().status()
 }
 
 async fn join(client: &Client, group: &str, auto_commit: bool) -> StatusCode {
@@ -38,7 +38,7 @@ async fn poll(client: &Client, group: &str, query: &str) -> (u64, u64) {
     .await
 }
 
-async fn offset(cluster: &Cluster, group: &str) -> Option<u64> {
+async fn committed_offset(cluster: &Cluster, group: &str) -> Option<u64> {
     committed(cluster.broker(0), group).await.into_values().next().flatten()
 }
 
@@ -55,9 +55,9 @@ async fn a_member_can_leave_without_committing_its_last_delivery() {
         for first in [0, 3, 6] {
             assert_eq!(poll(&client, group, "").await.0, first);
         }
-        let left = client.ask(Method::DELETE, path).send().await.unwrap();
-        assert_eq!(left.status(), StatusCode::NO_CONTENT);
-        assert_eq!(offset(&cluster, group).await, Some(expected), "{path}");
+        let response = client.request(Method::DELETE, path).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::NO_CONTENT);
+        assert_eq!(committed_offset(&cluster, group).await, Some(expected), "{path}");
     }
     cluster.stop().await;
 }
@@ -72,7 +72,7 @@ async fn a_restarted_member_receives_its_unprocessed_records_again() {
         poll(&client, group, "").await;
         assert_eq!(join(&client, group, auto_commit).await, StatusCode::CONFLICT);
         assert_eq!(poll(&client, group, "").await.0, resumes_at, "{group}");
-        assert!(offset(&cluster, group).await <= Some(resumes_at));
+        assert!(committed_offset(&cluster, group).await <= Some(resumes_at));
     }
 
     join(&client, "v2", true).await;
@@ -93,10 +93,11 @@ async fn a_restarted_member_receives_its_unprocessed_records_again() {
 async fn the_rust_client_can_close_without_committing_its_last_poll() {
     let (cluster, client) = cluster().await;
     let builder = Consumer::builder([cluster.address(0).to_string()]);
-    let mut consumer = builder.group("g").topics(["t"]).begin(Begin::Earliest).build().unwrap();
+    let mut consumer =
+        builder.group("g").topics(["t"]).begin(AutoOffsetReset::Earliest).build().unwrap();
     assert_eq!(consumer.poll(DEADLINE).await.unwrap().len(), VALUES.len());
     consumer.close_without_commit().await.unwrap();
-    assert_eq!(offset(&cluster, "g").await.unwrap_or(0), 0);
+    assert_eq!(committed_offset(&cluster, "g").await.unwrap_or(0), 0);
     assert_eq!(client.json("/v1/groups/g").await["members"], json!([]));
     cluster.stop().await;
 }

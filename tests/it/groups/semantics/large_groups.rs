@@ -1,6 +1,6 @@
 //! A large classic group is stored once for each rebalance, and all its members learn if it cannot be stored.
 
-use super::members::Classic;
+use super::members::ClassicMember;
 use crate::http::cluster::Cluster;
 use crate::kafka::Connection;
 use bytes::Bytes;
@@ -11,16 +11,16 @@ const MEMBERS: usize = 100;
 const MIB: usize = 1 << 20;
 
 /// Returns members that have their ids, and whose subscriptions total about `bytes` bytes.
-async fn members(cluster: &Cluster, bytes: usize) -> Vec<Classic> {
+async fn members(cluster: &Cluster, bytes: usize) -> Vec<ClassicMember> {
     // Each of a member's two protocols lists every name after its two bytes of length.
     let topics: Vec<String> = (0..bytes / MEMBERS / 2 / 200).map(|n| format!("{n:0198}")).collect();
-    let mut first = Classic::new(Connection::to(cluster, 0).await, "g", &topics);
+    let mut first = ClassicMember::new(Connection::to_node(cluster, 0).await, "g", &topics);
     first.join().await;
     assert_eq!(first.sync(&[]).await.error_code, 0);
     // The next rebalance waits for every member that was given an id.
     let mut members = vec![first];
     while members.len() < MEMBERS {
-        let mut member = Classic::new(Connection::to(cluster, 0).await, "g", &topics);
+        let mut member = ClassicMember::new(Connection::to_node(cluster, 0).await, "g", &topics);
         assert_eq!(member.join_once().await.error_code, ErrorCode::MEMBER_ID_REQUIRED.0);
         members.push(member);
     }
@@ -28,18 +28,18 @@ async fn members(cluster: &Cluster, bytes: usize) -> Vec<Classic> {
 }
 
 /// Runs a rebalance, and returns the error code of each member's `SyncGroup` response.
-async fn rebalance(members: &mut [Classic], leader_first: bool) -> Vec<ErrorCode> {
+async fn rebalance(members: &mut [ClassicMember], leader_first: bool) -> Vec<ErrorCode> {
     // A member whose metadata is unchanged would receive the current generation instead of waiting for the next.
     for protocol in members.iter_mut().flat_map(|member| &mut member.request.protocols) {
         protocol.metadata = [&protocol.metadata[..], &[0]].concat().into();
     }
-    let leader = join_all(members.iter_mut().map(Classic::join)).await.remove(0).leader;
+    let leader = join_all(members.iter_mut().map(ClassicMember::join)).await.remove(0).leader;
     members.sort_by_key(|member| (member.request.member_id == leader) != leader_first);
     let ids = members.iter().map(|member| member.request.member_id.clone());
     let assignments: Vec<_> = ids.map(|id| (id.clone(), Bytes::from(id))).collect();
     for member in &mut *members {
-        let leads = member.request.member_id == leader;
-        let request = member.sync_request(if leads { &assignments } else { &[] });
+        let is_leader = member.request.member_id == leader;
+        let request = member.sync_request(if is_leader { &assignments } else { &[] });
         member.connection.send(5, &request).await;
     }
     let mut codes = Vec::new();
@@ -81,7 +81,7 @@ async fn every_member_learns_that_its_group_is_too_large_and_the_coordinator_kee
     assert_eq!(codes, [ErrorCode::GROUP_MAX_SIZE_REACHED; MEMBERS]);
     assert!(written_bytes(&cluster).await < MIB);
 
-    let mut other = Classic::new(Connection::to(&cluster, 0).await, "other", &[]);
+    let mut other = ClassicMember::new(Connection::to_node(&cluster, 0).await, "other", &[]);
     other.join().await;
     assert_eq!(other.sync(&[]).await.error_code, 0);
     cluster.stop().await;

@@ -9,7 +9,7 @@ use protocol::kafka::{
 };
 
 /// A session timeout that no test reaches.
-const LONG_MS: i32 = 600_000;
+const LONG_TIMEOUT_MS: i32 = 600_000;
 
 /// Returns whether clients retry a request that failed with this code, because the coordinator is not ready.
 pub(super) fn is_unavailable(code: i16) -> bool {
@@ -26,13 +26,13 @@ pub(super) fn strings(names: &[&str]) -> Vec<String> {
 }
 
 /// A member of a classic group.
-pub(super) struct Classic {
+pub(super) struct ClassicMember {
     pub(super) connection: Connection,
     pub(super) request: join_group::Request,
     pub(super) generation: i32,
 }
 
-impl Classic {
+impl ClassicMember {
     /// Returns a member that offers two assignors for `topics` and has not joined yet.
     pub(super) fn new(connection: Connection, group: &str, topics: &[String]) -> Self {
         let metadata = encode_subscription(topics);
@@ -42,8 +42,8 @@ impl Classic {
         };
         let request = join_group::Request {
             group_id: group.to_owned(),
-            session_timeout_ms: LONG_MS,
-            rebalance_timeout_ms: LONG_MS,
+            session_timeout_ms: LONG_TIMEOUT_MS,
+            rebalance_timeout_ms: LONG_TIMEOUT_MS,
             protocol_type: "consumer".to_owned(),
             protocols: vec![protocol("range"), protocol("cooperative-sticky")],
             ..Default::default()
@@ -54,7 +54,7 @@ impl Classic {
     /// Sends `JoinGroup` until the coordinator responds, and keeps the member id of the response.
     pub(super) async fn join_once(&mut self) -> join_group::Response {
         let response = eventually("the coordinator responds", async || {
-            let response = self.connection.ask(9, &self.request).await;
+            let response = self.connection.call(9, &self.request).await;
             (!is_unavailable(response.error_code)).then_some(response)
         })
         .await;
@@ -87,7 +87,7 @@ impl Classic {
 
     pub(super) async fn sync(&mut self, assignments: &[(String, Bytes)]) -> sync_group::Response {
         let request = self.sync_request(assignments);
-        self.connection.ask(5, &request).await
+        self.connection.call(5, &request).await
     }
 
     pub(super) async fn heartbeat(&mut self) -> ErrorCode {
@@ -97,7 +97,7 @@ impl Classic {
             member_id: self.request.member_id.clone(),
             group_instance_id: self.request.group_instance_id.clone(),
         };
-        ErrorCode(self.connection.ask(4, &request).await.error_code)
+        ErrorCode(self.connection.call(4, &request).await.error_code)
     }
 
     pub(super) async fn leave(&mut self) {
@@ -106,24 +106,24 @@ impl Classic {
             member_id: self.request.member_id.clone(),
             ..Default::default()
         };
-        assert_eq!(self.connection.ask(2, &request).await.error_code, 0);
+        assert_eq!(self.connection.call(2, &request).await.error_code, 0);
     }
 }
 
 /// A member of a KIP-848 group.
-pub(super) struct Consumer {
+pub(super) struct Kip848Member {
     pub(super) connection: Connection,
     /// The next heartbeat.
     pub(super) request: consumer_group_heartbeat::Request,
 }
 
-impl Consumer {
+impl Kip848Member {
     /// Returns a member of the group `g` that subscribes to `topics` and has not joined yet.
     pub(super) fn new(connection: Connection, id: &str, topics: &[&str]) -> Self {
         let request = consumer_group_heartbeat::Request {
             group_id: "g".to_owned(),
             member_id: id.to_owned(),
-            rebalance_timeout_ms: LONG_MS,
+            rebalance_timeout_ms: LONG_TIMEOUT_MS,
             subscribed_topic_names: Some(strings(topics)),
             topic_partitions: Some(Vec::new()),
             ..Default::default()
@@ -134,7 +134,7 @@ impl Consumer {
     /// Sends a heartbeat that must succeed, adopts its assignment, and returns the number of assigned partitions.
     pub(super) async fn heartbeat(&mut self) -> usize {
         let response = eventually("the coordinator responds", async || {
-            let response = self.connection.ask(1, &self.request).await;
+            let response = self.connection.call(1, &self.request).await;
             (!is_unavailable(response.error_code)).then_some(response)
         })
         .await;
@@ -148,8 +148,9 @@ impl Consumer {
         count
     }
 
-    pub(super) async fn until_assigned(&mut self, partitions: usize) {
-        let what = format!("the member has {partitions} partitions");
-        eventually(&what, async || (self.heartbeat().await == partitions).then_some(())).await;
+    pub(super) async fn wait_for_assignment(&mut self, partitions: usize) {
+        let description = format!("the member has {partitions} partitions");
+        eventually(&description, async || (self.heartbeat().await == partitions).then_some(()))
+            .await;
     }
 }

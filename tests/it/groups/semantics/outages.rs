@@ -1,6 +1,6 @@
 //! An outage of the coordinator does not count against its members' sessions.
 
-use super::members::{Classic, is_unavailable};
+use super::members::{ClassicMember, is_unavailable};
 use crate::harness::{Cluster, Options, eventually};
 use crate::kafka::Connection;
 use protocol::kafka::ErrorCode;
@@ -11,20 +11,27 @@ use std::time::Duration;
 const SESSION_MS: u16 = 5000;
 const OUTAGE: Duration = Duration::from_secs(6);
 
-/// Pauses the nodes that `paused` selects by the coordinator's index, for longer than the members' sessions.
-async fn sessions_survive(nodes: usize, paused: impl Fn(usize) -> Vec<usize>) {
+/// Pauses the nodes that `nodes_to_pause` selects by the coordinator's index, for longer than the members' sessions.
+async fn assert_sessions_survive(nodes: usize, nodes_to_pause: impl Fn(usize) -> Vec<usize>) {
     let options = Options { nodes, ..Options::three("segment") }.with_flag("--coordinators", 1);
     let cluster = Cluster::start(options).await;
-    let post = async |at: usize, path: &str, body| {
-        cluster.client.post(cluster.url(at, path)).json(&body).send().await.unwrap().status()
+    let post = async |node_index: usize, path: &str, body| {
+        cluster
+            .client
+            .post(cluster.url(node_index, path))
+            .json(&body)
+            .send()
+            .await
+            .unwrap()
+            .status()
     };
     // This member creates the coordinator, which may take longer than a short session.
     assert_eq!(post(0, "/v1/groups/first/members", json!({})).await, StatusCode::CREATED);
     let id = cluster.get(0, "/v1/groups/first").await.unwrap()["coordinator"].as_u64().unwrap();
     let coordinator = usize::try_from(id).unwrap() - 1;
 
-    let connection = Connection::dial(&cluster.nodes[coordinator].kafka).await;
-    let mut classic = Classic::new(connection, "classic", &[]);
+    let connection = Connection::connect(&cluster.nodes[coordinator].kafka).await;
+    let mut classic = ClassicMember::new(connection, "classic", &[]);
     classic.request.session_timeout_ms = SESSION_MS.into();
     classic.join().await;
     assert_eq!(classic.sync(&[]).await.error_code, 0);
@@ -32,11 +39,11 @@ async fn sessions_survive(nodes: usize, paused: impl Fn(usize) -> Vec<usize>) {
     assert_eq!(post(coordinator, "/v1/groups/g/members", member).await, StatusCode::CREATED);
     assert_eq!(classic.heartbeat().await, ErrorCode::NONE);
 
-    for node in paused(coordinator) {
+    for node in nodes_to_pause(coordinator) {
         cluster.pause(node).await;
     }
     tokio::time::sleep(OUTAGE).await;
-    for node in paused(coordinator) {
+    for node in nodes_to_pause(coordinator) {
         cluster.resume(node);
     }
 
@@ -47,7 +54,7 @@ async fn sessions_survive(nodes: usize, paused: impl Fn(usize) -> Vec<usize>) {
     let kafka = eventually("the coordinator serves classic members", async || {
         // The resumed nodes may have elected another leader.
         for node in &cluster.nodes {
-            classic.connection = Connection::dial(&node.kafka).await;
+            classic.connection = Connection::connect(&node.kafka).await;
             let code = classic.heartbeat().await;
             if !is_unavailable(code.0) {
                 return Some(code);
@@ -68,10 +75,11 @@ async fn sessions_survive(nodes: usize, paused: impl Fn(usize) -> Vec<usize>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_survive_a_pause_of_the_coordinator() {
-    sessions_survive(1, |coordinator| vec![coordinator]).await;
+    assert_sessions_survive(1, |coordinator| vec![coordinator]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_survive_the_loss_of_the_quorum() {
-    sessions_survive(3, |coordinator| vec![(coordinator + 1) % 3, (coordinator + 2) % 3]).await;
+    assert_sessions_survive(3, |coordinator| vec![(coordinator + 1) % 3, (coordinator + 2) % 3])
+        .await;
 }

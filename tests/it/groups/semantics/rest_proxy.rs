@@ -1,6 +1,6 @@
 //! Negative numeric parameters of REST Proxy v2 select the default.
 
-use crate::consumers::{at, create, produce};
+use crate::consumers::{create_topic, produce, topic_partition};
 use crate::http::cluster::{Cluster, eventually};
 use reqwest::Method;
 use serde_json::json;
@@ -8,10 +8,10 @@ use serde_json::json;
 #[tokio::test(flavor = "multi_thread")]
 async fn negative_parameters_select_the_default() {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
-    create(cluster.broker(0), "t", 1).await;
+    create_topic(cluster.broker(0), "t", 1).await;
     // Both batches fit into the default size, and only one would into the smallest.
-    produce(cluster.broker(0), &at("t", 0), &["a"]).await;
-    produce(cluster.broker(0), &at("t", 0), &["b"]).await;
+    produce(cluster.broker(0), &topic_partition("t", 0), &["a"]).await;
+    produce(cluster.broker(0), &topic_partition("t", 0), &["b"]).await;
     let client = cluster.client(0);
     let instance = json!({
         "name": "c", "auto.offset.reset": "earliest", "consumer.request.timeout.ms": -1, "fetch.min.bytes": "-2",
@@ -21,7 +21,7 @@ async fn negative_parameters_select_the_default() {
         [("/consumers/g", instance), ("/consumers/g/instances/c/subscription", topics)]
     {
         client
-            .ask(Method::POST, path)
+            .request(Method::POST, path)
             .json(&body)
             .send()
             .await

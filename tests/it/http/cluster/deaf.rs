@@ -7,71 +7,72 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// One proxy in front of each node's peer port.
-pub struct Ways {
-    deaf: Vec<watch::Sender<bool>>,
+pub struct PeerProxies {
+    drop_responses: Vec<watch::Sender<bool>>,
     _tasks: JoinSet<()>,
 }
 
-impl Ways {
+impl PeerProxies {
     /// Routes all peer traffic through proxies. Must be called before the nodes start.
-    pub async fn between(cluster: &mut Cluster) -> Self {
-        let (mut deaf, mut addresses, mut tasks) = (Vec::new(), Vec::new(), JoinSet::new());
+    pub async fn install(cluster: &mut Cluster) -> Self {
+        let (mut drop_responses, mut addresses, mut tasks) =
+            (Vec::new(), Vec::new(), JoinSet::new());
         for config in &cluster.configs {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap().to_string());
-            let (is_deaf, watching) = watch::channel(false);
-            deaf.push(is_deaf);
-            tasks.spawn(lead(listener, config.peer.clone(), watching));
+            let (sender, receiver) = watch::channel(false);
+            drop_responses.push(sender);
+            tasks.spawn(run_proxy(listener, config.peer.clone(), receiver));
         }
         for (config, address) in cluster.configs.iter_mut().zip(&addresses) {
             config.advertise_peer = Some(address.clone());
-            for (founder, address) in config.initial.iter_mut().zip(&addresses) {
-                founder.peer.clone_from(address);
+            for (member, address) in config.initial.iter_mut().zip(&addresses) {
+                member.peer.clone_from(address);
             }
         }
-        Self { deaf, _tasks: tasks }
+        Self { drop_responses, _tasks: tasks }
     }
 
     /// Starts dropping all responses of the node.
-    pub fn lose_answers_of(&self, node: usize) {
-        self.deaf[node].send_replace(true);
+    pub fn drop_responses_from(&self, node: usize) {
+        self.drop_responses[node].send_replace(true);
     }
 
     /// Stops dropping the responses of the node.
     pub fn heal(&self, node: usize) {
-        self.deaf[node].send_replace(false);
+        self.drop_responses[node].send_replace(false);
     }
 }
 
-async fn lead(listener: TcpListener, target: String, is_deaf: watch::Receiver<bool>) {
+async fn run_proxy(listener: TcpListener, target: String, is_dropping: watch::Receiver<bool>) {
     let mut connections = JoinSet::new();
-    while let Ok((near, _)) = listener.accept().await {
-        connections.spawn(forward(near, target.clone(), is_deaf.clone()));
+    while let Ok((client, _)) = listener.accept().await {
+        connections.spawn(forward(client, target.clone(), is_dropping.clone()));
     }
 }
 
 /// Forwards a connection until one side closes it, or until the link is healed after bytes were dropped.
-async fn forward(mut near: TcpStream, target: String, mut is_deaf: watch::Receiver<bool>) {
-    let Ok(mut far) = TcpStream::connect(target).await else { return };
-    let (mut asks, mut answered) = near.split();
-    let (mut answers, mut asked) = far.split();
-    let answering = async {
-        let mut room = vec![0; 64 << 10];
-        let mut lost = false;
+async fn forward(mut client: TcpStream, target: String, mut is_dropping: watch::Receiver<bool>) {
+    let Ok(mut server) = TcpStream::connect(target).await else { return };
+    let (mut client_reader, mut client_writer) = client.split();
+    let (mut server_reader, mut server_writer) = server.split();
+    let forward_responses = async {
+        let mut buf = vec![0; 64 << 10];
+        let mut has_dropped = false;
         loop {
             tokio::select! {
-                read = answers.read(&mut room) => match read {
+                read = server_reader.read(&mut buf) => match read {
                     Ok(count) if count > 0 => {
-                        if *is_deaf.borrow_and_update() {
-                            lost = true;
-                        } else if lost || answered.write_all(&room[..count]).await.is_err() {
+                        if *is_dropping.borrow_and_update() {
+                            has_dropped = true;
+                        } else if has_dropped || client_writer.write_all(&buf[..count]).await.is_err() {
                             return;
                         }
                     }
                     Ok(_) | Err(_) => return,
                 },
-                changed = is_deaf.changed() => {
-                    if changed.is_err() || (lost && !*is_deaf.borrow()) {
+                changed = is_dropping.changed() => {
+                    if changed.is_err() || (has_dropped && !*is_dropping.borrow()) {
                         return;
                     }
                 }
@@ -79,7 +80,7 @@ async fn forward(mut near: TcpStream, target: String, mut is_deaf: watch::Receiv
         }
     };
     tokio::select! {
-        _ = tokio::io::copy(&mut asks, &mut asked) => {}
-        () = answering => {}
+        _ = tokio::io::copy(&mut client_reader, &mut server_writer) => {}
+        () = forward_responses => {}
     }
 }

@@ -11,7 +11,7 @@ pub const EVENTS: &str = "text/event-stream";
 
 /// One block of an event stream.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Block {
+pub struct EventBlock {
     pub id: Option<String>,
     pub event: Option<String>,
     pub retry: Option<String>,
@@ -20,39 +20,39 @@ pub struct Block {
 }
 
 /// A reader of an event stream.
-pub struct Events {
+pub struct EventReader {
     chunks: BoxStream<'static, reqwest::Result<bytes::Bytes>>,
-    text: String,
+    buffer: String,
 }
 
-impl Events {
+impl EventReader {
     pub async fn open(request: RequestBuilder) -> Self {
         let response = request.header("accept", EVENTS).send().await.unwrap();
         assert_eq!(response.status(), StatusCode::OK);
-        Self::of(response)
+        Self::from_response(response)
     }
 
-    pub fn of(response: Response) -> Self {
+    pub fn from_response(response: Response) -> Self {
         assert_eq!(header(&response, "content-type"), EVENTS);
         assert_eq!(header(&response, "cache-control"), "no-store");
-        Self { chunks: response.bytes_stream().boxed(), text: String::new() }
+        Self { chunks: response.bytes_stream().boxed(), buffer: String::new() }
     }
 
     /// Returns the next block, or `None` at the end of the stream.
-    pub async fn next(&mut self) -> Option<Block> {
+    pub async fn next(&mut self) -> Option<EventBlock> {
         loop {
-            if let Some((block, rest)) = self.text.split_once("\n\n") {
-                let block = read(block);
-                self.text.drain(..self.text.len() - rest.len());
+            if let Some((block, rest)) = self.buffer.split_once("\n\n") {
+                let block = parse_block(block);
+                self.buffer.drain(..self.buffer.len() - rest.len());
                 return Some(block);
             }
             let chunk = timeout(DEADLINE, self.chunks.next()).await.expect("a chunk arrives")?;
-            self.text += std::str::from_utf8(&chunk.unwrap()).unwrap();
+            self.buffer += std::str::from_utf8(&chunk.unwrap()).unwrap();
         }
     }
 
     /// Returns the event ID and the value of the next record.
-    pub async fn record(&mut self) -> (String, String) {
+    pub async fn next_record(&mut self) -> (String, String) {
         loop {
             let block = self.next().await.expect("a record arrives");
             if let Some(data) = block.data {
@@ -62,28 +62,28 @@ impl Events {
         }
     }
 
-    pub async fn records(&mut self, count: usize) -> Vec<(String, String)> {
+    pub async fn next_records(&mut self, count: usize) -> Vec<(String, String)> {
         let mut records = Vec::new();
         for _ in 0..count {
-            records.push(self.record().await);
+            records.push(self.next_record().await);
         }
         records
     }
 }
 
-fn read(block: &str) -> Block {
-    let mut read = Block::default();
+fn parse_block(block: &str) -> EventBlock {
+    let mut parsed = EventBlock::default();
     for line in block.lines() {
         let (field, value) = line.split_once(": ").unwrap();
         let value = value.to_owned();
         match field {
-            "" => read.comment = Some(value),
-            "id" => read.id = Some(value),
-            "event" => read.event = Some(value),
-            "retry" => read.retry = Some(value),
-            "data" => read.data = Some(serde_json::from_str(&value).unwrap()),
+            "" => parsed.comment = Some(value),
+            "id" => parsed.id = Some(value),
+            "event" => parsed.event = Some(value),
+            "retry" => parsed.retry = Some(value),
+            "data" => parsed.data = Some(serde_json::from_str(&value).unwrap()),
             other => panic!("unknown event field: {other}"),
         }
     }
-    read
+    parsed
 }

@@ -7,7 +7,7 @@ use protocol::kafka::{ErrorCode, create_partitions};
 use reqwest::Method;
 use serde_json::json;
 
-fn assigned(name: &str, partitions: &[(i32, &[i32])]) -> CreatableTopic {
+fn topic_with_assignment(name: &str, partitions: &[(i32, &[i32])]) -> CreatableTopic {
     let row = |(partition_index, brokers): &(i32, &[i32])| CreatableReplicaAssignment {
         partition_index: *partition_index,
         broker_ids: brokers.to_vec(),
@@ -21,12 +21,12 @@ fn assigned(name: &str, partitions: &[(i32, &[i32])]) -> CreatableTopic {
     }
 }
 
-async fn grow(kafka: &mut Connection, count: i32, partitions: &[&[i32]]) -> ErrorCode {
+async fn add_partitions(kafka: &mut Connection, count: i32, partitions: &[&[i32]]) -> ErrorCode {
     let row = |brokers: &&[i32]| create_partitions::Assignment { broker_ids: brokers.to_vec() };
     let assignments = Some(partitions.iter().map(row).collect());
     let topics = vec![create_partitions::Topic { name: "t".to_owned(), count, assignments }];
     let request = create_partitions::Request { topics, timeout_ms: 60_000, validate_only: false };
-    ErrorCode(kafka.ask(3, &request).await.results[0].error_code)
+    ErrorCode(kafka.call(3, &request).await.results[0].error_code)
 }
 
 async fn replicas(kafka: &mut Connection, topic: &str) -> Vec<Vec<i32>> {
@@ -34,9 +34,9 @@ async fn replicas(kafka: &mut Connection, topic: &str) -> Vec<Vec<i32>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_are_placed_where_a_valid_assignment_says() {
+async fn replicas_are_placed_according_to_a_valid_assignment() {
     let cluster = Cluster::start(3).await;
-    let mut kafka = Connection::to(&cluster, 1).await;
+    let mut kafka = Connection::to_node(&cluster, 1).await;
     type Assignment<'a> = &'a [(i32, &'a [i32])];
     let invalid: [(Assignment<'_>, &str); 8] = [
         (&[(0, &[1, 2])], "1, 3 and 5 are allowed"),
@@ -49,17 +49,21 @@ async fn replicas_are_placed_where_a_valid_assignment_says() {
         (&[(0, &[1]), (0, &[2])], "from 0 to 1 once"),
     ];
     for (partitions, reason) in invalid {
-        let created = kafka.create_topic(assigned("t", partitions)).await;
+        let created = kafka.create_topic(topic_with_assignment("t", partitions)).await;
         let message = created.error_message.unwrap();
         assert_eq!(created.error_code, ErrorCode::INVALID_REPLICA_ASSIGNMENT.0, "{message}");
         assert!(message.contains(reason), "{message}");
     }
 
-    let created = kafka.create_topic(assigned("t", &[(1, &[2, 1, 3]), (0, &[3, 2, 1])])).await;
+    let created =
+        kafka.create_topic(topic_with_assignment("t", &[(1, &[2, 1, 3]), (0, &[3, 2, 1])])).await;
     assert_eq!((created.error_code, created.num_partitions, created.replication_factor), (0, 2, 3));
-    assert_eq!(grow(&mut kafka, 3, &[&[1]]).await, ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-    assert_eq!(grow(&mut kafka, 4, &[&[3, 1, 2]]).await, ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-    assert_eq!(grow(&mut kafka, 3, &[&[3, 1, 2]]).await, ErrorCode::NONE);
+    assert_eq!(add_partitions(&mut kafka, 3, &[&[1]]).await, ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(
+        add_partitions(&mut kafka, 4, &[&[3, 1, 2]]).await,
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT
+    );
+    assert_eq!(add_partitions(&mut kafka, 3, &[&[3, 1, 2]]).await, ErrorCode::NONE);
     assert_eq!(replicas(&mut kafka, "t").await, [[3, 2, 1], [2, 1, 3], [3, 1, 2]]);
 
     let http = cluster.client(2);
@@ -69,7 +73,7 @@ async fn replicas_are_placed_where_a_valid_assignment_says() {
     for (partitions, status) in [(Some(3), 400), (None, 201)] {
         let body = json!({ "topic_name": "rest", "partitions_count": partitions, "replicas_assignments": rows });
         assert_eq!(
-            http.ask(Method::POST, &path).json(&body).send().await.unwrap().status(),
+            http.request(Method::POST, &path).json(&body).send().await.unwrap().status(),
             status
         );
     }
@@ -85,8 +89,8 @@ async fn an_assignment_respects_the_replica_limit_and_the_feature_level() {
             (config.feature_level, config.replicas_max) = (feature_level, 1);
         })
         .await;
-        let mut kafka = Connection::to(&cluster, 0).await;
-        let created = kafka.create_topic(assigned("t", &[(0, &[1]), (1, &[1])])).await;
+        let mut kafka = Connection::to_node(&cluster, 0).await;
+        let created = kafka.create_topic(topic_with_assignment("t", &[(0, &[1]), (1, &[1])])).await;
         let message = created.error_message.unwrap();
         assert!(message.contains(reason), "{message}");
         cluster.stop().await;

@@ -1,12 +1,12 @@
 //! Records far above the default `max.message.bytes` pass through every part of a cluster.
 
 use super::requests::record;
-use crate::cluster::moves::done;
-use crate::consumers::at;
+use crate::cluster::moves::ottla_json;
+use crate::consumers::topic_partition;
 use crate::harness::{Cluster, DEADLINE, Options, eventually, on_engines};
 use crate::kafka::Connection;
 use bytes::Bytes;
-use client::consumer::Place;
+use client::consumer::StartPosition;
 use client::{Consumer, Producer};
 use protocol::batch::{Compression, HEADER_BYTES, Record, RecordBatch};
 use protocol::kafka::ErrorCode;
@@ -43,14 +43,18 @@ fn batch_of(len: u64) -> Bytes {
 }
 
 async fn move_to(cluster: &Cluster, brokers: &str) {
-    done(cluster, 0, &["partition", "move", "t-0", "--to", brokers, "--wait", "--timeout", "4m"])
-        .await;
+    ottla_json(
+        cluster,
+        0,
+        &["partition", "move", "t-0", "--to", brokers, "--wait", "--timeout", "4m"],
+    )
+    .await;
 }
 
 /// Reads all values of `t` with the Rust client.
 async fn consume(cluster: &Cluster, last_offset: u64) -> Vec<Bytes> {
     let mut consumer = Consumer::builder([cluster.nodes[0].http.clone()]).build().unwrap();
-    consumer.assign([(at("t", 0), Place::Earliest)]).unwrap();
+    consumer.assign([(topic_partition("t", 0), StartPosition::Earliest)]).unwrap();
     let mut records = Vec::new();
     while records.last().is_none_or(|last: &client::consumer::Record| last.offset < last_offset) {
         let polled = consumer.poll(DEADLINE).await.unwrap();
@@ -63,33 +67,33 @@ async fn consume(cluster: &Cluster, last_offset: u64) -> Vec<Bytes> {
 async fn the_largest_batch_is_replicated_caught_up_and_moved(engine: &'static str) {
     let mut cluster = start(3, engine).await;
     cluster.create_topic("t", 1, json!({ "max.message.bytes": BATCH_BYTES_MAX })).await;
-    cluster.until_in_sync("t").await;
+    cluster.wait_until_in_sync("t").await;
     let leader = cluster.leader("t", 0).await;
-    let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.kill(late);
+    let (lagging, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(lagging);
 
     let sent = batch_of(BATCH_BYTES_MAX);
-    let mut kafka = Connection::dial(&cluster.nodes[cluster.leader("t", 0).await].kafka).await;
-    let refused = kafka.produce_batch(batch_of(BATCH_BYTES_MAX + 1)).await;
-    assert_eq!(refused.error_code, ErrorCode::MESSAGE_TOO_LARGE.0);
+    let mut kafka = Connection::connect(&cluster.nodes[cluster.leader("t", 0).await].kafka).await;
+    let rejected = kafka.produce_batch(batch_of(BATCH_BYTES_MAX + 1)).await;
+    assert_eq!(rejected.error_code, ErrorCode::MESSAGE_TOO_LARGE.0);
     let produced = kafka.produce_batch(sent.clone()).await;
     assert_eq!((produced.error_code, produced.base_offset), (0, 0), "{:?}", produced.error_message);
 
-    // The batch reaches `late` by catch-up, and from there `other` by a move.
-    cluster.start_node(late);
-    cluster.until_in_sync("t").await;
-    for at in [late, other] {
-        move_to(&cluster, &cluster.nodes[at].id.to_string()).await;
+    // The batch reaches `lagging` by catch-up, and from there `other` by a move.
+    cluster.start_node(lagging);
+    cluster.wait_until_in_sync("t").await;
+    for node in [lagging, other] {
+        move_to(&cluster, &cluster.nodes[node].id.to_string()).await;
     }
-    let mut kafka = Connection::dial(&cluster.nodes[other].kafka).await;
+    let mut kafka = Connection::connect(&cluster.nodes[other].kafka).await;
     let fetched = eventually("the new replica serves", async || kafka.fetch_batches(0).await).await;
     assert!(fetched[0].bytes()[HEADER_BYTES..] == sent[HEADER_BYTES..]);
 
     // A node without a replica forwards HTTP requests, and two such batches do not fit into one response.
     let url = cluster.url(leader, "/v1/topics/t/partitions/0/records?timeout_ms=120000");
     let media = "application/vnd.kafka.recordbatch.v2";
-    let posted = cluster.client.post(url).header("content-type", media).body(sent.clone());
-    assert_eq!(posted.send().await.unwrap().status(), 200);
+    let request = cluster.client.post(url).header("content-type", media).body(sent.clone());
+    assert_eq!(request.send().await.unwrap().status(), 200);
     let url = cluster.url(leader, "/v1/topics/t/partitions/0/records?offset=0&max_bytes=67108864");
     let page = cluster.client.get(url).header("accept", media).send().await.unwrap();
     assert_eq!(page.status(), 200);
@@ -121,12 +125,12 @@ async fn a_large_record_survives_compaction_backup_and_mirroring() {
 
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().to_str().unwrap();
-    done(&source, 0, &["backup", "create", backup]).await;
+    ottla_json(&source, 0, &["backup", "create", backup]).await;
     for command in
         [&["backup", "restore", backup][..], &["mirror", "--from", &source.nodes[0].http, "--once"]]
     {
         let target = start(1, "segment").await;
-        done(&target, 0, command).await;
+        ottla_json(&target, 0, command).await;
         assert!(consume(&target, 1).await == values[1..], "{command:?}");
     }
 }

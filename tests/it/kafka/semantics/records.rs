@@ -16,13 +16,14 @@ const FAR_FUTURE: i64 = 10_000_000_000_000;
 
 async fn start(settings: &[(&str, &str)]) -> (Cluster, Connection) {
     let cluster = Cluster::start(1).await;
-    let mut kafka = Connection::to(&cluster, 0).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
     assert_eq!(kafka.create_topic(topic("t", settings)).await.error_code, 0);
     (cluster, kafka)
 }
 
 fn batch(timestamps: &[i64], codec: Compression) -> Bytes {
-    let records: Vec<_> = timestamps.iter().map(|at| record(None, Some("v"), *at)).collect();
+    let records: Vec<_> =
+        timestamps.iter().map(|timestamp| record(None, Some("v"), *timestamp)).collect();
     RecordBatch::build(&records, codec).into_bytes()
 }
 
@@ -34,10 +35,10 @@ fn with_header_timestamp(batch: &Bytes, timestamp: i64) -> Bytes {
 }
 
 /// Returns the offset and the timestamp that `ListOffsets` finds.
-async fn find(kafka: &mut Connection, timestamp: i64) -> (i64, i64) {
+async fn list_offset(kafka: &mut Connection, timestamp: i64) -> (i64, i64) {
     let partitions = vec![list_offsets::Partition { timestamp, ..Default::default() }];
     let topics = vec![list_offsets::Topic { name: "t".to_owned(), partitions }];
-    let response = kafka.ask(7, &list_offsets::Request { topics, ..Default::default() }).await;
+    let response = kafka.call(7, &list_offsets::Request { topics, ..Default::default() }).await;
     let found = &response.topics[0].partitions[0];
     assert_eq!(found.error_code, 0);
     (found.offset, found.timestamp)
@@ -53,21 +54,28 @@ async fn the_max_timestamp_of_a_batch_comes_from_its_records() {
     };
     let mut offset = 0;
     for codec in Compression::ALL {
-        for (claimed, is_http) in [(-1, false), (-1, true), (FAR_FUTURE, false)] {
+        for (header_timestamp, is_http) in [(-1, false), (-1, true), (FAR_FUTURE, false)] {
             let time = 1000 + offset;
-            let sent = with_header_timestamp(&batch(&[time, time + 1], codec), claimed);
+            let sent = with_header_timestamp(&batch(&[time, time + 1], codec), header_timestamp);
             if is_http {
                 assert_eq!(post(sent).await, 200);
             } else {
                 assert_eq!(kafka.produce_batch(sent).await.error_code, 0);
             }
-            assert_eq!(find(&mut kafka, time + 1).await, (offset + 1, time + 1), "{codec}");
-            assert_eq!(find(&mut kafka, MAX_TIMESTAMP).await, (offset + 1, time + 1), "{codec}");
+            assert_eq!(list_offset(&mut kafka, time + 1).await, (offset + 1, time + 1), "{codec}");
+            assert_eq!(
+                list_offset(&mut kafka, MAX_TIMESTAMP).await,
+                (offset + 1, time + 1),
+                "{codec}"
+            );
             offset += 2;
         }
-        let hidden = with_header_timestamp(&batch(&[5, FAR_FUTURE], codec), 5);
-        assert_eq!(post(hidden.clone()).await, 400, "{codec}");
-        assert_eq!(kafka.produce_batch(hidden).await.error_code, ErrorCode::INVALID_TIMESTAMP.0);
+        let understated = with_header_timestamp(&batch(&[5, FAR_FUTURE], codec), 5);
+        assert_eq!(post(understated.clone()).await, 400, "{codec}");
+        assert_eq!(
+            kafka.produce_batch(understated).await.error_code,
+            ErrorCode::INVALID_TIMESTAMP.0
+        );
     }
     cluster.stop().await;
 }
@@ -79,9 +87,10 @@ async fn the_max_timestamp_ignores_trimmed_records() {
         assert_eq!(kafka.produce_batch(batch(timestamps, Compression::Gzip)).await.error_code, 0);
     }
     let name = crate::consumers::topic("t");
-    for (start, found) in [(2, (2, 90)), (3, (4, 80)), (5, (7, 70)), (7, (7, 70)), (8, (-1, -1))] {
+    for (start, expected) in [(2, (2, 90)), (3, (4, 80)), (5, (7, 70)), (7, (7, 70)), (8, (-1, -1))]
+    {
         cluster.broker(0).replicas().trim(&name, PartitionId(0), start, deadline()).await.unwrap();
-        assert_eq!(find(&mut kafka, MAX_TIMESTAMP).await, found, "from offset {start}");
+        assert_eq!(list_offset(&mut kafka, MAX_TIMESTAMP).await, expected, "from offset {start}");
     }
     cluster.stop().await;
 }
@@ -92,15 +101,15 @@ async fn the_max_timestamp_ignores_compacted_records() {
         config.retention_check = std::time::Duration::from_millis(100);
     })
     .await;
-    let mut kafka = Connection::to(&cluster, 0).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
     let settings = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")];
     assert_eq!(kafka.create_topic(topic("t", &settings)).await.error_code, 0);
-    let records =
-        [("a", 90), ("b", 40), ("a", 10)].map(|(key, at)| record(Some(key), Some("v"), at));
+    let records = [("a", 90), ("b", 40), ("a", 10)]
+        .map(|(key, timestamp)| record(Some(key), Some("v"), timestamp));
     let batch = RecordBatch::build(&records, Compression::Lz4).into_bytes();
     assert_eq!(kafka.produce_batch(batch).await.error_code, 0);
     crate::harness::eventually("the latest remaining record is found", async || {
-        (find(&mut kafka, MAX_TIMESTAMP).await == (1, 40)).then_some(())
+        (list_offset(&mut kafka, MAX_TIMESTAMP).await == (1, 40)).then_some(())
     })
     .await;
     cluster.stop().await;
@@ -110,18 +119,23 @@ async fn the_max_timestamp_ignores_compacted_records() {
 async fn a_rejected_batch_names_its_invalid_records() {
     let (cluster, mut kafka) = start(&[("cleanup.policy", "compact")]).await;
     let (valid, unkeyed) = (record(Some("k"), None, 1), record(None, None, 1));
-    let late = record(Some("k"), None, FAR_FUTURE);
+    let future = record(Some("k"), None, FAR_FUTURE);
     for codec in [Compression::None, Compression::Zstd] {
         for (records, error, indexes) in [
             ([&valid, &unkeyed, &valid], ErrorCode::INVALID_RECORD, &[1][..]),
             ([&unkeyed, &valid, &unkeyed], ErrorCode::INVALID_RECORD, &[0, 2]),
-            ([&valid, &valid, &late], ErrorCode::INVALID_TIMESTAMP, &[2]),
+            ([&valid, &valid, &future], ErrorCode::INVALID_TIMESTAMP, &[2]),
             ([&valid, &valid, &valid], ErrorCode::NONE, &[]),
         ] {
             let batch = RecordBatch::build(&records.map(Clone::clone), codec).into_bytes();
             let response = kafka.produce_batch(batch).await;
-            let named: Vec<i32> = response.record_errors.iter().map(|it| it.batch_index).collect();
-            assert_eq!((ErrorCode(response.error_code), &named[..]), (error, indexes), "{codec}");
+            let reported: Vec<i32> =
+                response.record_errors.iter().map(|it| it.batch_index).collect();
+            assert_eq!(
+                (ErrorCode(response.error_code), &reported[..]),
+                (error, indexes),
+                "{codec}"
+            );
             assert!(response.record_errors.iter().all(|it| it.batch_index_error_message.is_some()));
         }
     }

@@ -1,7 +1,7 @@
 //! The Kafka requests that the tests of this folder share.
 
 use crate::http::cluster::eventually;
-use crate::kafka::{Connection, FETCH, PRODUCE, fetching, producing};
+use crate::kafka::{Connection, FETCH, PRODUCE, fetch_request, produce_request};
 use bytes::Bytes;
 use protocol::batch::{Record, RecordBatch};
 use protocol::kafka::create_topics::{CreatableTopic, CreatableTopicConfig, CreatableTopicResult};
@@ -30,7 +30,7 @@ pub fn record(key: Option<&str>, value: Option<&str>, timestamp: i64) -> Record 
 impl Connection {
     pub(super) async fn create_topic(&mut self, topic: CreatableTopic) -> CreatableTopicResult {
         let request = api::create_topics::Request { topics: vec![topic], ..Default::default() };
-        self.ask(7, &request).await.topics.remove(0)
+        self.call(7, &request).await.topics.remove(0)
     }
 
     /// Produces to partition 0 of `t`.
@@ -38,11 +38,11 @@ impl Connection {
         &mut self,
         batch: Bytes,
     ) -> api::produce::PartitionProduceResponse {
-        let mut request = producing("t", &["replaced"]);
+        let mut request = produce_request("t", &["replaced"]);
         request.timeout_ms = 120_000;
         request.topic_data[0].partition_data[0].records = Some(batch);
         eventually("the node leads the partition", async || {
-            let response = self.ask(PRODUCE, &request).await.responses.remove(0);
+            let response = self.call(PRODUCE, &request).await.responses.remove(0);
             let response = response.partition_responses.into_iter().next()?;
             (response.error_code != ErrorCode::NOT_LEADER_OR_FOLLOWER.0).then_some(response)
         })
@@ -51,7 +51,7 @@ impl Connection {
 
     /// Fetches from partition 0 of `t`, or returns `None` if the response has an error.
     pub(super) async fn fetch_batches(&mut self, offset: i64) -> Option<Vec<RecordBatch>> {
-        let response = self.ask(FETCH, &fetching(offset, 0)).await;
+        let response = self.call(FETCH, &fetch_request(offset, 0)).await;
         let partition = &response.responses[0].partitions[0];
         let batches = RecordBatch::split_stored(partition.records.0.concat().into()).unwrap();
         (partition.error_code == 0).then_some(batches)
@@ -65,7 +65,7 @@ impl Connection {
         let topic =
             api::metadata::RequestTopic { name: Some(topic.to_owned()), ..Default::default() };
         let request = api::metadata::Request { topics: Some(vec![topic]), ..Default::default() };
-        self.ask(12, &request).await.topics.remove(0).partitions
+        self.call(12, &request).await.topics.remove(0).partitions
     }
 
     /// Returns the value of one setting of a resource.
@@ -74,7 +74,7 @@ impl Connection {
         request.resources.resize_with(1, Default::default);
         request.resources[0].resource_type = kind;
         resource.clone_into(&mut request.resources[0].resource_name);
-        let result = self.ask(4, &request).await.results.remove(0);
+        let result = self.call(4, &request).await.results.remove(0);
         assert_eq!(result.error_code, 0, "{:?}", result.error_message);
         result.configs.into_iter().find(|config| config.name == name)?.value
     }

@@ -26,7 +26,7 @@ const ACCEPTED: &[(&str, &str, Option<&str>)] = &[
     ("segment.jitter.ms", "10", None),
 ];
 
-async fn change(kafka: &mut Connection, name: &str, operation: i8, value: &str) -> ErrorCode {
+async fn alter_config(kafka: &mut Connection, name: &str, operation: i8, value: &str) -> ErrorCode {
     let config = alter::AlterableConfig {
         name: name.to_owned(),
         config_operation: operation,
@@ -38,31 +38,32 @@ async fn change(kafka: &mut Connection, name: &str, operation: i8, value: &str) 
         configs: vec![config],
     };
     let request = alter::Request { resources: vec![resource], validate_only: false };
-    ErrorCode(kafka.ask(1, &request).await.responses[0].error_code)
+    ErrorCode(kafka.call(1, &request).await.responses[0].error_code)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_interface_stores_the_canonical_value() {
     let cluster = Cluster::start(1).await;
-    let (http, mut kafka) = (cluster.client(0), Connection::to(&cluster, 0).await);
+    let (http, mut kafka) = (cluster.client(0), Connection::to_node(&cluster, 0).await);
     let cluster_id = cluster.broker(0).cluster().view().cluster_id;
-    http.topic("t", json!({})).await;
-    http.topic("v3", json!({})).await;
-    for (number, (name, value, stored)) in ACCEPTED.iter().enumerate() {
-        let (by_kafka, by_http) = (format!("kafka-{number}"), format!("http-{number}"));
-        let created = kafka.create_topic(topic(&by_kafka, &[(name, value)])).await;
+    http.create_topic("t", json!({})).await;
+    http.create_topic("v3", json!({})).await;
+    for (index, (name, value, stored)) in ACCEPTED.iter().enumerate() {
+        let (kafka_topic, http_topic) = (format!("kafka-{index}"), format!("http-{index}"));
+        let created = kafka.create_topic(topic(&kafka_topic, &[(name, value)])).await;
         assert_eq!(created.error_code, 0, "{:?}", created.error_message);
-        assert_eq!(change(&mut kafka, name, 0, value).await, ErrorCode::NONE, "{name}");
+        assert_eq!(alter_config(&mut kafka, name, 0, value).await, ErrorCode::NONE, "{name}");
 
-        let wanted = json!({ "config": { *name: value } });
-        http.topic(&by_http, wanted.clone()).await;
-        let again = http.ask(Method::PUT, &format!("/v1/topics/{by_http}")).json(&wanted);
-        assert_eq!(again.send().await.unwrap().status(), StatusCode::OK, "{name} is idempotent");
+        let settings = json!({ "config": { *name: value } });
+        http.create_topic(&http_topic, settings.clone()).await;
+        let repeated =
+            http.request(Method::PUT, &format!("/v1/topics/{http_topic}")).json(&settings);
+        assert_eq!(repeated.send().await.unwrap().status(), StatusCode::OK, "{name} is idempotent");
         let path = format!("/v3/clusters/{cluster_id}/topics/v3/configs/{name}");
-        let altered = http.ask(Method::PUT, &path).json(&json!({ "value": value }));
+        let altered = http.request(Method::PUT, &path).json(&json!({ "value": value }));
         assert_eq!(altered.send().await.unwrap().status(), StatusCode::NO_CONTENT, "{name}");
 
-        for topic in [&by_kafka, &by_http, "t", "v3"] {
+        for topic in [&kafka_topic, &http_topic, "t", "v3"] {
             assert_eq!(kafka.setting(TOPIC, topic, name).await.as_deref(), *stored, "{topic}");
         }
     }
@@ -70,7 +71,7 @@ async fn every_interface_stores_the_canonical_value() {
     let defaults = "cleanup.policy=compact, delete,preallocate=true".to_owned();
     let changes = BTreeMap::from([("new-topic-settings".to_owned(), Some(defaults))]);
     cluster.broker(0).cluster().alter_live_settings(changes, deadline()).await.unwrap();
-    http.topic("defaults", json!({})).await;
+    http.create_topic("defaults", json!({})).await;
     let policy = kafka.setting(TOPIC, "defaults", "cleanup.policy").await;
     assert_eq!(policy.as_deref(), Some("compact,delete"));
     cluster.stop().await;
@@ -81,16 +82,19 @@ async fn changes_are_validated_together_with_the_current_settings() {
     const APPEND: i8 = 2;
     const SUBTRACT: i8 = 3;
     let cluster = Cluster::start(1).await;
-    let mut kafka = Connection::to(&cluster, 0).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
     let lags = [("max.compaction.lag.ms", "100"), ("min.compaction.lag.ms", "101")];
     assert_eq!(kafka.create_topic(topic("t", &lags)).await.error_code, ErrorCode::INVALID_CONFIG.0);
     assert_eq!(kafka.create_topic(topic("t", &lags[..1])).await.error_code, 0);
-    assert_eq!(change(&mut kafka, lags[1].0, 0, "101").await, ErrorCode::INVALID_CONFIG);
-    assert_eq!(change(&mut kafka, lags[1].0, 0, "100").await, ErrorCode::NONE);
+    assert_eq!(alter_config(&mut kafka, lags[1].0, 0, "101").await, ErrorCode::INVALID_CONFIG);
+    assert_eq!(alter_config(&mut kafka, lags[1].0, 0, "100").await, ErrorCode::NONE);
     for (operation, value, policy) in
         [(APPEND, "compact, delete", "delete,compact"), (SUBTRACT, " delete, compact", "")]
     {
-        assert_eq!(change(&mut kafka, "cleanup.policy", operation, value).await, ErrorCode::NONE);
+        assert_eq!(
+            alter_config(&mut kafka, "cleanup.policy", operation, value).await,
+            ErrorCode::NONE
+        );
         assert_eq!(kafka.setting(TOPIC, "t", "cleanup.policy").await.as_deref(), Some(policy));
     }
     cluster.stop().await;
@@ -99,7 +103,7 @@ async fn changes_are_validated_together_with_the_current_settings() {
 #[tokio::test(flavor = "multi_thread")]
 async fn values_that_older_brokers_reject_need_feature_level_2() {
     let cluster = Cluster::start_with(1, |config| config.feature_level = 1).await;
-    let mut kafka = Connection::to(&cluster, 0).await;
+    let mut kafka = Connection::to_node(&cluster, 0).await;
     for setting in
         [("max.message.bytes", "8388609"), ("cleanup.policy", ""), ("min.compaction.lag.ms", "1")]
     {
@@ -107,8 +111,9 @@ async fn values_that_older_brokers_reject_need_feature_level_2() {
         assert_eq!(created.error_code, ErrorCode::INVALID_CONFIG.0, "{setting:?}");
         assert!(created.error_message.unwrap().contains("ottla cluster finalize"));
     }
-    let copied = [("flush.ms", NEVER), ("max.compaction.lag.ms", NEVER), ("retention.ms", " 5")];
-    assert_eq!(kafka.create_topic(topic("t", &copied)).await.error_code, 0);
+    let compatible =
+        [("flush.ms", NEVER), ("max.compaction.lag.ms", NEVER), ("retention.ms", " 5")];
+    assert_eq!(kafka.create_topic(topic("t", &compatible)).await.error_code, 0);
     let stored = cluster.broker(0).cluster().lookup(&crate::consumers::topic("t")).unwrap();
     let stored: Vec<_> =
         stored.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -1,7 +1,7 @@
 //! An ACL is either rejected or takes effect, and every route enforces the same ACLs.
 
-use super::node::{Node, PASSWORD, RECORDS, plain};
-use crate::security::secured::{admin, ottla};
+use super::node::{Node, PASSWORD, RECORDS, log_in_plain};
+use crate::security::secured::{admin_credentials, ottla};
 use protocol::kafka::{self as api, ErrorCode};
 use serde_json::{Value, json};
 
@@ -35,27 +35,30 @@ async fn the_command_line_accepts_principals_as_it_lists_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_interface_rejects_an_acl_that_cannot_match() {
     let node = Node::start(&[]).await;
-    let id = node.administer("GET /v1/cluster", Value::Null).await["cluster_id"].take();
+    let id = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
     let v3 = format!("POST /v3/clusters/{}/acls", id.as_str().unwrap());
     let mut kafka = node.kafka(None).await;
-    assert_eq!(plain(&mut kafka, "admin", &admin(&node.path).1).await, ErrorCode::NONE);
-    let file = node.path.join("cluster.toml");
+    assert_eq!(
+        log_in_plain(&mut kafka, "admin", &admin_credentials(&node.security_dir).1).await,
+        ErrorCode::NONE
+    );
+    let file = node.security_dir.join("cluster.toml");
     for (principal, host, name) in [
         ("User:User:bob", "*", "t"),
         ("User:CN=bob,O=shop", "*", "t"),
         ("User:bob", "0.0.0.0", "t"),
         ("User:bob", "*", "t*"),
     ] {
-        let rule = json!({
+        let acl = json!({
             "principal": principal, "host": host, "permission": "deny", "operation": "read",
             "resource": "topic", "name": name, "is_prefix": false,
         });
-        let v3_rule = json!({
+        let v3_acl = json!({
             "principal": principal, "host": host, "permission": "DENY", "operation": "READ",
             "resource_type": "TOPIC", "resource_name": name, "pattern_type": "LITERAL",
         });
-        for (line, body) in [("POST /v1/acls", json!({"add": [rule]})), (&v3, v3_rule)] {
-            assert_eq!(node.send(&node.cluster.client, line, body).await.status(), 400, "{rule}");
+        for (line, body) in [("POST /v1/acls", json!({"add": [acl]})), (&v3, v3_acl)] {
+            assert_eq!(node.send(&node.cluster.client, line, body).await.status(), 400, "{acl}");
         }
         let creations = vec![api::create_acls::AclCreation {
             resource_type: 2,
@@ -66,9 +69,9 @@ async fn every_interface_rejects_an_acl_that_cannot_match() {
             operation: 3,
             permission_type: 2,
         }];
-        let created = kafka.ask(1, &api::create_acls::Request { creations }).await;
-        assert_eq!(created.results[0].error_code, ErrorCode::INVALID_REQUEST.0, "{rule}");
-        std::fs::write(&file, toml::to_string(&json!({"access_rules": [rule]})).unwrap()).unwrap();
+        let created = kafka.call(1, &api::create_acls::Request { creations }).await;
+        assert_eq!(created.results[0].error_code, ErrorCode::INVALID_REQUEST.0, "{acl}");
+        std::fs::write(&file, toml::to_string(&json!({"access_rules": [acl]})).unwrap()).unwrap();
         let applied = node.try_run(&format!("cluster apply {} --dry-run", file.display())).await;
         let error = String::from_utf8(applied.stderr).unwrap();
         assert!(applied.status.code() == Some(2) && error.contains(principal), "{error}");
@@ -107,9 +110,10 @@ async fn topic_settings_need_their_own_permissions_on_every_route() {
     assert_eq!(change().await.status(), 403);
 
     // An export must fail rather than record the hidden settings as defaults.
-    let credentials = node.path.join("bob");
+    let credentials = node.security_dir.join("bob");
     std::fs::write(&credentials, format!("bob:{PASSWORD}")).unwrap();
-    let export = ottla(&node.cluster, &node.path, &credentials, &["cluster", "export"]).await;
+    let export =
+        ottla(&node.cluster, &node.security_dir, &credentials, &["cluster", "export"]).await;
     assert!(String::from_utf8(export.stderr).unwrap().contains("describe-configs on topic t"));
 
     node.run("acl allow bob alter-configs --topic t").await;

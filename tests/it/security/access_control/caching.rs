@@ -11,16 +11,16 @@ async fn no_authenticated_response_may_be_stored() {
     for value in ["a", "b", "c"] {
         node.produce(value).await;
     }
-    let id = node.administer("GET /v1/cluster", Value::Null).await["cluster_id"].take();
-    let description = node.administer("GET /openapi.json", Value::Null).await;
+    let id = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
+    let openapi = node.send_as_admin("GET /openapi.json", Value::Null).await;
     let mut paths = vec![format!("{RECORDS}?offset=0&max_records=1")];
-    for (route, methods) in description["paths"].as_object().unwrap() {
+    for (route, methods) in openapi["paths"].as_object().unwrap() {
         let route = route.replace("{cluster}", id.as_str().unwrap()).replace("{topic}", "t");
         let segments = route.split('/').map(|it| if it.starts_with('{') { "0" } else { it });
         paths.extend(methods.get("get").map(|_| segments.collect::<Vec<_>>().join("/")));
     }
     assert!(paths.len() > 50, "{paths:?}");
-    for client in [&node.cluster.client, &node.with_certificate(&node.issue("admin"))] {
+    for client in [&node.cluster.client, &node.with_certificate(&node.issue_certificate("admin"))] {
         for path in paths.iter().filter(|path| *path != "/") {
             let response = client.get(node.url(path)).send().await.unwrap();
             assert_eq!(header(&response, "cache-control"), "no-store", "{path}");
@@ -32,25 +32,31 @@ async fn no_authenticated_response_may_be_stored() {
 async fn a_cached_page_is_invalid_once_its_topic_is_trimmed_or_recreated() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client(0);
-    let page = format!("{RECORDS}?offset=0&max_records=1");
-    let revalidate = async |tag: &str| {
-        client.get(&page).header("if-none-match", tag).send().await.unwrap().status().as_u16()
+    let page_url = format!("{RECORDS}?offset=0&max_records=1");
+    let revalidate = async |etag: &str| {
+        client.get(&page_url).header("if-none-match", etag).send().await.unwrap().status().as_u16()
     };
     let create = async || {
-        client.topic("t", json!({})).await;
+        client.create_topic("t", json!({})).await;
         client.produce("t", &["a", "b"]).await;
-        let response = client.get(&page).send().await.unwrap();
+        let response = client.get(&page_url).send().await.unwrap();
         assert_eq!(header(&response, "cache-control"), "private, no-cache");
         header(&response, "etag")
     };
     let first = create().await;
     client.produce("t", &["c"]).await;
     assert_eq!(revalidate(&first).await, 304);
-    client.ask(Method::DELETE, "/v1/topics/t").send().await.unwrap().error_for_status().unwrap();
+    client
+        .request(Method::DELETE, "/v1/topics/t")
+        .send()
+        .await
+        .unwrap()
+        .error_for_status()
+        .unwrap();
     let second = create().await;
     assert_eq!(revalidate(&first).await, 200);
     let trim =
-        client.ask(Method::POST, "/v1/topics/t/partitions/0/trim").json(&json!({"offset": 1}));
+        client.request(Method::POST, "/v1/topics/t/partitions/0/trim").json(&json!({"offset": 1}));
     trim.send().await.unwrap().error_for_status().unwrap();
     assert_eq!(revalidate(&second).await, 416);
     cluster.stop().await;

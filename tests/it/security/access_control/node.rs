@@ -1,9 +1,9 @@
 //! A secured node with the topic `t`, and its clients.
 
 use crate::harness::{Cluster, eventually};
-use crate::kafka::{Connection, FETCH, fetching};
-use crate::security::certificates::{believing, connect};
-use crate::security::secured::{client, closed_with, ottla};
+use crate::kafka::{Connection, FETCH, fetch_request};
+use crate::security::certificates::{connect, tls_config};
+use crate::security::secured::{client, ottla, start_secured_with};
 use protocol::kafka::{self as api, ErrorCode};
 use reqwest::{Certificate, Client, Identity, Response};
 use serde_json::{Value, json};
@@ -19,14 +19,14 @@ pub const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 pub struct Node {
     pub cluster: Cluster,
     /// The directory that `ottla security init` creates.
-    pub path: PathBuf,
+    pub security_dir: PathBuf,
 }
 
 impl Node {
     pub async fn start(flags: &[&str]) -> Self {
-        let (cluster, path) = closed_with(1, flags).await;
-        cluster.create_one("t").await;
-        Self { cluster, path }
+        let (cluster, security_dir) = start_secured_with(1, flags).await;
+        cluster.create_default_topic("t").await;
+        Self { cluster, security_dir }
     }
 
     pub fn url(&self, path: &str) -> String {
@@ -45,7 +45,7 @@ impl Node {
     }
 
     /// Sends a request as the administrator, and requires it to succeed.
-    pub async fn administer(&self, line: &str, body: Value) -> Value {
+    pub async fn send_as_admin(&self, line: &str, body: Value) -> Value {
         let response = self.send(&self.cluster.client, line, body).await;
         let (status, text) = (response.status(), response.text().await.unwrap());
         assert!(status.is_success(), "{line}: {text}");
@@ -54,8 +54,9 @@ impl Node {
 
     /// Runs a command as the administrator. Its arguments are separated by spaces.
     pub async fn try_run(&self, command: &str) -> Output {
-        let words: Vec<&str> = command.split(' ').collect();
-        ottla(&self.cluster, &self.path, &self.path.join("admin.password"), &words).await
+        let args: Vec<&str> = command.split(' ').collect();
+        ottla(&self.cluster, &self.security_dir, &self.security_dir.join("admin.password"), &args)
+            .await
     }
 
     /// Runs a command as the administrator, requires it to succeed, and returns its JSON result.
@@ -67,17 +68,18 @@ impl Node {
 
     /// Creates a user with [`PASSWORD`], and returns its HTTP client.
     pub async fn add_user(&self, name: &str) -> Client {
-        self.administer(&format!("PUT /v1/users/{name}"), json!({"password": PASSWORD})).await;
-        client(&self.path, Some((name, PASSWORD)))
+        self.send_as_admin(&format!("PUT /v1/users/{name}"), json!({"password": PASSWORD})).await;
+        client(&self.security_dir, Some((name, PASSWORD)))
     }
 
     pub async fn produce(&self, value: &str) {
-        self.administer(&format!("POST {RECORDS}"), json!({"records": [{"value": value}]})).await;
+        self.send_as_admin(&format!("POST {RECORDS}"), json!({"records": [{"value": value}]}))
+            .await;
     }
 
     /// Issues a client certificate, and returns its path.
-    pub fn issue(&self, user: &str) -> PathBuf {
-        let folder = ClusterFolder::open(&self.path).unwrap();
+    pub fn issue_certificate(&self, user: &str) -> PathBuf {
+        let folder = ClusterFolder::open(&self.security_dir).unwrap();
         folder.issue_user(&UserName::external(user).unwrap()).unwrap().0
     }
 
@@ -92,17 +94,19 @@ impl Node {
     }
 
     pub fn builder(&self) -> reqwest::ClientBuilder {
-        let authority = Certificate::from_pem(&fs::read(self.path.join("ca.crt")).unwrap());
-        Client::builder().tls_certs_only([authority.unwrap()])
+        let ca = Certificate::from_pem(&fs::read(self.security_dir.join("ca.crt")).unwrap());
+        Client::builder().tls_certs_only([ca.unwrap()])
     }
 
     pub async fn kafka(&self, certificate: Option<&Path>) -> Connection {
-        let config = believing(&self.path, certificate);
-        Connection::over(connect(config, "localhost", &self.cluster.nodes[0].kafka).await.unwrap())
+        let config = tls_config(&self.security_dir, certificate);
+        Connection::from_stream(
+            connect(config, "localhost", &self.cluster.nodes[0].kafka).await.unwrap(),
+        )
     }
 
     /// Waits until at least `count` other HTTP requests are in flight.
-    pub async fn until_in_flight(&self, count: usize) {
+    pub async fn wait_for_in_flight(&self, count: usize) {
         eventually("the requests wait", async || {
             let metrics = self.send(&self.cluster.client, "GET /metrics", Value::Null).await;
             let metrics = metrics.text().await.unwrap();
@@ -120,19 +124,24 @@ async fn log_in(
     message: String,
 ) -> api::sasl_authenticate::Response {
     let handshake = api::sasl_handshake::Request { mechanism: mechanism.to_owned() };
-    assert_eq!(connection.ask(1, &handshake).await.error_code, 0);
-    connection.ask(1, &api::sasl_authenticate::Request { auth_bytes: message.into() }).await
+    assert_eq!(connection.call(1, &handshake).await.error_code, 0);
+    connection.call(1, &api::sasl_authenticate::Request { auth_bytes: message.into() }).await
 }
 
-pub async fn plain(connection: &mut Connection, user: &str, password: &str) -> ErrorCode {
+pub async fn log_in_plain(connection: &mut Connection, user: &str, password: &str) -> ErrorCode {
     ErrorCode(log_in(connection, "PLAIN", format!("\0{user}\0{password}")).await.error_code)
 }
 
-pub async fn bearer(connection: &mut Connection, token: &str) -> api::sasl_authenticate::Response {
+pub async fn log_in_bearer(
+    connection: &mut Connection,
+    token: &str,
+) -> api::sasl_authenticate::Response {
     log_in(connection, "OAUTHBEARER", format!("n,,\x01auth=Bearer {token}\x01\x01")).await
 }
 
 /// Returns the error code of a fetch from `t` that does not wait.
 pub async fn fetch(connection: &mut Connection) -> ErrorCode {
-    ErrorCode(connection.ask(FETCH, &fetching(0, 0)).await.responses[0].partitions[0].error_code)
+    ErrorCode(
+        connection.call(FETCH, &fetch_request(0, 0)).await.responses[0].partitions[0].error_code,
+    )
 }

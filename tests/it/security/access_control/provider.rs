@@ -30,17 +30,17 @@ impl Provider {
             (Arc::new(Mutex::new(new_key())), Arc::new(AtomicBool::new(true)));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
-        let description = json!({ "issuer": address, "jwks_uri": format!("{address}/keys") });
-        let (published, serves) = (Arc::clone(&key), Arc::clone(&is_available));
+        let discovery = json!({ "issuer": address, "jwks_uri": format!("{address}/keys") });
+        let (published, available) = (Arc::clone(&key), Arc::clone(&is_available));
         let keys = move || {
             let x = BASE64.encode(published.lock().public_key());
             let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": x, "x": x }] });
-            serves.load(Ordering::Relaxed).then_some(Json(keys)).ok_or(StatusCode::BAD_GATEWAY)
+            available.load(Ordering::Relaxed).then_some(Json(keys)).ok_or(StatusCode::BAD_GATEWAY)
         };
-        let pages = axum::Router::new()
-            .route("/.well-known/openid-configuration", get(async move || Json(description)))
+        let router = axum::Router::new()
+            .route("/.well-known/openid-configuration", get(async move || Json(discovery)))
             .route("/keys", get(move || std::future::ready(keys())));
-        tokio::spawn(async move { axum::serve(listener, pages).await });
+        tokio::spawn(async move { axum::serve(listener, router).await });
         Self { address, key, is_available }
     }
 
@@ -52,14 +52,14 @@ impl Provider {
         self.is_available.store(is_available, Ordering::Relaxed);
     }
 
-    /// Signs a token for `user` that expires in `ends_in` seconds.
-    pub fn token(&self, user: &str, ends_in: i64) -> String {
-        let exp = jiff::Timestamp::now().as_second() + ends_in;
+    /// Signs a token for `user` that expires in `expires_in` seconds.
+    pub fn token(&self, user: &str, expires_in: i64) -> String {
+        let exp = jiff::Timestamp::now().as_second() + expires_in;
         let claims = json!({ "iss": self.address, "aud": "ottla", "sub": user, "exp": exp });
-        let part = |value: Value| BASE64.encode(value.to_string());
+        let encode = |value: Value| BASE64.encode(value.to_string());
         let key = self.key.lock();
-        let head = json!({ "alg": "EdDSA", "kid": BASE64.encode(key.public_key()) });
-        let message = format!("{}.{}", part(head), part(claims));
+        let header = json!({ "alg": "EdDSA", "kid": BASE64.encode(key.public_key()) });
+        let message = format!("{}.{}", encode(header), encode(claims));
         format!("{message}.{}", BASE64.encode(key.sign(message.as_bytes())))
     }
 }

@@ -1,9 +1,9 @@
 //! Deleting a user, a token or an ACL ends the access that it gave, including requests that have already started.
 
-use super::node::{Node, PASSWORD, RECORDS, fetch, plain};
+use super::node::{Node, PASSWORD, RECORDS, fetch, log_in_plain};
 use crate::harness::DEADLINE;
-use crate::kafka::{FETCH, fetching};
-use crate::security::secured::start;
+use crate::kafka::{FETCH, fetch_request};
+use crate::security::secured::start_secured_node;
 use protocol::kafka::{self as api, ErrorCode};
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -21,10 +21,10 @@ async fn deleting_a_user_ends_every_kind_of_access() {
     node.run("acl allow bob write --topic t").await;
     node.run("quota set --user bob --produce 1000000").await;
     let token = node.run("token create bob ci").await["token"].take();
-    let certificate = node.issue("bob");
+    let certificate = node.issue_certificate("bob");
     let old_certificate = node.with_certificate(&certificate);
     let clients = [password, node.with_token(token.as_str().unwrap()), old_certificate.clone()];
-    let never_created = node.with_certificate(&node.issue("system:node:a"));
+    let never_created = node.with_certificate(&node.issue_certificate("system:node:a"));
 
     let (mut polls, mut streams) = (Vec::new(), Vec::new());
     for client in &clients {
@@ -32,18 +32,21 @@ async fn deleting_a_user_ends_every_kind_of_access() {
         let stream = client.get(node.url(RECORDS)).header("accept", "text/event-stream");
         streams.push(stream.send().await.unwrap().error_for_status().unwrap());
     }
-    let mut by_password = node.kafka(None).await;
-    assert_eq!(plain(&mut by_password, "bob", PASSWORD).await, ErrorCode::NONE);
-    let mut connections =
-        [by_password, node.kafka(Some(&certificate)).await, node.kafka(Some(&certificate)).await];
+    let mut password_connection = node.kafka(None).await;
+    assert_eq!(log_in_plain(&mut password_connection, "bob", PASSWORD).await, ErrorCode::NONE);
+    let mut connections = [
+        password_connection,
+        node.kafka(Some(&certificate)).await,
+        node.kafka(Some(&certificate)).await,
+    ];
     for connection in &mut connections {
         assert_eq!(fetch(connection).await, ErrorCode::NONE);
     }
     // The last connection stays idle.
     for connection in &mut connections[..2] {
-        connection.send(FETCH, &fetching(0, WAIT_MS)).await;
+        connection.send(FETCH, &fetch_request(0, WAIT_MS)).await;
     }
-    node.until_in_flight(polls.len()).await;
+    node.wait_for_in_flight(polls.len()).await;
 
     node.run("user delete bob").await;
     node.produce("secret").await;
@@ -54,35 +57,38 @@ async fn deleting_a_user_ends_every_kind_of_access() {
         assert!(!timeout(DEADLINE, stream.text()).await.unwrap().unwrap().contains("secret"));
     }
     for connection in &mut connections {
-        connection.until_closed().await;
+        connection.wait_for_close().await;
     }
     for client in &clients {
         assert_eq!(node.status(client, RECORDS).await, 401);
     }
     let mut reconnected = node.kafka(Some(&certificate)).await;
-    reconnected.send(FETCH, &fetching(0, 0)).await;
-    reconnected.until_closed().await;
+    reconnected.send(FETCH, &fetch_request(0, 0)).await;
+    reconnected.wait_for_close().await;
     assert_eq!(node.status(&never_created, RECORDS).await, 200);
 
     // A new user of that name inherits neither ACLs nor quotas nor certificates, also after a restart.
     node.cluster.terminate(0).await;
-    start(&mut node.cluster, 0, &node.path, &[]);
-    node.cluster.until_healthy().await;
+    start_secured_node(&mut node.cluster, 0, &node.security_dir, &[]);
+    node.cluster.wait_until_healthy().await;
     node.add_user("bob").await;
     assert_eq!(node.run("acl check bob write --topic t").await["allowed"], false);
     assert_eq!(node.run("quota list").await, json!([]));
     assert_eq!(node.status(&old_certificate, RECORDS).await, 401);
-    assert_eq!(node.status(&node.with_certificate(&node.issue("bob")), RECORDS).await, 200);
+    assert_eq!(
+        node.status(&node.with_certificate(&node.issue_certificate("bob")), RECORDS).await,
+        200
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_that_exists_only_in_acls_can_be_deleted() {
     let node = Node::start(&[]).await;
     node.run("acl allow carol read --topic t").await;
-    let carol = node.with_certificate(&node.issue("carol"));
+    let carol = node.with_certificate(&node.issue_certificate("carol"));
     assert_eq!(node.status(&carol, RECORDS).await, 200);
     node.run("user delete carol").await;
-    let renewed = node.with_certificate(&node.issue("carol"));
+    let renewed = node.with_certificate(&node.issue_certificate("carol"));
     assert_eq!(
         [node.status(&carol, RECORDS).await, node.status(&renewed, RECORDS).await],
         [401; 2]
@@ -104,7 +110,10 @@ async fn at_feature_level_1_a_deleted_user_keeps_only_its_denials() {
     let stderr = String::from_utf8(node.try_run("user delete bob").await.stderr).unwrap();
     assert!(stderr.contains("ottla security revoke"), "{stderr}");
     assert_eq!(node.run("acl list").await, json!([denial]));
-    assert_eq!(node.status(&node.with_certificate(&node.issue("bob")), RECORDS).await, 403);
+    assert_eq!(
+        node.status(&node.with_certificate(&node.issue_certificate("bob")), RECORDS).await,
+        403
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,13 +124,13 @@ async fn removing_an_acl_ends_waiting_reads() {
     node.run("acl allow bob read --group g").await;
     let member = node.send(&bob, "POST /v1/groups/g/members", json!({"topics": ["t"]})).await;
     let member = member.json::<Value>().await.unwrap()["member_id"].take();
-    let of_member = format!("/v1/groups/g/members/{}/records", member.as_str().unwrap());
-    let polls = [RECORDS, "/v1/topics/t/records", &of_member]
+    let member_records = format!("/v1/groups/g/members/{}/records", member.as_str().unwrap());
+    let polls = [RECORDS, "/v1/topics/t/records", &member_records]
         .map(|path| tokio::spawn(bob.get(node.url(&format!("{path}?wait_ms=30000"))).send()));
     let mut kafka = node.kafka(None).await;
-    assert_eq!(plain(&mut kafka, "bob", PASSWORD).await, ErrorCode::NONE);
-    kafka.send(FETCH, &fetching(0, WAIT_MS)).await;
-    node.until_in_flight(polls.len()).await;
+    assert_eq!(log_in_plain(&mut kafka, "bob", PASSWORD).await, ErrorCode::NONE);
+    kafka.send(FETCH, &fetch_request(0, WAIT_MS)).await;
+    node.wait_for_in_flight(polls.len()).await;
 
     node.run("acl remove allow bob read --topic t").await;
     for poll in polls {
@@ -138,7 +147,7 @@ async fn deleting_a_token_ends_an_upload_that_has_started() {
     node.add_user("bob").await;
     node.run("acl allow bob write --topic t").await;
     let token = node.run("token create bob ci").await["token"].take();
-    let id = node.administer("GET /v1/cluster", Value::Null).await["cluster_id"].take();
+    let id = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
     let (sender, mut receiver) = mpsc::unbounded_channel::<Result<String, Infallible>>();
     let send = |value: &str| {
         sender.send(Ok(json!({"value": {"type": "STRING", "data": value}}).to_string())).unwrap();

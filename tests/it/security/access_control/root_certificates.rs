@@ -3,7 +3,7 @@
 use super::node::Node;
 use super::provider::Provider;
 use crate::harness::{Cluster, Options, eventually};
-use crate::security::secured::{admin, client, folder};
+use crate::security::secured::{admin_credentials, client, create_security_dir};
 use axum::Router;
 use axum::routing::{get, post};
 use std::process::Command;
@@ -27,15 +27,15 @@ async fn serve(router: Router) -> String {
 /// Starts a secured node without root certificates that traces every request.
 async fn start(issuer: &str, trace_url: &str) -> Node {
     let mut cluster = Cluster::prepare(Options { nodes: 1, engine: "segment", flags: Vec::new() });
-    let path = folder(&cluster, uuid::Uuid::new_v4());
+    let path = create_security_dir(&cluster, uuid::Uuid::new_v4());
     let mut command = cluster.command(0);
     without_roots(&mut command).arg("--secure").arg(path.join("node-1"));
     command.args(["--oidc-issuer", issuer, "--trace-url", trace_url, "--trace-every", "1"]);
-    cluster.start_node_as(0, command);
-    cluster.client = client(&path, Some(("admin", &admin(&path).1)));
+    cluster.start_node_with(0, command);
+    cluster.client = client(&path, Some(("admin", &admin_credentials(&path).1)));
     cluster.scheme = "https";
-    cluster.until_healthy().await;
-    Node { cluster, path }
+    cluster.wait_until_healthy().await;
+    Node { cluster, security_dir: path }
 }
 
 /// Runs a command without root certificates, and returns its exit code and standard error.
@@ -61,11 +61,11 @@ async fn plain_http_and_explicit_cas_work() {
     let (provider, service) = (Provider::start().await, format!("http://{}", serve(router).await));
     let node = start(&provider.address, &service).await;
     assert_eq!(node.status(&node.with_token(&provider.token("bob", 600)), "/v1/topics").await, 200);
-    node.cluster.create_one("t").await;
+    node.cluster.create_default_topic("t").await;
     node.produce("a").await;
     eventually("traces arrive", async || has_traces.load(Ordering::Relaxed).then_some(())).await;
 
-    let [ca, credentials] = ["ca.crt", "admin.password"].map(|it| node.path.join(it));
+    let [ca, credentials] = ["ca.crt", "admin.password"].map(|it| node.security_dir.join(it));
     let (ca, credentials) = (ca.to_str().unwrap(), credentials.to_str().unwrap());
     let list =
         ["topic", "list", "--server", &node.url(""), "--ca", ca, "--credentials", credentials];
@@ -79,11 +79,12 @@ async fn plain_http_and_explicit_cas_work() {
 async fn https_fails_with_the_remedy() {
     let service = format!("https://{}", serve(Router::new()).await);
     let node = start(&service, &service).await;
-    node.cluster.create_one("t").await;
+    node.cluster.create_default_topic("t").await;
     node.produce("a").await;
     eventually("the log has the remedy for the provider and for traces", async || {
         let log = node.cluster.log_text(0);
-        let has = |what: &str| log.lines().any(|line| line.contains(what) && line.contains(REMEDY));
+        let has =
+            |subject: &str| log.lines().any(|line| line.contains(subject) && line.contains(REMEDY));
         (has("identity provider") && has("traces")).then_some(())
     })
     .await;

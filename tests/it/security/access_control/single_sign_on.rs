@@ -1,8 +1,8 @@
 //! Tokens of an identity provider: which users they name, and when they are accepted.
 
-use super::node::{Node, RECORDS, bearer, fetch};
+use super::node::{Node, RECORDS, fetch, log_in_bearer};
 use super::provider::Provider;
-use crate::kafka::{FETCH, fetching};
+use crate::kafka::{FETCH, fetch_request};
 use protocol::kafka::ErrorCode;
 use serde_json::json;
 
@@ -25,7 +25,7 @@ async fn a_subject_is_an_administrator_only_by_an_explicit_grant() {
         let token = provider.token(subject, 600);
         assert_eq!(node.status(&node.with_token(&token), "/v1/users").await, status, "{subject}");
         let mut kafka = node.kafka(None).await;
-        assert_eq!(bearer(&mut kafka, &token).await.error_code, 0);
+        assert_eq!(log_in_bearer(&mut kafka, &token).await.error_code, 0);
         assert_eq!(fetch(&mut kafka).await, error, "{subject}");
     }
 }
@@ -51,7 +51,7 @@ async fn kubernetes_and_keycloak_subjects_have_acls_roles_and_quotas() {
         let token = provider.token(subject, 600);
         assert_eq!(node.status(&node.with_token(&token), RECORDS).await, 200, "{subject}");
         let mut kafka = node.kafka(None).await;
-        assert_eq!(bearer(&mut kafka, &token).await.error_code, 0);
+        assert_eq!(log_in_bearer(&mut kafka, &token).await.error_code, 0);
         assert_eq!(fetch(&mut kafka).await, ErrorCode::NONE, "{subject}");
         assert_eq!(node.run(&format!("acl check {subject} read --topic t")).await["allowed"], true);
     }
@@ -77,13 +77,13 @@ async fn logins_are_retriable_while_the_provider_is_unavailable() {
     // A Kafka client must not get the fatal SASL_AUTHENTICATION_FAILED.
     let mut kafka = node.kafka(None).await;
     let mechanism = "OAUTHBEARER".to_owned();
-    kafka.ask(1, &protocol::kafka::sasl_handshake::Request { mechanism }).await;
+    kafka.call(1, &protocol::kafka::sasl_handshake::Request { mechanism }).await;
     let auth_bytes = format!("n,,\x01auth=Bearer {token}\x01\x01").into();
     kafka.send(1, &protocol::kafka::sasl_authenticate::Request { auth_bytes }).await;
-    kafka.until_closed().await;
+    kafka.wait_for_close().await;
 
     provider.set_available(true);
-    assert_eq!(bearer(&mut node.kafka(None).await, &token).await.error_code, 0);
+    assert_eq!(log_in_bearer(&mut node.kafka(None).await, &token).await.error_code, 0);
     assert_eq!(node.status(&node.with_token(&token), "/v1/topics").await, 200);
 }
 
@@ -91,21 +91,21 @@ async fn logins_are_retriable_while_the_provider_is_unavailable() {
 async fn an_expired_session_may_only_reauthenticate() {
     let (provider, node) = start(&[]).await;
     node.run("acl allow bob read --topic t").await;
-    let (mut renews, mut continues) = (node.kafka(None).await, node.kafka(None).await);
-    for connection in [&mut renews, &mut continues] {
+    let (mut renewing, mut expired) = (node.kafka(None).await, node.kafka(None).await);
+    for connection in [&mut renewing, &mut expired] {
         // The token has expired by this node's clock, but is within the allowance for clock skew.
-        let session = bearer(connection, &provider.token("bob", -20)).await;
+        let session = log_in_bearer(connection, &provider.token("bob", -20)).await;
         assert!(session.error_code == 0 && session.session_lifetime_ms > 0, "{session:?}");
-        connection.send(FETCH, &fetching(0, i32::MAX)).await;
+        connection.send(FETCH, &fetch_request(0, i32::MAX)).await;
     }
     // The fetches wait until the session expires.
-    for connection in [&mut renews, &mut continues] {
+    for connection in [&mut renewing, &mut expired] {
         connection.receive::<protocol::kafka::fetch::Request>(FETCH).await;
     }
-    assert_eq!(bearer(&mut renews, &provider.token("bob", 600)).await.error_code, 0);
-    assert_eq!(fetch(&mut renews).await, ErrorCode::NONE);
-    let other_user = bearer(&mut renews, &provider.token("eve", 600)).await;
+    assert_eq!(log_in_bearer(&mut renewing, &provider.token("bob", 600)).await.error_code, 0);
+    assert_eq!(fetch(&mut renewing).await, ErrorCode::NONE);
+    let other_user = log_in_bearer(&mut renewing, &provider.token("eve", 600)).await;
     assert_eq!(other_user.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED.0);
-    continues.send(FETCH, &fetching(0, 0)).await;
-    continues.until_closed().await;
+    expired.send(FETCH, &fetch_request(0, 0)).await;
+    expired.wait_for_close().await;
 }

@@ -1,6 +1,6 @@
 //! Client-supplied text cannot inject control sequences into the operator's terminal.
 
-use super::node::{Node, bearer};
+use super::node::{Node, log_in_bearer};
 use super::provider::Provider;
 use crate::harness::{Cluster, Options, eventually};
 use protocol::kafka as api;
@@ -16,7 +16,7 @@ fn assert_harmless(text: &str) {
 
 async fn start() -> Cluster {
     let cluster = Cluster::start(Options { nodes: 1, engine: "segment", flags: Vec::new() }).await;
-    cluster.create_one("t").await;
+    cluster.create_default_topic("t").await;
     cluster
 }
 
@@ -35,7 +35,7 @@ async fn shell(cluster: &Cluster, script: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_and_json_escape_what_clients_chose() {
+async fn tables_and_json_escape_client_supplied_text() {
     let cluster = start().await;
     post(&cluster, "/v1/groups/g/members", json!({"topics": ["t"], "client_id": HOSTILE})).await;
     post(&cluster, "/v1/groups/h%E2%80%AE/members", json!({"topics": ["t"]})).await;
@@ -68,7 +68,7 @@ async fn records_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_server_log_and_the_audit_log_escape_what_clients_chose() {
+async fn the_server_log_and_the_audit_log_escape_client_supplied_text() {
     let (dir, provider) = (tempfile::tempdir().unwrap(), Provider::start().await);
     let subject = "eve\u{202e}";
     for format in ["text", "json"] {
@@ -79,9 +79,9 @@ async fn the_server_log_and_the_audit_log_escape_what_clients_chose() {
         node.run(&format!("acl allow {subject} read --topic t")).await;
         let token = provider.token(subject, 600);
         let mut kafka = node.kafka(None).await;
-        assert_eq!(bearer(&mut kafka, &token).await.error_code, 0);
+        assert_eq!(log_in_bearer(&mut kafka, &token).await.error_code, 0);
         let topic_names = vec![HOSTILE.to_owned()];
-        kafka.ask(1, &api::delete_topics::Request { topic_names, ..Default::default() }).await;
+        kafka.call(1, &api::delete_topics::Request { topic_names, ..Default::default() }).await;
         node.run(&format!("user delete {subject}")).await;
         assert_eq!(node.status(&node.with_token(&token), "/v1/topics").await, 401);
         let audit = eventually("the audit log has the topic", async || {

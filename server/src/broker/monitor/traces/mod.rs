@@ -22,15 +22,15 @@ use tokio_util::sync::CancellationToken;
 /// The capacity of the export queue, in requests and follower writes. Spans are dropped while it is full.
 const QUEUE_MAX: usize = 1_024;
 /// The maximum number of queue entries in one export request.
-const TOGETHER_MAX: usize = 256;
+const BATCH_MAX: usize = 256;
 /// How long the exporter waits to fill a batch.
-const GATHER: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 /// The timeout for a request to the collector.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping node keeps exporting the remaining spans.
-const LAST_PATIENCE: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The minimum interval between warnings about a failing collector.
-const TELL_EVERY: Duration = Duration::from_mins(1);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// An entry of the export queue.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct TracedRequest {
     /// When the request ended, in nanoseconds since the Unix epoch.
     ended_ns: u64,
     took: Duration,
-    parts: Vec<StageInterval>,
+    intervals: Vec<StageInterval>,
 }
 
 /// A follower's write of a traced request's records, which may finish long after the response.
@@ -88,41 +88,41 @@ pub(super) struct Traces {
     node: NodeId,
     live: LiveConfig,
     queue: mpsc::Sender<TraceExportItem>,
-    waiting: Mutex<Option<mpsc::Receiver<TraceExportItem>>>,
+    receiver: Mutex<Option<mpsc::Receiver<TraceExportItem>>>,
     sent: AtomicU64,
     dropped: AtomicU64,
     /// The last export failure, until it is reported as an event.
-    refused: Mutex<Option<String>>,
+    last_failure: Mutex<Option<String>>,
 }
 
 impl Traces {
     pub(super) fn new(node: NodeId, live: LiveConfig) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE_MAX);
+        let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         Self {
             node,
             live,
             queue,
-            waiting: Mutex::new(Some(waiting)),
+            receiver: Mutex::new(Some(receiver)),
             sent: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
-            refused: Mutex::default(),
+            last_failure: Mutex::default(),
         }
     }
 
     /// Returns the trace of a new request: the one that the client passed, or a new one if the request is sampled.
-    pub(super) fn begin(&self, named: Option<&str>) -> Option<Trace> {
+    pub(super) fn begin(&self, traceparent: Option<&str>) -> Option<Trace> {
         let config = self.live.now();
         config.trace_url.address()?;
-        let trace = named.and_then(Trace::parse).or_else(|| {
-            let every = config.trace_every;
-            (every > 0 && rand::random_range(0..every) == 0).then(Trace::new)
+        let trace = traceparent.and_then(Trace::parse).or_else(|| {
+            let one_in = config.trace_every;
+            (one_in > 0 && rand::random_range(0..one_in) == 0).then(Trace::new)
         })?;
         Some(if trace.is_sampled { self.with_followers(trace) } else { trace })
     }
 
     /// Returns the trace context for work that this node does for another node's traced request.
-    pub(super) fn part_of(&self, trace: u128) -> Trace {
-        self.with_followers(Trace::part_of(trace))
+    pub(super) fn remote_context(&self, trace: u128) -> Trace {
+        self.with_followers(Trace::within_trace(trace))
     }
 
     fn with_followers(&self, trace: Trace) -> Trace {
@@ -133,17 +133,17 @@ impl Traces {
 
     /// Queues the spans of a completed request for export.
     pub(super) fn end(&self, stages: &Stages, describe: impl FnOnce() -> RequestView) {
-        let Some(trace) = stages.recorded() else { return };
-        let Ok(place) = self.queue.try_reserve() else {
+        let Some(trace) = stages.sampled_trace() else { return };
+        let Ok(permit) = self.queue.try_reserve() else {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        place.send(TraceExportItem::Request(Box::new(TracedRequest {
+        permit.send(TraceExportItem::Request(Box::new(TracedRequest {
             trace: trace.clone(),
             view: describe(),
             ended_ns: now_ns(),
             took: stages.began().elapsed(),
-            parts: stages.parts(),
+            intervals: stages.parts(),
         })));
     }
 
@@ -154,61 +154,61 @@ impl Traces {
     }
 
     /// Returns the text of an event if an export has failed, at most once a minute.
-    pub(super) fn look(&self) -> Option<String> {
-        self.refused.lock().take()
+    pub(super) fn take_failure(&self) -> Option<String> {
+        self.last_failure.lock().take()
     }
 
     /// Exports spans for the lifetime of the broker, and flushes the queue on shutdown.
-    pub(super) async fn send(
+    pub(super) async fn run_exporter(
         &self,
         stopping: &CancellationToken,
         name_of: impl Fn(GroupId) -> String,
     ) {
-        let Some(waiting) = self.waiting.lock().take() else { return };
-        let too_late = async {
+        let Some(receiver) = self.receiver.lock().take() else { return };
+        let shutdown_timeout = async {
             stopping.cancelled().await;
-            sleep(LAST_PATIENCE).await;
+            sleep(SHUTDOWN_TIMEOUT).await;
         };
         tokio::select! {
-            () = self.send_all(waiting, stopping, name_of) => {}
-            () = too_late => tracing::warn!("dropping the last traces because the collector is too slow"),
+            () = self.export_all(receiver, stopping, name_of) => {}
+            () = shutdown_timeout => tracing::warn!("dropping the last traces because the collector is too slow"),
         }
     }
 
-    async fn send_all(
+    async fn export_all(
         &self,
-        mut waiting: mpsc::Receiver<TraceExportItem>,
+        mut receiver: mpsc::Receiver<TraceExportItem>,
         stopping: &CancellationToken,
         name_of: impl Fn(GroupId) -> String,
     ) {
-        let (mut http, mut told) = (None::<(String, Client)>, None::<Instant>);
-        while let Some(together) = gather(&mut waiting, stopping).await {
-            let to = self.live.now().trace_url.clone();
+        let (mut http, mut warned_at) = (None::<(String, Client)>, None::<Instant>);
+        while let Some(batch) = next_batch(&mut receiver, stopping).await {
+            let endpoint = self.live.now().trace_url.clone();
             // Tracing was disabled in the meantime.
-            let Some(address) = to.address() else { continue };
+            let Some(address) = endpoint.address() else { continue };
             let requests =
-                together.iter().filter(|traced| matches!(traced, TraceExportItem::Request(_)));
+                batch.iter().filter(|traced| matches!(traced, TraceExportItem::Request(_)));
             let count = u64::try_from(requests.count()).unwrap_or(u64::MAX);
-            let body = otlp::request(self.node, &together, &name_of);
+            let body = otlp::encode_request(self.node, &batch, &name_of);
             // The client is created lazily, because loading the system's root certificates is slow.
             let client = match http.take() {
                 Some((created_for, client)) if created_for == address => Ok(client),
-                Some(_) | None => client_for(address, PATIENCE),
+                Some(_) | None => client_for(address, EXPORT_TIMEOUT),
             };
-            let posted = match client {
+            let result = match client {
                 Ok(client) => {
                     post(&http.insert((address.to_owned(), client)).1, address, body).await
                 }
-                Err(why) => Err(why),
+                Err(reason) => Err(reason),
             };
-            match posted {
+            match result {
                 Ok(()) => self.sent.fetch_add(count, Ordering::Relaxed),
-                Err(why) => {
-                    if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
-                        let text = format!("cannot export traces to {address}: {why}");
+                Err(reason) => {
+                    if warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
+                        let text = format!("cannot export traces to {address}: {reason}");
                         tracing::warn!("{text}");
-                        *self.refused.lock() = Some(text);
-                        told = Some(Instant::now());
+                        *self.last_failure.lock() = Some(text);
+                        warned_at = Some(Instant::now());
                     }
                     self.dropped.fetch_add(count, Ordering::Relaxed)
                 }
@@ -218,42 +218,43 @@ impl Traces {
 }
 
 /// Returns the next batch to export, or `None` once the node is stopping and the queue is empty.
-async fn gather(
-    waiting: &mut mpsc::Receiver<TraceExportItem>,
+async fn next_batch(
+    receiver: &mut mpsc::Receiver<TraceExportItem>,
     stopping: &CancellationToken,
 ) -> Option<Vec<TraceExportItem>> {
-    let mut together = Vec::with_capacity(TOGETHER_MAX);
-    let gathering = async {
-        waiting.recv_many(&mut together, 1).await;
+    let mut batch = Vec::with_capacity(BATCH_MAX);
+    let filling = async {
+        receiver.recv_many(&mut batch, 1).await;
         let others = async {
-            while together.len() < TOGETHER_MAX {
-                let room = TOGETHER_MAX - together.len();
-                waiting.recv_many(&mut together, room).await;
+            while batch.len() < BATCH_MAX {
+                let remaining = BATCH_MAX - batch.len();
+                receiver.recv_many(&mut batch, remaining).await;
             }
         };
         // Send the batch when it is full or when the timeout expires.
-        drop(timeout(GATHER, others).await);
+        drop(timeout(LINGER, others).await);
     };
-    stopping.run_until_cancelled(gathering).await;
-    while together.len() < TOGETHER_MAX
-        && let Ok(traced) = waiting.try_recv()
+    stopping.run_until_cancelled(filling).await;
+    while batch.len() < BATCH_MAX
+        && let Ok(item) = receiver.try_recv()
     {
-        together.push(traced);
+        batch.push(item);
     }
-    (!together.is_empty()).then_some(together)
+    (!batch.is_empty()).then_some(batch)
 }
 
 async fn post(http: &Client, address: &str, body: Vec<u8>) -> Result<(), String> {
     let url = format!("{}/v1/traces", address.trim_end_matches('/'));
     let request = http.post(url).header(header::CONTENT_TYPE, "application/json").body(body);
-    let answer = request.send().await.and_then(reqwest::Response::error_for_status);
-    answer.map(drop).map_err(|error| {
+    let response = request.send().await.and_then(reqwest::Response::error_for_status);
+    response.map(drop).map_err(|error| {
         let error = error.without_url();
         let causes =
             std::iter::successors(std::error::Error::source(&error), |error| error.source());
-        let mut why = causes.fold(error.to_string(), |why, cause| format!("{why}: {cause}"));
-        why.truncate(why.floor_char_boundary(200));
-        why
+        let mut message =
+            causes.fold(error.to_string(), |message, cause| format!("{message}: {cause}"));
+        message.truncate(message.floor_char_boundary(200));
+        message
     })
 }
 

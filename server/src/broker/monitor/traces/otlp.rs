@@ -4,7 +4,7 @@
 //!   resourceSpans ── one for each node involved; its service.instance.id is the node's ID
 //!     └── scopeSpans ── spans: the request (kind 2, server), below it its stages (kind 1, internal);
 //!                       below `forward` (kind 3, client), the remote node's `serve` (kind 2) and its stages;
-//!                       below the leader's span, a `store` (kind 1) for each follower
+//!                       below the leader's span, a `follower_span` (kind 1) for each follower
 //! ```
 
 use super::{TraceExportItem, TracedFollower, TracedRequest, nanoseconds};
@@ -24,7 +24,7 @@ const CLIENT: u8 = 3;
 const ERROR: u8 = 2;
 
 /// Encodes the spans that `node` has collected as the body of an export request.
-pub(super) fn request(
+pub(super) fn encode_request(
     node: NodeId,
     traced: &[TraceExportItem],
     name_of: &impl Fn(GroupId) -> String,
@@ -32,14 +32,16 @@ pub(super) fn request(
     let mut spans: BTreeMap<NodeId, Vec<Value>> = BTreeMap::new();
     for traced in traced {
         match traced {
-            TraceExportItem::Request(request) => add(node, request, name_of, &mut spans),
+            TraceExportItem::Request(request) => {
+                add_request_spans(node, request, name_of, &mut spans);
+            }
             TraceExportItem::Follower(stored) => {
-                spans.entry(stored.follower).or_default().push(store(stored, name_of));
+                spans.entry(stored.follower).or_default().push(follower_span(stored, name_of));
             }
         }
     }
     let version = env!("CARGO_PKG_VERSION");
-    let of_node = |(node, spans): (NodeId, Vec<Value>)| {
+    let resource_spans = |(node, spans): (NodeId, Vec<Value>)| {
         let attributes = attributes([
             ("service.name", Some(SERVICE.into())),
             ("service.version", Some(version.into())),
@@ -51,12 +53,12 @@ pub(super) fn request(
             "scopeSpans": [{ "scope": scope, "spans": spans }],
         })
     };
-    let resources: Vec<Value> = spans.into_iter().map(of_node).collect();
+    let resources: Vec<Value> = spans.into_iter().map(resource_spans).collect();
     json!({ "resourceSpans": resources }).to_string().into_bytes()
 }
 
 /// Builds the span of a follower that stored records.
-fn store(stored: &TracedFollower, name_of: &impl Fn(GroupId) -> String) -> Value {
+fn follower_span(stored: &TracedFollower, name_of: &impl Fn(GroupId) -> String) -> Value {
     let TracedFollower { trace, parent, group, follower: _, ended_ns, took } = stored;
     json!({
         "traceId": format!("{trace:032x}"), "spanId": id(new_span()), "parentSpanId": id(*parent),
@@ -68,21 +70,21 @@ fn store(stored: &TracedFollower, name_of: &impl Fn(GroupId) -> String) -> Value
 }
 
 /// Adds the span of a request and those of its stages.
-fn add(
+fn add_request_spans(
     node: NodeId,
     request: &TracedRequest,
     name_of: &impl Fn(GroupId) -> String,
-    to: &mut BTreeMap<NodeId, Vec<Value>>,
+    spans: &mut BTreeMap<NodeId, Vec<Value>>,
 ) {
-    let TracedRequest { trace, view, ended_ns, took, parts } = request;
-    let began_ns = ended_ns.saturating_sub(nanoseconds(*took));
-    let at = |after: Duration| began_ns.saturating_add(nanoseconds(after)).to_string();
+    let TracedRequest { trace, view, ended_ns, took, intervals } = request;
+    let started_ns = ended_ns.saturating_sub(nanoseconds(*took));
+    let time_at = |offset: Duration| started_ns.saturating_add(nanoseconds(offset)).to_string();
     let trace_id = format!("{:032x}", trace.id);
-    let own_id = id(trace.span);
+    let root_id = id(trace.span);
     let is_error = view.status.is_some_and(|status| status >= 500);
     let mut root = json!({
-        "traceId": trace_id, "spanId": own_id, "name": view.name, "kind": SERVER,
-        "startTimeUnixNano": at(Duration::ZERO), "endTimeUnixNano": at(*took),
+        "traceId": trace_id, "spanId": root_id, "name": view.name, "kind": SERVER,
+        "startTimeUnixNano": time_at(Duration::ZERO), "endTimeUnixNano": time_at(*took),
         "attributes": attributes([
             ("ottla.request", Some(view.request.clone().into())),
             ("ottla.request_id", Some(view.id.clone().into())),
@@ -96,29 +98,29 @@ fn add(
     if let (Some(parent), Value::Object(fields)) = (trace.parent, &mut root) {
         fields.insert("parentSpanId".to_owned(), id(parent).into());
     }
-    to.entry(node).or_default().push(root);
+    spans.entry(node).or_default().push(root);
     let ids: Vec<String> =
-        parts.iter().map(|part| id(part.span.unwrap_or_else(new_span))).collect();
-    for (part, id) in parts.iter().zip(&ids) {
-        let around = parts.iter().zip(&ids).filter(|(other, _)| is_below(part, other));
-        let parent = around.max_by_key(|(other, _)| other.group == part.group);
-        let parent = parent.map_or(&own_id, |(_, id)| id);
+        intervals.iter().map(|part| id(part.span.unwrap_or_else(new_span))).collect();
+    for (part, id) in intervals.iter().zip(&ids) {
+        let enclosing = intervals.iter().zip(&ids).filter(|(other, _)| is_child_of(part, other));
+        let parent = enclosing.max_by_key(|(other, _)| other.group == part.group);
+        let parent = parent.map_or(&root_id, |(_, id)| id);
         let span = json!({
             "traceId": trace_id, "spanId": id, "parentSpanId": parent,
-            "name": part.stage.name(), "kind": kind_of(part.stage),
-            "startTimeUnixNano": at(part.began), "endTimeUnixNano": at(part.ended()),
+            "name": part.stage.name(), "kind": span_kind(part.stage),
+            "startTimeUnixNano": time_at(part.began), "endTimeUnixNano": time_at(part.ended()),
             "attributes": attributes([
                 ("ottla.partition", part.group.map(|group| name_of(group).into())),
                 ("ottla.waited_for", part.peer.map(|peer| peer.0.into())),
             ]),
         });
-        to.entry(part.node.unwrap_or(node)).or_default().push(span);
+        spans.entry(part.node.unwrap_or(node)).or_default().push(span);
     }
 }
 
 /// Returns whether the span of `part` is a child of that of `other`. A remote node's work is nested under the call to
 /// that node.
-fn is_below(part: &StageInterval, other: &StageInterval) -> bool {
+fn is_child_of(part: &StageInterval, other: &StageInterval) -> bool {
     let is_outer = match other.stage {
         Stage::Forward => part.stage == Stage::Serve && other.group == part.group,
         Stage::Serve => part.stage != Stage::Serve && other.node == part.node,
@@ -137,7 +139,7 @@ fn is_below(part: &StageInterval, other: &StageInterval) -> bool {
     is_outer && (other.began..=other.ended()).contains(&part.began)
 }
 
-const fn kind_of(stage: Stage) -> u8 {
+const fn span_kind(stage: Stage) -> u8 {
     if matches!(stage, Stage::Forward) {
         CLIENT
     } else if matches!(stage, Stage::Serve) {
@@ -147,8 +149,8 @@ const fn kind_of(stage: Stage) -> u8 {
     }
 }
 
-fn attributes<const N: usize>(of: [(&str, Option<Value>); N]) -> Vec<Value> {
-    let known = of.into_iter().filter_map(|(key, value)| Some((key, value?)));
+fn attributes<const N: usize>(pairs: [(&str, Option<Value>); N]) -> Vec<Value> {
+    let known = pairs.into_iter().filter_map(|(key, value)| Some((key, value?)));
     let attribute = |(key, value): (&str, Value)| {
         let value = if value.is_number() {
             json!({ "intValue": value.to_string() })
@@ -177,9 +179,9 @@ mod tests {
             let (group, span) = (Some(GroupId::new(7)), (stage == Stage::Serve).then_some(12));
             StageInterval { stage, group, node, peer: None, span, began, took }
         };
-        let there = Some(NodeId(2));
+        let remote = Some(NodeId(2));
         let request = TracedRequest {
-            trace: Trace { parent: Some(11), ..Trace::part_of(10) },
+            trace: Trace { parent: Some(11), ..Trace::within_trace(10) },
             view: RequestView {
                 id: "r1".to_owned(),
                 name: "POST /v1/topics/{topic}/records".to_owned(),
@@ -191,10 +193,10 @@ mod tests {
             },
             ended_ns: 1_000,
             took: Duration::from_nanos(100),
-            parts: vec![
+            intervals: vec![
                 part(Stage::Body, None, 0, 5),
-                part(Stage::Serve, there, 15, 60),
-                part(Stage::Log, there, 20, 30),
+                part(Stage::Serve, remote, 15, 60),
+                part(Stage::Log, remote, 20, 30),
                 part(Stage::Forward, None, 10, 80),
             ],
         };
@@ -208,11 +210,11 @@ mod tests {
         };
         let traced =
             [TraceExportItem::Request(Box::new(request)), TraceExportItem::Follower(stored)];
-        let body = super::request(NodeId(1), &traced, &|_| "orders-3".to_owned());
+        let body = encode_request(NodeId(1), &traced, &|_| "orders-3".to_owned());
         let body: Value = serde_json::from_slice(&body).unwrap();
-        let of = |at: usize| &body["resourceSpans"][at]["scopeSpans"][0]["spans"];
-        let (root, body_span, forward) = (&of(0)[0], &of(0)[1], &of(0)[2]);
-        let (serve, log) = (&of(1)[0], &of(1)[1]);
+        let spans_of = |index: usize| &body["resourceSpans"][index]["scopeSpans"][0]["spans"];
+        let (root, body_span, forward) = (&spans_of(0)[0], &spans_of(0)[1], &spans_of(0)[2]);
+        let (serve, log) = (&spans_of(1)[0], &spans_of(1)[1]);
         assert_eq!(root["traceId"], format!("{:032x}", 10));
         assert_eq!(root["parentSpanId"], "000000000000000b");
         assert_eq!(
@@ -229,7 +231,7 @@ mod tests {
         assert_eq!((&log["name"], &log["parentSpanId"]), (&json!("log"), &serve["spanId"]));
         assert_eq!(log["startTimeUnixNano"], "920");
         // A follower's span is a child of `serve` too, regardless of when it ran.
-        let store = &of(2)[0];
+        let store = &spans_of(2)[0];
         assert_eq!((&store["name"], &store["parentSpanId"]), (&json!("store"), &serve["spanId"]));
         assert_eq!(store["startTimeUnixNano"], "930");
         let resource = body["resourceSpans"][1]["resource"]["attributes"].to_string();

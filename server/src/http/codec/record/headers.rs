@@ -85,16 +85,16 @@ impl<'de> Visitor<'de> for HeadersVisitor {
         let mut headers = Headers::new();
         while let Some(Header { name, key, value, encoding }) = seq.next_element()? {
             check_count::<A::Error>(&headers)?;
-            let (name, usual) = match (name, key) {
+            let (name, default_encoding) = match (name, key) {
                 (Some(JsonString(name)), None) => (name, Encoding::Utf8),
                 (None, Some(JsonString(key))) => (key, Encoding::Base64),
                 (None, None) | (Some(_), Some(_)) => {
                     return Err(A::Error::custom("a header must have either `name` or `key`"));
                 }
             };
-            let value = match (value, encoding.unwrap_or(usual)) {
+            let value = match (value, encoding.unwrap_or(default_encoding)) {
                 (None, _) => None,
-                (Some(JsonString(text)), Encoding::Utf8) => Some(bytes(text)),
+                (Some(JsonString(text)), Encoding::Utf8) => Some(utf8_bytes(text)),
                 (Some(JsonString(text)), Encoding::Base64) => {
                     let decoded = BASE64.decode(text.as_bytes()).map_err(|error| {
                         A::Error::custom(format_args!("header {name:?} is not base64: {error}"))
@@ -113,7 +113,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
             map.next_entry::<JsonString<'de>, Option<JsonString<'de>>>()?
         {
             check_count::<A::Error>(&headers)?;
-            headers.push(name, value.map(|JsonString(text)| bytes(text)));
+            headers.push(name, value.map(|JsonString(text)| utf8_bytes(text)));
         }
         Ok(headers)
     }
@@ -126,7 +126,7 @@ fn check_count<E: Error>(headers: &Headers<'_>) -> Result<(), E> {
     Err(E::custom(format_args!("more than {HEADERS_MAX} headers in one record")))
 }
 
-fn bytes(text: Cow<'_, str>) -> Cow<'_, [u8]> {
+fn utf8_bytes(text: Cow<'_, str>) -> Cow<'_, [u8]> {
     match text {
         Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
         Cow::Owned(text) => Cow::Owned(text.into_bytes()),

@@ -13,7 +13,7 @@
 //! text, `base64` for its decoded bytes. A fetched record can therefore be produced again without any change to its
 //! bytes.
 
-use super::media::Media;
+use super::media::MediaType;
 
 mod headers;
 mod read;
@@ -21,8 +21,8 @@ pub(in crate::http) mod shape;
 mod write;
 
 pub(in crate::http) use headers::{HEADERS_MAX, Headers};
-pub(in crate::http) use read::{IncomingRecord, Reader, json_bytes};
-pub(in crate::http) use write::{native, native_of, v2};
+pub(in crate::http) use read::{IncomingRecord, RecordParser, json_bytes};
+pub(in crate::http) use write::{native, native_with_topic, v2};
 
 /// The JSON representation of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,17 +39,17 @@ pub(in crate::http) enum JsonRecordFormat {
 
 impl JsonRecordFormat {
     /// Returns the record format of a media type.
-    pub(in crate::http) const fn of(media: Media) -> Self {
+    pub(in crate::http) const fn from_media_type(media: MediaType) -> Self {
         match media {
-            Media::V2Json => Self::V2Json,
-            Media::V2Binary => Self::V2Binary,
-            Media::V2Text => Self::V2Text,
-            Media::Json
-            | Media::Ndjson
-            | Media::EventStream
-            | Media::Octets
-            | Media::Batches
-            | Media::V2 => Self::Native,
+            MediaType::V2Json => Self::V2Json,
+            MediaType::V2Binary => Self::V2Binary,
+            MediaType::V2Text => Self::V2Text,
+            MediaType::Json
+            | MediaType::Ndjson
+            | MediaType::EventStream
+            | MediaType::Octets
+            | MediaType::Batches
+            | MediaType::V2 => Self::Native,
         }
     }
 }

@@ -74,58 +74,71 @@ enum JsonConversion {
 }
 
 /// A parser that reads records in one format and passes each to a callback.
-pub(in crate::http) struct Reader<F> {
-    form: JsonRecordFormat,
+pub(in crate::http) struct RecordParser<F> {
+    format: JsonRecordFormat,
     depth_max: usize,
-    take: F,
+    on_record: F,
     count: usize,
     key: Vec<u8>,
     value: Vec<u8>,
     /// The error that rejected a record. It is kept here because a JSON parser error cannot carry it.
-    refused: Option<Error>,
+    rejection: Option<Error>,
 }
 
-impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Reader<F> {
-    /// Creates a reader of `form` that passes each record to `take`.
-    pub(in crate::http) const fn new(form: JsonRecordFormat, depth_max: usize, take: F) -> Self {
-        Self { form, depth_max, take, count: 0, key: Vec::new(), value: Vec::new(), refused: None }
+impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
+    /// Creates a reader of `format` that passes each record to `on_record`.
+    pub(in crate::http) const fn new(
+        format: JsonRecordFormat,
+        depth_max: usize,
+        on_record: F,
+    ) -> Self {
+        Self {
+            format,
+            depth_max,
+            on_record,
+            count: 0,
+            key: Vec::new(),
+            value: Vec::new(),
+            rejection: None,
+        }
     }
 
     /// Parses a `{"records": […]}` document and returns the number of records.
-    pub(in crate::http) fn document(mut self, body: &[u8]) -> Result<usize, Error> {
+    pub(in crate::http) fn parse_document(mut self, body: &[u8]) -> Result<usize, Error> {
         let mut json = serde_json::Deserializer::from_slice(body);
-        let document = RecordsBodyVisitor { reader: &mut self };
-        let read = document.deserialize(StrictObjects(&mut json)).and_then(|()| json.end());
-        match (self.refused, read) {
-            (Some(refused), _) => Err(refused),
+        let visitor = RecordsBodyVisitor { reader: &mut self };
+        let result = visitor.deserialize(StrictObjects(&mut json)).and_then(|()| json.end());
+        match (self.rejection, result) {
+            (Some(rejection), _) => Err(rejection),
             (None, Err(error)) => Err(Error::new(ErrorKind::MalformedJson, error.to_string())),
             (None, Ok(())) => Ok(self.count),
         }
     }
 
     /// Parses one record per line and returns the number of records. Empty lines are ignored.
-    pub(in crate::http) fn lines(mut self, body: &[u8]) -> Result<usize, Error> {
-        for (number, line) in body.split(|byte| *byte == b'\n').enumerate() {
+    pub(in crate::http) fn parse_lines(mut self, body: &[u8]) -> Result<usize, Error> {
+        for (index, line) in body.split(|byte| *byte == b'\n').enumerate() {
             if line.trim_ascii().is_empty() {
                 continue;
             }
             let raw: RawJsonRecord<'_> = strict_json::from_slice(line).map_err(|error| {
                 // The parser sees each line as a separate document, so replace its line number with the real one.
                 let text = error.to_string();
-                let why = text.rsplit_once(" at line ").map_or(text.as_str(), |(why, _)| why);
-                let (line, column) = (number + 1, error.column());
-                let message = format!("line {line} of the body, column {column}: {why}");
+                let reason =
+                    text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
+                let (line, column) = (index + 1, error.column());
+                let message = format!("line {line} of the body, column {column}: {reason}");
                 Error::new(ErrorKind::MalformedJson, message)
             })?;
-            self.record(&raw)?;
+            self.emit_record(&raw)?;
         }
         Ok(self.count)
     }
 
-    fn record(&mut self, raw: &RawJsonRecord<'_>) -> Result<(), Error> {
-        let number = self.count;
+    fn emit_record(&mut self, raw: &RawJsonRecord<'_>) -> Result<(), Error> {
+        let index = self.count;
         self.count += 1;
-        let meaning = |encoding: Option<Encoding>| match (encoding, self.form) {
+        let conversion = |encoding: Option<Encoding>| match (encoding, self.format) {
             (Some(Encoding::Utf8), _) | (None, JsonRecordFormat::Native) => JsonConversion::Text,
             (Some(Encoding::Base64), _) | (None, JsonRecordFormat::V2Binary) => {
                 JsonConversion::Base64
@@ -133,16 +146,16 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Reader<F> {
             (None, JsonRecordFormat::V2Json) => JsonConversion::Json,
             (None, JsonRecordFormat::V2Text) => JsonConversion::TextOnly,
         };
-        let (key_means, value_means) = (meaning(raw.key_encoding), meaning(raw.value_encoding));
-        let refuse = |error: Error| Error {
-            message: format!("record {number}: {}", error.message),
-            ..error
-        };
-        let timestamp = raw.timestamp.map(|raw| time(raw.get())).transpose().map_err(refuse)?;
-        let key = bytes(raw.key, key_means, self.depth_max, &mut self.key)
-            .map_err(|error| refuse(error.of("key")))?;
-        let value = bytes(raw.value, value_means, self.depth_max, &mut self.value)
-            .map_err(|error| refuse(error.of("value")))?;
+        let (key_conversion, value_conversion) =
+            (conversion(raw.key_encoding), conversion(raw.value_encoding));
+        let add_context =
+            |error: Error| Error { message: format!("record {index}: {}", error.message), ..error };
+        let timestamp =
+            raw.timestamp.map(|raw| parse_timestamp(raw.get())).transpose().map_err(add_context)?;
+        let key = decode_bytes(raw.key, key_conversion, self.depth_max, &mut self.key)
+            .map_err(|error| add_context(error.into_error("key")))?;
+        let value = decode_bytes(raw.value, value_conversion, self.depth_max, &mut self.value)
+            .map_err(|error| add_context(error.into_error("value")))?;
         let incoming = IncomingRecord {
             partition: raw.partition,
             timestamp,
@@ -150,7 +163,7 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Reader<F> {
             value,
             headers: &raw.headers,
         };
-        (self.take)(incoming).map_err(refuse)
+        (self.on_record)(incoming).map_err(add_context)
     }
 }
 
@@ -162,33 +175,33 @@ enum KeyValueError {
 }
 
 impl KeyValueError {
-    fn of(self, what: &str) -> Error {
+    fn into_error(self, field: &str) -> Error {
         match self {
-            Self::NotBase64(why) => {
-                Error::new(ErrorKind::NotConvertible, format!("{what} is not base64: {why}"))
+            Self::NotBase64(reason) => {
+                Error::new(ErrorKind::NotConvertible, format!("{field} is not base64: {reason}"))
             }
-            Self::NotText(why) => {
-                Error::new(ErrorKind::NotConvertible, format!("{what} is not text: {why}"))
+            Self::NotText(reason) => {
+                Error::new(ErrorKind::NotConvertible, format!("{field} is not text: {reason}"))
             }
-            Self::TooDeep(most) => Error::new(
+            Self::TooDeep(depth_max) => Error::new(
                 ErrorKind::MalformedJson,
-                format!("{what} is nested deeper than {most} levels"),
+                format!("{field} is nested deeper than {depth_max} levels"),
             ),
         }
     }
 }
 
 /// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing to `scratch`.
-fn bytes<'a>(
+fn decode_bytes<'a>(
     raw: Option<&'a RawValue>,
-    meaning: JsonConversion,
+    conversion: JsonConversion,
     depth_max: usize,
     scratch: &'a mut Vec<u8>,
 ) -> Result<Option<&'a [u8]>, KeyValueError> {
     let Some(raw) = raw else { return Ok(None) };
     let text = raw.get();
     let string = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-    match (meaning, string) {
+    match (conversion, string) {
         (JsonConversion::Text | JsonConversion::TextOnly, Some(inner)) => {
             if !inner.contains('\\') {
                 return Ok(Some(inner.as_bytes()));
@@ -217,18 +230,18 @@ fn bytes<'a>(
             Err(KeyValueError::NotText("it is not a string".to_owned()))
         }
         (JsonConversion::Json, _) | (JsonConversion::Text, None) => {
-            own_text(text, depth_max, scratch).map(Some)
+            canonical_json(text, depth_max, scratch).map(Some)
         }
     }
 }
 
 /// Returns the canonical bytes in which a JSON value is stored.
-fn own_text<'a>(
+fn canonical_json<'a>(
     json: &'a str,
     depth_max: usize,
     scratch: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], KeyValueError> {
-    let canonical::Look { depth, is_loose } = canonical::look(json);
+    let canonical::JsonScan { depth, is_loose } = canonical::scan(json);
     if depth > depth_max {
         return Err(KeyValueError::TooDeep(depth_max));
     }
@@ -243,21 +256,23 @@ fn own_text<'a>(
 /// Returns the canonical bytes of a JSON value from REST Proxy v3, so that all APIs store JSON identically.
 pub(in crate::http) fn json_bytes(json: &RawValue, depth_max: usize) -> Result<Vec<u8>, Error> {
     let mut scratch = Vec::new();
-    let bytes = own_text(json.get(), depth_max, &mut scratch).map_err(|unfit| unfit.of("data"))?;
+    let bytes = canonical_json(json.get(), depth_max, &mut scratch)
+        .map_err(|error| error.into_error("data"))?;
     Ok(bytes.to_vec())
 }
 
 /// Parses a timestamp given as milliseconds or as text.
-fn time(json: &str) -> Result<i64, Error> {
+fn parse_timestamp(json: &str) -> Result<i64, Error> {
     // Unescape the string, because some JSON libraries escape the plus sign of a time zone offset.
     let text = serde_json::from_str(json).unwrap_or_else(|_number| json.to_owned());
-    timestamp::parse(&text)
-        .map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("timestamp {json}: {why}")))
+    timestamp::parse(&text).map_err(|reason| {
+        Error::new(ErrorKind::InvalidRequest, format!("timestamp {json}: {reason}"))
+    })
 }
 
 /// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
 struct RecordsBodyVisitor<'r, F> {
-    reader: &'r mut Reader<F>,
+    reader: &'r mut RecordParser<F>,
 }
 
 impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> DeserializeSeed<'de>
@@ -288,7 +303,7 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
                     return Err(A::Error::duplicate_field("records"));
                 }
                 map.next_value_seed(RecordListVisitor { reader: &mut *self.reader })?;
-            } else if is_passed_over(self.reader.form, &field) {
+            } else if is_ignored_field(self.reader.format, &field) {
                 map.next_value::<IgnoredAny>()?;
             } else {
                 return Err(A::Error::unknown_field(&field, &["records"]));
@@ -299,8 +314,8 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 }
 
 /// Returns whether a top-level field other than `records` is ignored.
-fn is_passed_over(form: JsonRecordFormat, field: &str) -> bool {
-    const OF_PAGES: [&str; 6] = [
+fn is_ignored_field(format: JsonRecordFormat, field: &str) -> bool {
+    const PAGE_FIELDS: [&str; 6] = [
         "next_offset",
         "high_watermark",
         "log_start_offset",
@@ -308,17 +323,17 @@ fn is_passed_over(form: JsonRecordFormat, field: &str) -> bool {
         "generation",
         "delivery",
     ];
-    const OF_SCHEMAS: [&str; 4] =
+    const SCHEMA_FIELDS: [&str; 4] =
         ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
-    if form == JsonRecordFormat::Native {
-        OF_PAGES.contains(&field)
+    if format == JsonRecordFormat::Native {
+        PAGE_FIELDS.contains(&field)
     } else {
-        OF_SCHEMAS.contains(&field)
+        SCHEMA_FIELDS.contains(&field)
     }
 }
 
 struct RecordListVisitor<'r, F> {
-    reader: &'r mut Reader<F>,
+    reader: &'r mut RecordParser<F>,
 }
 
 impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> DeserializeSeed<'de>
@@ -342,8 +357,8 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
         while let Some(raw) = seq.next_element::<RawJsonRecord<'de>>()? {
-            if let Err(error) = self.reader.record(&raw) {
-                self.reader.refused = Some(error);
+            if let Err(error) = self.reader.emit_record(&raw) {
+                self.reader.rejection = Some(error);
                 return Err(serde::de::Error::custom("a record was rejected"));
             }
         }
@@ -356,28 +371,28 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    type Seen = (Option<Vec<u8>>, Option<Vec<u8>>);
+    type KeyValue = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-    fn read(form: JsonRecordFormat, body: &str) -> Result<Vec<Seen>, Error> {
-        let mut seen = Vec::new();
-        Reader::new(form, 8, |record: IncomingRecord<'_>| {
-            seen.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+    fn parse(format: JsonRecordFormat, body: &str) -> Result<Vec<KeyValue>, Error> {
+        let mut records = Vec::new();
+        RecordParser::new(format, 8, |record: IncomingRecord<'_>| {
+            records.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
             Ok(())
         })
-        .document(body.as_bytes())?;
-        Ok(seen)
+        .parse_document(body.as_bytes())?;
+        Ok(records)
     }
 
-    fn one(form: JsonRecordFormat, value: &str) -> Result<Option<Vec<u8>>, Error> {
-        read(form, &format!(r#"{{"records":[{{"value":{value}}}]}}"#)).map(|mut seen| {
-            assert_eq!(seen.len(), 1);
-            seen.remove(0).1
+    fn parse_value(format: JsonRecordFormat, value: &str) -> Result<Option<Vec<u8>>, Error> {
+        parse(format, &format!(r#"{{"records":[{{"value":{value}}}]}}"#)).map(|mut records| {
+            assert_eq!(records.len(), 1);
+            records.remove(0).1
         })
     }
 
     #[test]
     fn each_record_format_parses_each_value_type() {
-        let rows: &[(JsonRecordFormat, &str, Option<&[u8]>)] = &[
+        let cases: &[(JsonRecordFormat, &str, Option<&[u8]>)] = &[
             (JsonRecordFormat::Native, "null", None),
             (JsonRecordFormat::Native, r#""text""#, Some(b"text")),
             (JsonRecordFormat::Native, r#""""#, Some(b"")),
@@ -398,8 +413,12 @@ mod tests {
             (JsonRecordFormat::V2Text, r#""\u00e9""#, Some("é".as_bytes())),
             (JsonRecordFormat::V2Text, "null", None),
         ];
-        for (form, value, expected) in rows {
-            assert_eq!(one(*form, value).unwrap().as_deref(), *expected, "{form:?} {value}");
+        for (format, value, expected) in cases {
+            assert_eq!(
+                parse_value(*format, value).unwrap().as_deref(),
+                *expected,
+                "{format:?} {value}"
+            );
         }
     }
 
@@ -407,7 +426,7 @@ mod tests {
     fn a_parse_error_reports_the_record_and_position() {
         use ErrorKind::{InvalidRequest, MalformedJson, NotConvertible};
         use JsonRecordFormat::{Native, V2Binary, V2Json};
-        let rows = [
+        let cases = [
             (Native, "", MalformedJson, "EOF"),
             (Native, "[]", MalformedJson, "an object with a field `records`"),
             (Native, "{}", MalformedJson, "missing field `records`"),
@@ -440,20 +459,20 @@ mod tests {
             (Native, r#"{"records":[{"timestamp":"noon"}]}"#, InvalidRequest, "timestamp \"noon\""),
             (V2Binary, r#"{"records":[{"key":1}]}"#, NotConvertible, "record 0: key is not base64"),
         ];
-        for (form, body, kind, part) in rows {
-            refused(form, body, kind, part);
+        for (format, body, kind, expected) in cases {
+            assert_rejected(format, body, kind, expected);
         }
     }
 
-    fn refused(form: JsonRecordFormat, body: &str, kind: ErrorKind, part: &str) {
-        let error = read(form, body).unwrap_err();
+    fn assert_rejected(format: JsonRecordFormat, body: &str, kind: ErrorKind, expected: &str) {
+        let error = parse(format, body).unwrap_err();
         assert_eq!(error.kind, kind, "{body}: {error}");
-        assert!(error.message.contains(part), "{body}: {error}");
+        assert!(error.message.contains(expected), "{body}: {error}");
     }
 
     #[test]
     fn invalid_text_values_and_invalid_headers_are_rejected() {
-        let rows = [
+        let cases = [
             (
                 JsonRecordFormat::V2Text,
                 r#"{"records":[{"value":{}}]}"#,
@@ -479,17 +498,17 @@ mod tests {
                 "either `name` or `key`",
             ),
         ];
-        for (form, body, kind, part) in rows {
-            refused(form, body, kind, part);
+        for (format, body, kind, expected) in cases {
+            assert_rejected(format, body, kind, expected);
         }
     }
 
     #[test]
     fn schema_fields_are_ignored_only_in_v2() {
         let body = r#"{"key_schema_id":null,"value_schema":"x","records":[{"value":1}]}"#;
-        assert_eq!(read(JsonRecordFormat::V2Json, body).unwrap().len(), 1);
+        assert_eq!(parse(JsonRecordFormat::V2Json, body).unwrap().len(), 1);
         assert_eq!(
-            read(JsonRecordFormat::Native, body).unwrap_err().kind,
+            parse(JsonRecordFormat::Native, body).unwrap_err().kind,
             ErrorKind::MalformedJson
         );
     }
@@ -499,18 +518,18 @@ mod tests {
         let body = r#"{"records":[{"headers":[{"name":"a","value":"1"},{"name":"a"},
             {"name":"b","value":"Zm9v","encoding":"base64"}]},{"headers":{"x":"y","z":null}},
             {"headers":[{"key":"c","value":"Zm9v"},{"key":"d","value":null}]}]}"#;
-        let mut seen: Vec<Vec<(String, Option<Vec<u8>>)>> = Vec::new();
-        let count = Reader::new(JsonRecordFormat::Native, 8, |record: IncomingRecord<'_>| {
+        let mut headers: Vec<Vec<(String, Option<Vec<u8>>)>> = Vec::new();
+        let count = RecordParser::new(JsonRecordFormat::Native, 8, |record: IncomingRecord<'_>| {
             let owned =
                 |(name, value): (&str, Option<&[u8]>)| (name.to_owned(), value.map(<[u8]>::to_vec));
-            seen.push(record.headers.iter().map(owned).collect());
+            headers.push(record.headers.iter().map(owned).collect());
             Ok(())
         })
-        .document(body.as_bytes());
+        .parse_document(body.as_bytes());
         assert_eq!(count, Ok(3));
         let some = |bytes: &[u8]| Some(bytes.to_vec());
         assert_eq!(
-            seen,
+            headers,
             [
                 vec![
                     ("a".to_owned(), some(b"1")),
@@ -526,20 +545,24 @@ mod tests {
     #[test]
     fn each_ndjson_line_is_a_record_and_errors_give_the_line_number() {
         let mut values = Vec::new();
-        let mut take = |record: IncomingRecord<'_>| {
+        let mut on_record = |record: IncomingRecord<'_>| {
             values.push(record.value.map(<[u8]>::to_vec));
             Ok(())
         };
         let body = b"{\"value\":\"a\"}\r\n\n  \n{\"value\":\"b\",\"partition\":3}";
-        assert_eq!(Reader::new(JsonRecordFormat::Native, 8, &mut take).lines(body), Ok(2));
-        let error = Reader::new(JsonRecordFormat::Native, 8, &mut take)
-            .lines(b"{}\n{\"value\"}")
+        assert_eq!(
+            RecordParser::new(JsonRecordFormat::Native, 8, &mut on_record).parse_lines(body),
+            Ok(2)
+        );
+        let error = RecordParser::new(JsonRecordFormat::Native, 8, &mut on_record)
+            .parse_lines(b"{}\n{\"value\"}")
             .unwrap_err();
         assert_eq!(error.kind, ErrorKind::MalformedJson);
         assert!(error.message.starts_with("line 2 of the body, column 9: "), "{error}");
         for body in [&b"[{\"value\":\"a\"}]"[..], b"[null,\"a\"]", b"\"a\"", b"1", b"null"] {
-            let error =
-                Reader::new(JsonRecordFormat::Native, 8, &mut take).lines(body).unwrap_err();
+            let error = RecordParser::new(JsonRecordFormat::Native, 8, &mut on_record)
+                .parse_lines(body)
+                .unwrap_err();
             assert_eq!(error.kind, ErrorKind::MalformedJson, "{body:?}");
         }
         assert_eq!(values, [Some(b"a".to_vec()), Some(b"b".to_vec()), None]);
@@ -550,37 +573,41 @@ mod tests {
         let body = r#"{"records":[{"timestamp":1790000000000},{"timestamp":1790000000000.5},
             {"timestamp":"1790000000000"},{"timestamp":"2026-09-21T16:13:20\u002B02:00"},
             {"timestamp":"9999-12-31T23:59:59Z"},{"timestamp":null},{}]}"#;
-        let mut seen = Vec::new();
-        let take = |record: IncomingRecord<'_>| {
-            seen.push(record.timestamp);
+        let mut timestamps = Vec::new();
+        let on_record = |record: IncomingRecord<'_>| {
+            timestamps.push(record.timestamp);
             Ok(())
         };
-        assert_eq!(Reader::new(JsonRecordFormat::Native, 8, take).document(body.as_bytes()), Ok(7));
+        assert_eq!(
+            RecordParser::new(JsonRecordFormat::Native, 8, on_record)
+                .parse_document(body.as_bytes()),
+            Ok(7)
+        );
         let ms = Some(1_790_000_000_000);
-        assert_eq!(seen, [ms, ms, ms, ms, Some(253_402_300_799_000), None, None]);
+        assert_eq!(timestamps, [ms, ms, ms, ms, Some(253_402_300_799_000), None, None]);
     }
 
     proptest! {
         #[test]
         fn parsing_an_arbitrary_body_never_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
-            for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
-                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(&body);
-                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).lines(&body);
+            for format in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
+                let _result = RecordParser::new(format, 8, |_: IncomingRecord<'_>| Ok(())).parse_document(&body);
+                let _result = RecordParser::new(format, 8, |_: IncomingRecord<'_>| Ok(())).parse_lines(&body);
             }
         }
 
         #[test]
         fn parsing_an_almost_valid_body_never_panics(body in r#"\{"records":\[\{("(key|value|headers|timestamp|partition)":["\\\[\]{}:,0-9a-z]{0,12},?){0,4}\}?\]?\}?"#) {
-            for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
-                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(body.as_bytes());
+            for format in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
+                let _result = RecordParser::new(format, 8, |_: IncomingRecord<'_>| Ok(())).parse_document(body.as_bytes());
             }
         }
 
         #[test]
         fn text_values_round_trip(text in ".{0,60}") {
             let json = serde_json::to_string(&text).unwrap();
-            prop_assert_eq!(one(JsonRecordFormat::Native, &json).unwrap(), Some(text.into_bytes()));
-            prop_assert_eq!(one(JsonRecordFormat::V2Json, &json).unwrap(), Some(json.into_bytes()));
+            prop_assert_eq!(parse_value(JsonRecordFormat::Native, &json).unwrap(), Some(text.into_bytes()));
+            prop_assert_eq!(parse_value(JsonRecordFormat::V2Json, &json).unwrap(), Some(json.into_bytes()));
         }
     }
 }

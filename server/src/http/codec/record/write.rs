@@ -8,168 +8,169 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 /// Writes `{"partition":0,"offset":5,"timestamp":1,"key":"k","value":"v","headers":[…]}`.
-pub(in crate::http) fn native(to: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
-    to.put_slice(b"{\"partition\":");
-    native_from_partition(to, partition, record);
+pub(in crate::http) fn native(buf: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
+    buf.put_slice(b"{\"partition\":");
+    native_from_partition(buf, partition, record);
 }
 
 /// Writes a record in the native format, with `"topic":"t"` as its first field.
-pub(in crate::http) fn native_of(
-    to: &mut BytesMut,
+pub(in crate::http) fn native_with_topic(
+    buf: &mut BytesMut,
     topic: &str,
     partition: u32,
     record: &RecordRef<'_>,
 ) {
-    to.put_slice(b"{\"topic\":");
-    json(to, topic);
-    to.put_slice(b",\"partition\":");
-    native_from_partition(to, partition, record);
+    buf.put_slice(b"{\"topic\":");
+    json(buf, topic);
+    buf.put_slice(b",\"partition\":");
+    native_from_partition(buf, partition, record);
 }
 
-fn native_from_partition(to: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
-    json(to, &partition);
-    place_and_time(to, record);
-    text_field(to, "key", record.key);
-    text_field(to, "value", record.value);
-    headers(to, record);
-    to.put_u8(b'}');
+fn native_from_partition(buf: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
+    json(buf, &partition);
+    offset_and_timestamp(buf, record);
+    text_field(buf, "key", record.key);
+    text_field(buf, "value", record.value);
+    native_headers(buf, record);
+    buf.put_u8(b'}');
 }
 
 /// Writes `{"topic":"t","key":…,"value":…,"partition":0,"offset":5,"timestamp":1,"headers":[…]}`.
 pub(in crate::http) fn v2(
-    to: &mut BytesMut,
-    form: JsonRecordFormat,
+    buf: &mut BytesMut,
+    format: JsonRecordFormat,
     topic: &str,
     partition: u32,
     record: &RecordRef<'_>,
 ) {
-    to.put_slice(b"{\"topic\":");
-    json(to, topic);
+    buf.put_slice(b"{\"topic\":");
+    json(buf, topic);
     for (name, bytes) in [("key", record.key), ("value", record.value)] {
-        match (form, bytes) {
-            (JsonRecordFormat::V2Json, Some(bytes)) => json_field(to, name, bytes),
+        match (format, bytes) {
+            (JsonRecordFormat::V2Json, Some(bytes)) => json_field(buf, name, bytes),
             (JsonRecordFormat::V2Binary, Some(bytes)) => {
-                field(to, name);
-                base64_string(to, bytes);
+                field_name(buf, name);
+                base64_string(buf, bytes);
             }
             (JsonRecordFormat::V2Text | JsonRecordFormat::Native, _) | (_, None) => {
-                text_field(to, name, bytes);
+                text_field(buf, name, bytes);
             }
         }
     }
-    to.put_slice(b",\"partition\":");
-    json(to, &partition);
-    place_and_time(to, record);
-    v2_headers(to, record);
-    to.put_u8(b'}');
+    buf.put_slice(b",\"partition\":");
+    json(buf, &partition);
+    offset_and_timestamp(buf, record);
+    v2_headers(buf, record);
+    buf.put_u8(b'}');
 }
 
-fn place_and_time(to: &mut BytesMut, record: &RecordRef<'_>) {
-    to.put_slice(b",\"offset\":");
-    json(to, &record.offset);
-    to.put_slice(b",\"timestamp\":");
-    json(to, &record.timestamp);
+fn offset_and_timestamp(buf: &mut BytesMut, record: &RecordRef<'_>) {
+    buf.put_slice(b",\"offset\":");
+    json(buf, &record.offset);
+    buf.put_slice(b",\"timestamp\":");
+    json(buf, &record.timestamp);
 }
 
 /// Writes `,"NAME":`.
-fn field(to: &mut BytesMut, name: &str) {
-    to.put_slice(b",\"");
-    to.put_slice(name.as_bytes());
-    to.put_slice(b"\":");
+fn field_name(buf: &mut BytesMut, name: &str) {
+    buf.put_slice(b",\"");
+    buf.put_slice(name.as_bytes());
+    buf.put_slice(b"\":");
 }
 
 /// Writes a field such as `,"NAME_encoding":"utf8"`, which overrides the format's default encoding of `NAME`.
-fn encoding(to: &mut BytesMut, name: &str, encoding: &str) {
-    to.put_slice(b",\"");
-    to.put_slice(name.as_bytes());
-    to.put_slice(b"_encoding\":\"");
-    to.put_slice(encoding.as_bytes());
-    to.put_u8(b'"');
+fn encoding_field(buf: &mut BytesMut, name: &str, encoding: &str) {
+    buf.put_slice(b",\"");
+    buf.put_slice(name.as_bytes());
+    buf.put_slice(b"_encoding\":\"");
+    buf.put_slice(encoding.as_bytes());
+    buf.put_u8(b'"');
 }
 
 /// Writes the bytes as a string if they are UTF-8, otherwise as base64 with an encoding field.
-fn text_field(to: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
-    field(to, name);
-    let Some(bytes) = bytes else { return to.put_slice(b"null") };
+fn text_field(buf: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
+    field_name(buf, name);
+    let Some(bytes) = bytes else { return buf.put_slice(b"null") };
     if let Ok(text) = std::str::from_utf8(bytes) {
-        json(to, text);
+        json(buf, text);
     } else {
-        base64_string(to, bytes);
-        encoding(to, name, "base64");
+        base64_string(buf, bytes);
+        encoding_field(buf, name, "base64");
     }
 }
 
 /// Writes the bytes unchanged if they are valid JSON, otherwise as a string with an encoding field. One invalid record
 /// therefore does not make the whole page unreadable, and cannot be mistaken for a JSON string.
-fn json_field(to: &mut BytesMut, name: &str, bytes: &[u8]) {
+fn json_field(buf: &mut BytesMut, name: &str, bytes: &[u8]) {
     let text = std::str::from_utf8(bytes).ok();
     if text.is_some_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
-        field(to, name);
-        to.put_slice(bytes);
+        field_name(buf, name);
+        buf.put_slice(bytes);
     } else {
-        text_field(to, name, Some(bytes));
+        text_field(buf, name, Some(bytes));
         if text.is_some() {
-            encoding(to, name, "utf8");
+            encoding_field(buf, name, "utf8");
         }
     }
 }
 
 /// Writes the headers in the format of Karapace and the Strimzi bridge. The field is omitted if there are no headers,
 /// because other v2 clients do not know it.
-fn v2_headers(to: &mut BytesMut, record: &RecordRef<'_>) {
-    let mut before: &[u8] = b",\"headers\":[{\"key\":";
+fn v2_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
+    let mut prefix: &[u8] = b",\"headers\":[{\"key\":";
     for (name, value) in record.headers() {
-        to.put_slice(before);
-        before = b",{\"key\":";
-        json(to, name.as_ref());
-        to.put_slice(b",\"value\":");
+        buf.put_slice(prefix);
+        prefix = b",{\"key\":";
+        json(buf, name.as_ref());
+        buf.put_slice(b",\"value\":");
         match value {
-            None => to.put_slice(b"null"),
-            Some(value) => base64_string(to, value),
+            None => buf.put_slice(b"null"),
+            Some(value) => base64_string(buf, value),
         }
-        to.put_u8(b'}');
+        buf.put_u8(b'}');
     }
     if record.headers().next().is_some() {
-        to.put_u8(b']');
+        buf.put_u8(b']');
     }
 }
 
 /// Writes the headers in the native format, or nothing if there are none.
-fn headers(to: &mut BytesMut, record: &RecordRef<'_>) {
-    let mut first = true;
+fn native_headers(buf: &mut BytesMut, record: &RecordRef<'_>) {
+    let mut is_first = true;
     for (name, value) in record.headers() {
-        to.put_slice(if first { b",\"headers\":[{\"name\":" } else { b",{\"name\":" });
-        first = false;
-        json(to, name.as_ref());
-        to.put_slice(b",\"value\":");
+        buf.put_slice(if is_first { b",\"headers\":[{\"name\":" } else { b",{\"name\":" });
+        is_first = false;
+        json(buf, name.as_ref());
+        buf.put_slice(b",\"value\":");
         match value.map(|value| (value, std::str::from_utf8(value))) {
-            None => to.put_slice(b"null"),
-            Some((_, Ok(text))) => json(to, text),
+            None => buf.put_slice(b"null"),
+            Some((_, Ok(text))) => json(buf, text),
             Some((bytes, Err(_))) => {
-                base64_string(to, bytes);
-                to.put_slice(b",\"encoding\":\"base64\"");
+                base64_string(buf, bytes);
+                buf.put_slice(b",\"encoding\":\"base64\"");
             }
         }
-        to.put_u8(b'}');
+        buf.put_u8(b'}');
     }
-    if !first {
-        to.put_u8(b']');
+    if !is_first {
+        buf.put_u8(b']');
     }
 }
 
-fn base64_string(to: &mut BytesMut, bytes: &[u8]) {
-    to.put_u8(b'"');
-    let encoded = base64::encoded_len(bytes.len(), true).expect("the encoded length fits in usize");
-    let start = to.len();
-    to.resize(start + encoded, 0);
-    let room = to.get_mut(start..).expect("the buffer was just resized");
-    BASE64.encode_slice(bytes, room).expect("the buffer has the encoded length");
-    to.put_u8(b'"');
+fn base64_string(buf: &mut BytesMut, bytes: &[u8]) {
+    buf.put_u8(b'"');
+    let encoded_len =
+        base64::encoded_len(bytes.len(), true).expect("the encoded length fits in usize");
+    let start = buf.len();
+    buf.resize(start + encoded_len, 0);
+    let output = buf.get_mut(start..).expect("the buffer was just resized");
+    BASE64.encode_slice(bytes, output).expect("the buffer has the encoded length");
+    buf.put_u8(b'"');
 }
 
 /// Writes a number or an escaped string as JSON.
-fn json<T: Serialize + ?Sized>(to: &mut BytesMut, value: &T) {
-    serde_json::to_writer(to.writer(), value).expect("writing to a buffer cannot fail");
+fn json<T: Serialize + ?Sized>(buf: &mut BytesMut, value: &T) {
+    serde_json::to_writer(buf.writer(), value).expect("writing to a buffer cannot fail");
 }
 
 #[cfg(test)]
@@ -179,26 +180,26 @@ mod tests {
 
     type Fields<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, &'a [(&'a str, Option<&'a [u8]>)]);
 
-    fn written((key, value, headers): Fields<'_>, form: JsonRecordFormat) -> String {
+    fn render((key, value, headers): Fields<'_>, format: JsonRecordFormat) -> String {
         let mut builder = BatchBuilder::new();
         builder.push(17, key, value, headers.iter().copied());
         let records = builder.finish(Compression::None).decode(1000).unwrap();
         let record = records.iter().next().unwrap().unwrap();
-        let mut to = BytesMut::new();
-        match form {
-            JsonRecordFormat::Native => native(&mut to, 3, &record),
+        let mut buf = BytesMut::new();
+        match format {
+            JsonRecordFormat::Native => native(&mut buf, 3, &record),
             JsonRecordFormat::V2Json | JsonRecordFormat::V2Binary | JsonRecordFormat::V2Text => {
-                v2(&mut to, form, "t", 3, &record);
+                v2(&mut buf, format, "t", 3, &record);
             }
         }
-        String::from_utf8(to.to_vec()).unwrap()
+        String::from_utf8(buf.to_vec()).unwrap()
     }
 
     #[test]
     fn each_record_format_is_serialized() {
         let plain: Fields<'_> = (Some(b"k"), Some(b"\"v\"\n"), &[]);
         let binary: Fields<'_> = (None, Some(&[0xff]), &[("h", Some(b"x")), ("i", None)]);
-        let rows = [
+        let cases = [
             (
                 plain,
                 JsonRecordFormat::Native,
@@ -236,10 +237,10 @@ mod tests {
                 r#"{"topic":"t","key":"aw==","value":"InYiCg==","partition":3,"offset":0,"timestamp":17}"#,
             ),
         ];
-        for (fields, form, expected) in rows {
-            let found = written(fields, form);
-            assert_eq!(found, expected);
-            serde_json::from_str::<serde_json::Value>(&found).unwrap();
+        for (fields, format, expected) in cases {
+            let actual = render(fields, format);
+            assert_eq!(actual, expected);
+            serde_json::from_str::<serde_json::Value>(&actual).unwrap();
         }
     }
 }

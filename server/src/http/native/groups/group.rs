@@ -46,10 +46,10 @@ pub(super) struct LagHistory {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
 ) -> Result<Json<Groups>, Error> {
     let mut groups = state.broker.groups().list().await?;
-    groups.retain(|group| who.sees(ResourceKind::Group, &group.group));
+    groups.retain(|group| principal.sees(ResourceKind::Group, &group.group));
     Ok(Json(Groups { groups }))
 }
 
@@ -61,10 +61,10 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
 ) -> Result<Json<GroupView>, Error> {
-    who.group(&state, &group).await.map(Json)
+    principal.describe_group(&state, &group).await.map(Json)
 }
 
 /// Deletes a group that has no members, and its offsets.
@@ -76,9 +76,9 @@ pub(super) async fn describe(
 pub(super) async fn delete(
     State(state): State<HttpState>,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<TimeParams>,
+    QueryParams(query): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
-    state.broker.groups().delete(&group, state.deadline(asks.timeout_ms)?).await?;
+    state.broker.groups().delete(&group, state.deadline(query.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -90,10 +90,10 @@ pub(super) async fn delete(
 )]
 pub(super) async fn lag(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
 ) -> Result<Json<Lag>, Error> {
-    let GroupView { group, lag, offsets, .. } = who.group(&state, &group).await?;
+    let GroupView { group, lag, offsets, .. } = principal.describe_group(&state, &group).await?;
     Ok(Json(Lag { group, lag, partitions: offsets }))
 }
 
@@ -105,12 +105,12 @@ pub(super) async fn lag(
 )]
 pub(super) async fn lag_history(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
 ) -> Result<Json<LagHistory>, Error> {
     let mut samples = state.broker.monitor().lag_history(group.as_str()).await;
     // A sample is a sum over all topics of the group, from which a hidden one cannot be subtracted.
-    let is_hidden = |topic: &str| !who.sees(ResourceKind::Topic, topic);
+    let is_hidden = |topic: &str| !principal.sees(ResourceKind::Topic, topic);
     let image = state.broker.cluster().metadata();
     if !samples.is_empty() && image.topics().any(|(topic, _)| is_hidden(topic.as_str())) {
         let offsets = state.broker.groups().committed_offsets(&group, None).await?;

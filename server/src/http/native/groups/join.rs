@@ -6,10 +6,10 @@ use crate::coordinator::{
 };
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
-use crate::http::records::{except, subscription};
+use crate::http::records::{apply_exclusion, subscription};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -154,13 +154,13 @@ impl From<&MemberAssignment> for Share {
 }
 
 impl NewMember {
-    fn join(self, group: GroupName) -> Result<JoinGroup, Error> {
-        let wants = subscription(
+    fn into_join(self, group: GroupName) -> Result<JoinGroup, Error> {
+        let requested = subscription(
             self.topics.as_deref(),
             self.topic_pattern.as_deref(),
             self.partitions.as_deref(),
         )?;
-        let wants = except(wants, self.exclude_pattern.as_deref())?;
+        let requested = apply_exclusion(requested, self.exclude_pattern.as_deref())?;
         let mut settings = BTreeMap::new();
         if let (Fetches::Client, Some(reset)) = (self.delivery, self.auto_offset_reset) {
             // A member that fetches for itself chooses its own start offset, unless it specifies a reset policy.
@@ -172,7 +172,7 @@ impl NewMember {
             member: self.member_id.map(|id| MemberId::new(&id)).transpose()?,
             instance: self.instance_id.map(|id| InstanceId::new(&id)).transpose()?,
             client: self.client_id,
-            subscription: wants.unwrap_or_else(Subscription::nothing),
+            subscription: requested.unwrap_or_else(Subscription::empty),
             assignor: self.assignor.map(|name| name.parse::<Assignor>()).transpose()?,
             delivery: self.delivery.into(),
             session_timeout: timeout(self.session_timeout_ms),
@@ -200,16 +200,16 @@ impl NewMember {
 pub(super) async fn join(
     State(state): State<HttpState>,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    who: RequestPrincipal,
-    Document(wanted): Document<NewMember>,
+    QueryParams(query): QueryParams<TimeParams>,
+    principal: RequestPrincipal,
+    JsonBody(request): JsonBody<NewMember>,
 ) -> Result<(StatusCode, HeaderMap, Json<Member>), Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    let join = who.joining(wanted.join(group.clone())?);
-    who.check_reads(&state, &join.subscription)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    let join = principal.attach_origin(request.into_join(group.clone())?);
+    principal.authorize_subscription(&state, &join.subscription)?;
     let joined = state.broker.groups().join(join, deadline).await?;
     let Joined { member, assignment, session_timeout, heartbeat_interval } = joined;
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let body = Member {
         group: group.to_string(),
         member_id: member.to_string(),

@@ -4,10 +4,10 @@ use super::join::Share;
 use crate::broker::Heartbeat;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{MemberPath, QueryParams};
 use crate::http::native::topic::TimeParams;
-use crate::http::records::{except, subscription};
+use crate::http::records::{apply_exclusion, subscription};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -71,10 +71,10 @@ pub(super) struct LeaveParams {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
 ) -> Result<Json<MemberView>, Error> {
-    Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
+    Ok(Json(principal.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
 /// Changes a member's subscription.
@@ -91,20 +91,21 @@ pub(super) async fn describe(
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
     MemberPath(group, member): MemberPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    who: RequestPrincipal,
-    Document(wish): Document<OtherWish>,
+    QueryParams(query): QueryParams<TimeParams>,
+    principal: RequestPrincipal,
+    JsonBody(request): JsonBody<OtherWish>,
 ) -> Result<Json<MemberView>, Error> {
-    let OtherWish { topics, topic_pattern, exclude_pattern, partitions } = wish;
-    let wants = subscription(topics.as_deref(), topic_pattern.as_deref(), partitions.as_deref())?;
-    let wants = except(wants, exclude_pattern.as_deref())?.ok_or_else(|| {
+    let OtherWish { topics, topic_pattern, exclude_pattern, partitions } = request;
+    let requested =
+        subscription(topics.as_deref(), topic_pattern.as_deref(), partitions.as_deref())?;
+    let requested = apply_exclusion(requested, exclude_pattern.as_deref())?.ok_or_else(|| {
         let message = "nothing to change: specify topics, topic_pattern or partitions";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    who.check_reads(&state, &wants)?;
-    let deadline = state.deadline(asks.timeout_ms)?;
-    state.broker.groups().subscribe(&group, &member, wants, deadline).await?;
-    Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
+    principal.authorize_subscription(&state, &requested)?;
+    let deadline = state.deadline(query.timeout_ms)?;
+    state.broker.groups().subscribe(&group, &member, requested, deadline).await?;
+    Ok(Json(principal.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
 /// Removes a member from its group and reassigns its partitions immediately.
@@ -120,10 +121,10 @@ pub(super) async fn subscribe(
 pub(super) async fn leave(
     State(state): State<HttpState>,
     MemberPath(group, member): MemberPath,
-    QueryParams(asks): QueryParams<LeaveParams>,
+    QueryParams(query): QueryParams<LeaveParams>,
 ) -> Result<StatusCode, Error> {
-    let (groups, deadline) = (state.broker.groups(), state.deadline(asks.timeout_ms)?);
-    if asks.commit.unwrap_or(true) {
+    let (groups, deadline) = (state.broker.groups(), state.deadline(query.timeout_ms)?);
+    if query.commit.unwrap_or(true) {
         groups.leave(&group, &member, deadline).await?;
     } else {
         groups.leave_without_commit(&group, &member, deadline).await?;
@@ -145,16 +146,16 @@ pub(super) async fn leave(
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,
     MemberPath(group, member): MemberPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Beat { generation, wait_ms }): Document<Beat>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Beat { generation, wait_ms }): JsonBody<Beat>,
 ) -> Result<Json<Share>, Error> {
     let wait = state.wait(wait_ms)?;
-    let deadline = state.deadline(asks.timeout_ms)?.max(tokio::time::Instant::now() + wait);
-    let beat = Heartbeat { group, member, generation, wait };
+    let deadline = state.deadline(query.timeout_ms)?.max(tokio::time::Instant::now() + wait);
+    let request = Heartbeat { group, member, generation, wait };
     let assignment = tokio::select! {
         biased;
-        beaten = state.broker.groups().heartbeat(beat, deadline) => beaten?,
-        () = state.stopping.cancelled(), if wait > Duration::ZERO => return Err(HttpState::closing()),
+        result = state.broker.groups().heartbeat(request, deadline) => result?,
+        () = state.stopping.cancelled(), if wait > Duration::ZERO => return Err(HttpState::shutting_down_error()),
     };
     Ok(Json(Share::from(&assignment)))
 }

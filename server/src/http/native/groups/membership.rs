@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The timeout of a heartbeat or leave request.
-const CALL_PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A member on whose behalf this node sends heartbeats.
 #[derive(Debug, Clone)]
@@ -20,42 +20,42 @@ pub(super) struct Membership {
     /// The id of the member that represents the connection.
     pub(super) member: MemberId,
     /// Whether the member leaves when its connection closes. If false, it may reconnect within its session timeout.
-    pub(super) leaves: bool,
+    pub(super) leave_on_close: bool,
 }
 
 impl Membership {
     /// Keeps the member alive until the returned guard is dropped.
-    pub(super) fn hold(self, state: &HttpState, every: Duration) -> DropGuard {
-        let held = CancellationToken::new();
-        let (until, keeper) = (held.clone(), state.clone());
+    pub(super) fn keep_alive(self, state: &HttpState, interval: Duration) -> DropGuard {
+        let token = CancellationToken::new();
+        let (dropped, task_state) = (token.clone(), state.clone());
         state.tasks.spawn_to_end("group connection", async move {
-            until.run_until_cancelled(self.live(&keeper, every)).await;
-            if self.leaves {
-                self.leave(&keeper).await;
+            dropped.run_until_cancelled(self.heartbeat_loop(&task_state, interval)).await;
+            if self.leave_on_close {
+                self.leave(&task_state).await;
             }
         });
-        held.drop_guard()
+        token.drop_guard()
     }
 
     /// Sends heartbeats until the member no longer exists. The member's next poll reports that to the client.
-    async fn live(&self, state: &HttpState, every: Duration) {
+    async fn heartbeat_loop(&self, state: &HttpState, interval: Duration) {
         loop {
-            sleep(every).await;
-            let beat = Heartbeat {
+            sleep(interval).await;
+            let request = Heartbeat {
                 group: self.group.clone(),
                 member: self.member.clone(),
                 generation: None,
                 wait: Duration::ZERO,
             };
-            let beaten =
-                state.broker.groups().heartbeat(beat, Instant::now() + CALL_PATIENCE).await;
+            let result =
+                state.broker.groups().heartbeat(request, Instant::now() + REQUEST_TIMEOUT).await;
             let is_gone = |kind| {
                 matches!(
                     kind,
                     ErrorKind::UnknownMember | ErrorKind::UnknownGroup | ErrorKind::FencedInstance
                 )
             };
-            if beaten.is_err_and(|error| is_gone(error.kind)) {
+            if result.is_err_and(|error| is_gone(error.kind)) {
                 return;
             }
         }
@@ -63,7 +63,7 @@ impl Membership {
 
     async fn leave(&self, state: &HttpState) {
         let Self { group, member, .. } = self;
-        let deadline = Instant::now() + CALL_PATIENCE;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         if let Err(error) = state.broker.groups().leave(group, member, deadline).await {
             // The member is removed anyway when its session times out.
             tracing::debug!(%group, %member, %error, "failed to remove the group member of a closed connection");

@@ -5,10 +5,10 @@ use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{GroupPath, MemberPath, QueryParams};
 use crate::http::native::topic::TimeParams;
-use crate::http::records::{place_at, query_places};
+use crate::http::records::{parse_partition_list, topic_partition};
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
@@ -85,7 +85,7 @@ struct CommitIn {
 }
 
 impl CommitIn {
-    fn read(self) -> Result<NewOffset, Error> {
+    fn validate(self) -> Result<NewOffset, Error> {
         let Self { topic, partition, offset, metadata, leader_epoch } = self;
         if i64::try_from(offset).is_err() {
             let message = format!(
@@ -93,29 +93,32 @@ impl CommitIn {
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        Ok(NewOffset { at: place_at(&topic, partition)?, offset, metadata, leader_epoch })
+        Ok(NewOffset { at: topic_partition(&topic, partition)?, offset, metadata, leader_epoch })
     }
 }
 
-fn read_all(who: &RequestPrincipal, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
+fn validate_offsets(
+    principal: &RequestPrincipal,
+    offsets: Vec<CommitIn>,
+) -> Result<Vec<NewOffset>, Error> {
     if offsets.is_empty() {
         let message = "no offsets: at least one is needed";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let offsets = offsets.into_iter().map(CommitIn::read).collect::<Result<Vec<_>, _>>()?;
-    who.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
+    let offsets = offsets.into_iter().map(CommitIn::validate).collect::<Result<Vec<_>, _>>()?;
+    principal.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
     Ok(offsets)
 }
 
 /// Returns the partitions in which a group has committed offsets, of the topics that the caller may describe.
 pub(super) async fn visible_partitions(
     state: &HttpState,
-    who: &RequestPrincipal,
+    principal: &RequestPrincipal,
     group: &GroupName,
 ) -> Result<Vec<TopicPartition>, Error> {
     let rows = state.broker.groups().committed_offsets(group, None).await?;
-    let visible = rows.iter().filter(|row| who.sees(ResourceKind::Topic, &row.topic));
-    visible.map(|row| place_at(&row.topic, row.partition)).collect()
+    let visible = rows.iter().filter(|row| principal.sees(ResourceKind::Topic, &row.topic));
+    visible.map(|row| topic_partition(&row.topic, row.partition)).collect()
 }
 
 /// Returns a group's committed offsets.
@@ -127,14 +130,14 @@ pub(super) async fn visible_partitions(
 )]
 pub(super) async fn committed(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<PartitionFilterParams>,
+    QueryParams(query): QueryParams<PartitionFilterParams>,
 ) -> Result<Json<Committed>, Error> {
-    let which = asks.partitions.as_deref().map(query_places).transpose()?;
-    who.check_partitions(Operation::Describe, which.iter().flatten())?;
-    let mut offsets = state.broker.groups().committed_offsets(&group, which).await?;
-    offsets.retain(|offset| who.sees(ResourceKind::Topic, &offset.topic));
+    let partitions = query.partitions.as_deref().map(parse_partition_list).transpose()?;
+    principal.check_partitions(Operation::Describe, partitions.iter().flatten())?;
+    let mut offsets = state.broker.groups().committed_offsets(&group, partitions).await?;
+    offsets.retain(|offset| principal.sees(ResourceKind::Topic, &offset.topic));
     Ok(Json(Committed { offsets }))
 }
 
@@ -147,17 +150,17 @@ pub(super) async fn committed(
 )]
 pub(super) async fn commit(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Commit { offsets, member_id, generation }): Document<Commit>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Commit { offsets, member_id, generation }): JsonBody<Commit>,
 ) -> Result<StatusCode, Error> {
     let by = match member_id {
         Some(id) => Committer::Member { id: MemberId::new(&id)?, generation },
         None => Committer::Nobody,
     };
-    let commit = CommitOffsets { group, by, offsets: read_all(&who, offsets)? };
-    state.broker.groups().commit_offsets(commit, state.deadline(asks.timeout_ms)?).await?;
+    let commit = CommitOffsets { group, by, offsets: validate_offsets(&principal, offsets)? };
+    state.broker.groups().commit_offsets(commit, state.deadline(query.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -169,18 +172,18 @@ pub(super) async fn commit(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<PartitionFilterParams>,
+    QueryParams(query): QueryParams<PartitionFilterParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
-    let which = if let Some(named) = asks.partitions.as_deref() {
-        query_places(named)?
+    let deadline = state.deadline(query.timeout_ms)?;
+    let partitions = if let Some(list) = query.partitions.as_deref() {
+        parse_partition_list(list)?
     } else {
-        visible_partitions(&state, &who, &group).await?
+        visible_partitions(&state, &principal, &group).await?
     };
-    who.check_partitions(Operation::Read, &which)?;
-    state.broker.groups().delete_offsets(&group, which, deadline).await?;
+    principal.check_partitions(Operation::Read, &partitions)?;
+    state.broker.groups().delete_offsets(&group, partitions, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -197,20 +200,21 @@ pub(super) async fn delete(
 )]
 pub(super) async fn commit_as_member(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(MemberCommit { offsets, generation }): Document<MemberCommit>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(MemberCommit { offsets, generation }): JsonBody<MemberCommit>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(asks.timeout_ms)?;
+    let deadline = state.deadline(query.timeout_ms)?;
     match offsets {
         None => {
-            who.check_member(&state, &group, &member).await?;
+            principal.check_member(&state, &group, &member).await?;
             state.broker.groups().commit_received(&group, &member, deadline).await?;
         }
         Some(offsets) => {
             let by = Committer::Member { id: member, generation };
-            let commit = CommitOffsets { group, by, offsets: read_all(&who, offsets)? };
+            let commit =
+                CommitOffsets { group, by, offsets: validate_offsets(&principal, offsets)? };
             state.broker.groups().commit_offsets(commit, deadline).await?;
         }
     }

@@ -5,8 +5,8 @@ use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::offset;
 use crate::http::extract::MemberPath;
-use crate::http::extract::document::Document;
-use crate::http::records::{few, place_at};
+use crate::http::extract::document::JsonBody;
+use crate::http::records::{check_selection_size, topic_partition};
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
@@ -65,18 +65,18 @@ enum Place {
 }
 
 impl Place {
-    fn read(&self) -> Result<SeekTo, Error> {
-        let word = match self {
+    fn parse(&self) -> Result<SeekTo, Error> {
+        let text = match self {
             Self::Offset(offset) => return Ok(SeekTo::Offset(*offset)),
-            Self::Word(word) => word,
+            Self::Word(text) => text,
         };
-        match offset::read(word)? {
+        match offset::parse(text)? {
             FetchFrom::Offset(offset) => Ok(SeekTo::Offset(offset)),
             FetchFrom::Earliest => Ok(SeekTo::Beginning),
             FetchFrom::Latest => Ok(SeekTo::End),
             FetchFrom::Timestamp(ms) => Ok(SeekTo::Timestamp(ms)),
             FetchFrom::Last(_) => {
-                let message = format!("offset {word:?}: a position cannot be relative to the end");
+                let message = format!("offset {text:?}: a position cannot be relative to the end");
                 Err(Error::new(ErrorKind::InvalidRequest, message))
             }
         }
@@ -94,14 +94,15 @@ impl Place {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
 ) -> Result<Json<Positions>, Error> {
     let mut positions = state.broker.groups().positions(&group, &member).await?;
-    positions.retain(|(at, _)| who.sees(ResourceKind::Topic, at.topic.as_str()));
-    let positions = positions.into_iter().map(|(at, offset)| Position {
-        topic: at.topic.to_string(),
-        partition: at.partition.0,
+    positions
+        .retain(|(partition, _)| principal.sees(ResourceKind::Topic, partition.topic.as_str()));
+    let positions = positions.into_iter().map(|(partition, offset)| Position {
+        topic: partition.topic.to_string(),
+        partition: partition.partition.0,
         offset,
     });
     Ok(Json(Positions { positions: positions.collect() }))
@@ -119,17 +120,19 @@ pub(super) async fn list(
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
-    Document(Seek { positions }): Document<Seek>,
+    JsonBody(Seek { positions }): JsonBody<Seek>,
 ) -> Result<StatusCode, Error> {
-    few(positions.len())?;
-    let to: Result<Vec<_>, Error> = positions
+    check_selection_size(positions.len())?;
+    let targets: Result<Vec<_>, Error> = positions
         .iter()
-        .map(|each| Ok((place_at(&each.topic, each.partition)?, each.offset.read()?)))
+        .map(|position| {
+            Ok((topic_partition(&position.topic, position.partition)?, position.offset.parse()?))
+        })
         .collect();
-    let to = to?;
-    who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;
-    state.broker.groups().seek(&group, &member, to).await?;
+    let targets = targets?;
+    principal.check_partitions(Operation::Read, targets.iter().map(|(partition, _)| partition))?;
+    state.broker.groups().seek(&group, &member, targets).await?;
     Ok(StatusCode::NO_CONTENT)
 }

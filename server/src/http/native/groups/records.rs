@@ -6,11 +6,11 @@
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::{TopicRecord, V2Fetched};
 use crate::http::extract::{MemberPath, QueryParams};
-use crate::http::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, next_of};
-use crate::http::response::typed;
+use crate::http::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, poll_page};
+use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -20,9 +20,14 @@ use serde::{Deserialize, Serialize};
 use std::io::Write;
 use utoipa::{IntoParams, ToSchema};
 
-const OFFERED: &[Media] =
-    &[Media::Json, Media::Ndjson, Media::V2Json, Media::V2Binary, Media::V2Text];
-const BYTES_DEFAULT: usize = 1024 * 1024;
+const OFFERED: &[MediaType] = &[
+    MediaType::Json,
+    MediaType::Ndjson,
+    MediaType::V2Json,
+    MediaType::V2Binary,
+    MediaType::V2Text,
+];
+const DEFAULT_FETCH_BYTES: usize = 1024 * 1024;
 const GENERATION: HeaderName = HeaderName::from_static("generation");
 const DELIVERY: HeaderName = HeaderName::from_static("delivery");
 
@@ -63,10 +68,11 @@ pub(super) struct DeliveredBody {
 
 impl PollParams {
     /// Validates `max_bytes` and applies its default.
-    pub(super) fn bytes_max(asked: Option<usize>, state: &HttpState) -> Result<usize, Error> {
-        let (bytes, most) = (asked.unwrap_or(BYTES_DEFAULT), state.limits.fetch_bytes_max);
-        if bytes == 0 || bytes > most {
-            let message = format!("max_bytes {bytes}: must be from 1 to {most}");
+    pub(super) fn bytes_max(requested: Option<usize>, state: &HttpState) -> Result<usize, Error> {
+        let (bytes, limit) =
+            (requested.unwrap_or(DEFAULT_FETCH_BYTES), state.limits.fetch_bytes_max);
+        if bytes == 0 || bytes > limit {
+            let message = format!("max_bytes {bytes}: must be from 1 to {limit}");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(bytes)
@@ -99,80 +105,81 @@ impl PollParams {
 )]
 pub(super) async fn poll(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     MemberPath(group, member): MemberPath,
-    QueryParams(asks): QueryParams<PollParams>,
+    QueryParams(query): QueryParams<PollParams>,
     ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let media = Media::accepted(&headers, OFFERED)?;
-    if asks.max_records == Some(0) {
+    let media = MediaType::negotiate(&headers, OFFERED)?;
+    if query.max_records == Some(0) {
         let message = "max_records 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let poll = Poll {
         group,
         member,
-        wait: state.wait(asks.wait_ms.unwrap_or(0))?,
-        bytes_max: PollParams::bytes_max(asks.max_bytes, &state)?,
-        delivered: asks.delivery,
+        wait: state.wait(query.wait_ms.unwrap_or(0))?,
+        bytes_max: PollParams::bytes_max(query.max_bytes, &state)?,
+        delivered: query.delivery,
     };
     let bounds = PageBounds {
-        records_max: asks.max_records.unwrap_or(u64::MAX),
+        records_max: query.max_records.unwrap_or(u64::MAX),
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
-    let room = PageLimits { media, bounds, budget };
+    let limits = PageLimits { media, bounds, budget };
     let Delivered { answer: page, number: delivery, receipt } =
-        next_of(&state, &who, poll, room).await?;
+        poll_page(&state, &principal, poll, limits).await?;
     let generation = page.generation;
-    state.metrics.fetched(page.records, page.to.len());
-    let mut response = typed(media.name(), whole(media, page, delivery));
+    state.metrics.record_fetch(page.records, page.buf.len());
+    let mut response = with_content_type(media.name(), finish_body(media, page, delivery));
     if let Some(receipt) = receipt {
         response.extensions_mut().insert(receipt);
     }
-    let to = response.headers_mut();
-    to.insert(GENERATION, generation.into());
-    to.insert(DELIVERY, delivery.into());
-    to.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    to.insert(header::VARY, HeaderValue::from_static("accept"));
+    let response_headers = response.headers_mut();
+    response_headers.insert(GENERATION, generation.into());
+    response_headers.insert(DELIVERY, delivery.into());
+    response_headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
 }
 
 /// Wraps the rendered records in the envelope of the media type.
-fn whole(media: Media, page: GroupPage, delivery: u64) -> bytes::Bytes {
-    let GroupPage { to: records, stands, generation, .. } = page;
-    if matches!(media, Media::Ndjson | Media::EventStream) {
+fn finish_body(media: MediaType, page: GroupPage, delivery: u64) -> bytes::Bytes {
+    let GroupPage { buf: records, positions, generation, .. } = page;
+    if matches!(media, MediaType::Ndjson | MediaType::EventStream) {
         return records.finish();
     }
-    records.replaced(|records| surrounded(media, &records, &stands, generation, delivery))
+    records
+        .finish_with(|records| wrap_in_envelope(media, &records, &positions, generation, delivery))
 }
 
-fn surrounded(
-    media: Media,
+fn wrap_in_envelope(
+    media: MediaType,
     records: &[u8],
-    stands: &[PartitionPosition],
+    positions: &[PartitionPosition],
     generation: u32,
     delivery: u64,
 ) -> bytes::Bytes {
-    let mut to = bytes::BytesMut::with_capacity(records.len() + 128);
+    let mut buf = bytes::BytesMut::with_capacity(records.len() + 128);
     match media {
-        Media::Ndjson | Media::EventStream => to.put_slice(records),
-        Media::V2Json | Media::V2Binary | Media::V2Text => {
-            to.put_u8(b'[');
-            to.put_slice(records);
-            to.put_u8(b']');
+        MediaType::Ndjson | MediaType::EventStream => buf.put_slice(records),
+        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+            buf.put_u8(b'[');
+            buf.put_slice(records);
+            buf.put_u8(b']');
         }
-        Media::Json | Media::V2 | Media::Octets | Media::Batches => {
-            to.put_slice(b"{\"records\":[");
-            to.put_slice(records);
-            let stands = serde_json::to_string(&stands).expect("positions serialize to JSON");
+        MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+            buf.put_slice(b"{\"records\":[");
+            buf.put_slice(records);
+            let positions = serde_json::to_string(&positions).expect("positions serialize to JSON");
             write!(
-                (&mut to).writer(),
-                "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{stands}}}"
+                (&mut buf).writer(),
+                "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{positions}}}"
             )
             .expect("writing to a buffer cannot fail");
         }
     }
-    to.freeze()
+    buf.freeze()
 }

@@ -4,10 +4,10 @@ use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
-use crate::http::records::{few, places};
+use crate::http::records::{check_selection_size, topic_partitions};
 use crate::http::state::HttpState;
 use crate::security::Operation;
 use axum::Json;
@@ -76,8 +76,8 @@ pub(super) struct ResetDone {
 }
 
 impl Target {
-    fn read(self) -> Result<ResetTo, Error> {
-        let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
+    fn parse(self) -> Result<ResetTo, Error> {
+        let invalid = |message: String| Error::new(ErrorKind::InvalidRequest, message);
         Ok(match self {
             Self::Earliest => ResetTo::Earliest,
             Self::Latest => ResetTo::Latest,
@@ -87,12 +87,12 @@ impl Target {
             Self::Timestamp(Time::Ms(ms)) => ResetTo::Timestamp(ms),
             Self::Timestamp(Time::Text(text)) => {
                 let ms = timestamp::parse(&text)
-                    .map_err(|why| refuse(format!("timestamp {text:?}: {why}")))?;
+                    .map_err(|reason| invalid(format!("timestamp {text:?}: {reason}")))?;
                 ResetTo::Timestamp(ms)
             }
             Self::Duration(text) => {
-                let duration = duration(&text).ok_or_else(|| {
-                    refuse(format!("duration {text:?}: not an ISO 8601 duration like PT1H30M"))
+                let duration = parse_duration(&text).ok_or_else(|| {
+                    invalid(format!("duration {text:?}: not an ISO 8601 duration like PT1H30M"))
                 })?;
                 ResetTo::Duration(duration)
             }
@@ -101,7 +101,7 @@ impl Target {
 }
 
 /// Parses an ISO 8601 duration such as `P1DT2H`. A day is 24 hours. Months are rejected because their length varies.
-fn duration(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let span: jiff::Span = text.parse().ok()?;
     let days = jiff::SpanRelativeTo::days_are_24_hours();
     span.to_duration(days).ok()?.try_into().ok()
@@ -116,27 +116,27 @@ fn duration(text: &str) -> Option<Duration> {
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<TimeParams>,
-    Document(Reset { to, topics, partitions, dry_run }): Document<Reset>,
+    QueryParams(query): QueryParams<TimeParams>,
+    JsonBody(Reset { to, topics, partitions, dry_run }): JsonBody<Reset>,
 ) -> Result<Json<ResetDone>, Error> {
-    few(topics.len())?;
+    check_selection_size(topics.len())?;
     let topics: Result<Vec<_>, InvalidValue> =
         topics.iter().map(|name| TopicName::new(name)).collect();
-    let (to, topics, mut partitions) = (to.read()?, topics?, places(&partitions)?);
+    let (to, topics, mut partitions) = (to.parse()?, topics?, topic_partitions(&partitions)?);
     if topics.is_empty() && partitions.is_empty() {
-        partitions = visible_partitions(&state, &who, &group).await?;
+        partitions = visible_partitions(&state, &principal, &group).await?;
         // The broker would treat an empty selection as all partitions, including the hidden ones.
         if partitions.is_empty() {
             return Ok(Json(ResetDone { dry_run, offsets: Vec::new() }));
         }
     }
-    who.check_topics(Operation::Read, &topics)?;
-    who.check_partitions(Operation::Read, &partitions)?;
+    principal.check_topics(Operation::Read, &topics)?;
+    principal.check_partitions(Operation::Read, &partitions)?;
     let reset = ResetOffsets { group, topics, partitions, to, dry_run };
     let offsets =
-        state.broker.groups().reset_offsets(reset, state.deadline(asks.timeout_ms)?).await?;
+        state.broker.groups().reset_offsets(reset, state.deadline(query.timeout_ms)?).await?;
     Ok(Json(ResetDone { dry_run, offsets }))
 }
 
@@ -147,17 +147,21 @@ mod tests {
     #[test]
     fn durations_are_parsed_as_iso_8601() {
         for (text, seconds) in [("PT1H", 3600), ("P1DT1S", 86_401), ("PT1.5S", 1), ("PT0S", 0)] {
-            assert_eq!(duration(text).map(|each| each.as_secs()), Some(seconds), "{text}");
+            assert_eq!(
+                parse_duration(text).map(|parsed| parsed.as_secs()),
+                Some(seconds),
+                "{text}"
+            );
         }
-        for wrong in ["", "an hour", "P1M", "-PT1H", "3600"] {
-            assert_eq!(duration(wrong), None, "{wrong}");
+        for invalid in ["", "an hour", "P1M", "-PT1H", "3600"] {
+            assert_eq!(parse_duration(invalid), None, "{invalid}");
         }
     }
 
     #[test]
     fn every_offset_reset_target_is_parsed() {
-        let read = |text: &str| serde_json::from_str::<Target>(text).unwrap().read();
-        let rows = [
+        let parse = |text: &str| serde_json::from_str::<Target>(text).unwrap().parse();
+        let cases = [
             ("\"earliest\"", ResetTo::Earliest),
             ("\"latest\"", ResetTo::Latest),
             ("{\"offset\":7}", ResetTo::Offset(7)),
@@ -167,11 +171,11 @@ mod tests {
             ("{\"timestamp\":\"1970-01-01T00:00:01Z\"}", ResetTo::Timestamp(1000)),
             ("{\"duration\":\"PT1M\"}", ResetTo::Duration(Duration::from_mins(1))),
         ];
-        for (text, expected) in rows {
-            assert_eq!(read(text).unwrap(), expected, "{text}");
+        for (text, expected) in cases {
+            assert_eq!(parse(text).unwrap(), expected, "{text}");
         }
-        for wrong in ["{\"timestamp\":\"noon\"}", "{\"duration\":\"P1M\"}"] {
-            assert_eq!(read(wrong).unwrap_err().kind, ErrorKind::InvalidRequest, "{wrong}");
+        for invalid in ["{\"timestamp\":\"noon\"}", "{\"duration\":\"P1M\"}"] {
+            assert_eq!(parse(invalid).unwrap_err().kind, ErrorKind::InvalidRequest, "{invalid}");
         }
     }
 }

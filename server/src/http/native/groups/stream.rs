@@ -11,20 +11,20 @@
 //! can be lost.
 
 use super::membership::Membership;
-use super::reader::{Commits, Reader};
+use super::reader::{AutoCommit, GroupStream};
 use super::records::PollParams;
 use crate::broker::{JoinGroup, Joined, OffsetReset};
 use crate::client_limits::Budget;
 use crate::coordinator::{Delivery, GroupName, InstanceId};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::codec::media::Media;
+use crate::http::codec::media::MediaType;
 use crate::http::connection::delivery::DeliveryTracker;
 use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::framing::Framing;
 use crate::http::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
-use crate::http::records::{except, subscription};
+use crate::http::records::{apply_exclusion, subscription};
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::{Extension, FromRequestParts, State};
 use axum::http::request::Parts;
@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use utoipa::IntoParams;
 
-const OFFERED: &[Media] = &[Media::EventStream, Media::Ndjson];
+const OFFERED: &[MediaType] = &[MediaType::EventStream, MediaType::Ndjson];
 /// The default session timeout. The node sends a heartbeat every third of it, regardless of how fast the client reads.
 /// If the node dies, the member's partitions are reassigned after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,10 +85,10 @@ impl FromRequestParts<HttpState> for StreamConnection {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let ResponseBudget(budget) = ResponseBudget::from_request_parts(parts, state).await?;
-        let wire = Extension::<DeliveryTracker>::from_request_parts(parts, state).await;
-        let Extension(wire) =
-            wire.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-        Ok(Self(wire, budget, RequestPrincipal::from_request_parts(parts, state).await?))
+        let tracker = Extension::<DeliveryTracker>::from_request_parts(parts, state).await;
+        let Extension(tracker) =
+            tracker.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        Ok(Self(tracker, budget, RequestPrincipal::from_request_parts(parts, state).await?))
     }
 }
 
@@ -115,50 +115,51 @@ impl FromRequestParts<HttpState> for StreamConnection {
 pub(super) async fn stream(
     State(state): State<HttpState>,
     GroupPath(group): GroupPath,
-    QueryParams(asks): QueryParams<StreamParams>,
-    StreamConnection(wire, budget, who): StreamConnection,
+    QueryParams(query): QueryParams<StreamParams>,
+    StreamConnection(tracker, budget, principal): StreamConnection,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let framing = Framing::of(Media::accepted(&headers, OFFERED)?)
+    let framing = Framing::from_media_type(MediaType::negotiate(&headers, OFFERED)?)
         .expect("every offered type is a stream format");
-    let resumed = StreamPosition::<EventIdPartition>::of(&headers, asks.last_event_id.as_deref())?
-        .unwrap_or_default();
-    let bytes_max = PollParams::bytes_max(asks.max_bytes, &state)?;
-    let records_max = asks.max_records.unwrap_or(u64::MAX);
+    let resume_from =
+        StreamPosition::<EventIdPartition>::from_request(&headers, query.last_event_id.as_deref())?
+            .unwrap_or_default();
+    let bytes_max = PollParams::bytes_max(query.max_bytes, &state)?;
+    let records_max = query.max_records.unwrap_or(u64::MAX);
     if records_max == 0 {
         let message = "max_records 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let place = budget.follow()?;
-    let commits = asks.auto_commit.unwrap_or(false).then(Commits::new);
-    let join = who.joining(asks.join(group.clone())?);
-    who.check_reads(&state, &join.subscription)?;
+    let permit = budget.try_acquire_stream()?;
+    let auto_commit = query.auto_commit.unwrap_or(false).then(AutoCommit::new);
+    let join = principal.attach_origin(query.into_join(group.clone())?);
+    principal.authorize_subscription(&state, &join.subscription)?;
     // A static member stays in the group after a disconnect, so that it can return to its assignment.
-    let leaves = join.instance.is_none();
+    let leave_on_close = join.instance.is_none();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let Joined { member, heartbeat_interval, .. } = joined;
-    let membership = Membership { group: group.clone(), member: member.clone(), leaves };
-    let reader = Reader {
-        who,
+    let membership = Membership { group: group.clone(), member: member.clone(), leave_on_close };
+    let reader = GroupStream {
+        principal,
         framing,
         group,
-        told: None,
-        seen: StreamPosition::default(),
-        resumed,
-        commits,
+        reported: None,
+        position: StreamPosition::default(),
+        resume_from,
+        auto_commit,
         delivery: None,
         coordinator_term: None,
         bytes_max,
-        left: records_max,
-        retry: StreamRetry::Well,
+        records_left: records_max,
+        retry: StreamRetry::Healthy,
         budget,
-        wire,
-        _held: membership.hold(&state, heartbeat_interval),
-        _place: place,
+        tracker,
+        _keep_alive: membership.keep_alive(&state, heartbeat_interval),
+        _permit: permit,
         member: member.clone(),
         state,
     };
-    let mut response = reader.answer();
+    let mut response = reader.respond();
     if let Ok(id) = HeaderValue::from_str(member.as_str()) {
         response.headers_mut().insert(MEMBER_ID, id);
     }
@@ -166,18 +167,19 @@ pub(super) async fn stream(
 }
 
 impl StreamParams {
-    fn join(self, group: GroupName) -> Result<JoinGroup, Error> {
+    fn into_join(self, group: GroupName) -> Result<JoinGroup, Error> {
         let topics = self.topics.map(|names| {
             let names = names.split(',').filter(|name| !name.is_empty());
             names.map(str::to_owned).collect::<Vec<_>>()
         });
-        let wants = subscription(topics.as_deref(), self.topic_pattern.as_deref(), None)?;
-        let wants = except(wants, self.exclude_pattern.as_deref())?;
-        let subscription = wants.ok_or_else(|| {
+        let requested = subscription(topics.as_deref(), self.topic_pattern.as_deref(), None)?;
+        let requested = apply_exclusion(requested, self.exclude_pattern.as_deref())?;
+        let subscription = requested.ok_or_else(|| {
             let message = "no subscription: specify topics or topic_pattern";
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
-        let session = self.session_timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
+        let session_timeout =
+            self.session_timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
         Ok(JoinGroup {
             group,
             member: None,
@@ -186,7 +188,7 @@ impl StreamParams {
             subscription,
             assignor: None,
             delivery: Delivery::Server,
-            session_timeout: Some(session.unwrap_or(SESSION_TIMEOUT)),
+            session_timeout: Some(session_timeout.unwrap_or(SESSION_TIMEOUT)),
             rebalance_timeout: None,
             // The broker would commit every delivery, but only the stream's reader knows which ones reached the client.
             auto_commit: false,

@@ -1,11 +1,11 @@
 //! `POST` and `GET …/assignments`: manual assignment of partitions to a consumer instance.
 
-use super::{InstancePath, answer, as_v2};
+use super::{InstancePath, respond, v2_error};
 use crate::broker::Heartbeat;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::records::subscription;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 
 /// How long an assign request waits for the assignment to take effect, so that the instance can seek right afterwards.
 /// The instance may never receive partitions that are manually assigned to another one.
-const SETTLE: Duration = Duration::from_secs(5);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The partitions of a member.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -47,49 +47,56 @@ pub(super) struct Places {
 pub(super) async fn assign(
     State(state): State<HttpState>,
     InstancePath { group, member }: InstancePath,
-    who: RequestPrincipal,
-    Document(Places { partitions }): Document<Places>,
+    principal: RequestPrincipal,
+    JsonBody(Places { partitions }): JsonBody<Places>,
 ) -> Result<StatusCode, Error> {
-    let wants = subscription(None, None, Some(&partitions))?;
-    let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    if !now.topics.is_empty() || now.topic_pattern.is_some() {
+    let requested = subscription(None, None, Some(&partitions))?;
+    let current = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+    if !current.topics.is_empty() || current.topic_pattern.is_some() {
         let message = format!(
             "instance {member} has a subscription, so it cannot also be assigned partitions"
         );
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
-    if let Some(wants) = wants {
-        who.check_reads(&state, &wants)?;
+    if let Some(requested) = requested {
+        principal.authorize_subscription(&state, &requested)?;
         let deadline = state.deadline(None)?;
-        state.broker.groups().subscribe(&group, &member, wants, deadline).await.map_err(as_v2)?;
-        settle(&state, &group, &member, &partitions).await.map_err(as_v2)?;
+        state
+            .broker
+            .groups()
+            .subscribe(&group, &member, requested, deadline)
+            .await
+            .map_err(v2_error)?;
+        wait_for_assignment(&state, &group, &member, &partitions).await.map_err(v2_error)?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Waits until the member owns exactly the requested partitions, or `SETTLE` has elapsed.
-async fn settle(
+/// Waits until the member owns exactly the requested partitions, or `ASSIGNMENT_TIMEOUT` has elapsed.
+async fn wait_for_assignment(
     state: &HttpState,
     group: &GroupName,
     member: &MemberId,
-    wanted: &[PlaceView],
+    requested: &[PlaceView],
 ) -> Result<(), Error> {
-    let wanted: BTreeSet<PlaceView> = wanted.iter().cloned().collect();
-    let until = Instant::now() + SETTLE;
-    let mut known = None;
+    let requested: BTreeSet<PlaceView> = requested.iter().cloned().collect();
+    let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
+    let mut generation = None;
     loop {
-        let beat = Heartbeat {
+        let request = Heartbeat {
             group: group.clone(),
             member: member.clone(),
-            generation: known,
-            wait: until.saturating_duration_since(Instant::now()),
+            generation,
+            wait: deadline.saturating_duration_since(Instant::now()),
         };
-        let assignment = state.broker.groups().heartbeat(beat, until + SETTLE).await?;
-        let has: BTreeSet<PlaceView> = assignment.assigned.iter().map(PlaceView::from).collect();
-        if (has == wanted && assignment.revoke.is_empty()) || Instant::now() >= until {
+        let assignment =
+            state.broker.groups().heartbeat(request, deadline + ASSIGNMENT_TIMEOUT).await?;
+        let assigned: BTreeSet<PlaceView> =
+            assignment.assigned.iter().map(PlaceView::from).collect();
+        if (assigned == requested && assignment.revoke.is_empty()) || Instant::now() >= deadline {
             return Ok(());
         }
-        known = Some(assignment.generation);
+        generation = Some(assignment.generation);
     }
 }
 
@@ -107,10 +114,10 @@ async fn settle(
 pub(super) async fn show(
     State(state): State<HttpState>,
     InstancePath { group, member }: InstancePath,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let MemberView { assigned, .. } =
-        who.visible(state.broker.groups().member(&group, &member).await.map_err(as_v2)?);
-    answer(&headers, &Places { partitions: assigned })
+        principal.visible(state.broker.groups().member(&group, &member).await.map_err(v2_error)?);
+    respond(&headers, &Places { partitions: assigned })
 }

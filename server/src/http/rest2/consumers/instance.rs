@@ -1,13 +1,13 @@
 //! `POST /consumers/{group}` and `DELETE /consumers/{group}/instances/{instance}`.
 
-use super::{InstancePath, answer, as_v2};
+use super::{InstancePath, respond, v2_error};
 use crate::broker::{JoinGroup, OffsetReset};
 use crate::coordinator::{Delivery, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::extract::{GroupPath, QueryParams};
-use crate::http::origin::Origin;
+use crate::http::origin::BaseUrl;
 use crate::http::state::HttpState;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -23,13 +23,13 @@ use uuid::Uuid;
 /// How long an instance may be idle before it is removed (`consumer.instance.timeout.ms` in the Confluent REST Proxy).
 const SESSION_TIMEOUT: Duration = Duration::from_mins(5);
 /// The key under which an instance's format is stored in the member's settings.
-pub(super) const FORMAT: &str = "format";
-pub(super) const REQUEST_TIMEOUT: &str = "consumer.request.timeout.ms";
+pub(super) const FORMAT_KEY: &str = "format";
+pub(super) const REQUEST_TIMEOUT_KEY: &str = "consumer.request.timeout.ms";
 /// The settings key for the meaning of committed offsets: the `last` processed offset, as in Confluent and Karapace, or
 /// the `next` offset to read, as in the Strimzi bridge. An instance created with the Strimzi option
 /// `enable.auto.commit` uses `next`.
-pub(super) const COMMITS: &str = "commits";
-pub(super) const NEXT: &str = "next";
+pub(super) const COMMITS_KEY: &str = "commits";
+pub(super) const COMMITS_NEXT: &str = "next";
 
 /// A request to create a consumer instance.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -106,68 +106,77 @@ pub(super) struct DeleteParams {
 }
 
 /// Returns the error for an invalid instance option.
-fn invalid(option: &str, value: &impl fmt::Display, taken: &str) -> Error {
-    let message = format!("Invalid consumer configuration: {option}={value}; expected: {taken}");
+fn invalid_option(option: &str, value: &impl fmt::Display, expected: &str) -> Error {
+    let message = format!("Invalid consumer configuration: {option}={value}; expected: {expected}");
     Error::new(ErrorKind::InvalidConsumer, message)
 }
 
 /// Returns whether auto-commit is enabled, under either name of the option.
-fn auto_commit(old: Option<Word>, new: Option<Word>) -> Result<bool, Error> {
-    let read = |name: &str, word: Option<Word>| match word {
+fn parse_auto_commit(
+    proxy_option: Option<Word>,
+    kafka_option: Option<Word>,
+) -> Result<bool, Error> {
+    let parse = |name: &str, value: Option<Word>| match value {
         None => Ok(None),
-        Some(word) => match word.to_string().to_ascii_lowercase().as_str() {
+        Some(value) => match value.to_string().to_ascii_lowercase().as_str() {
             "true" => Ok(Some(true)),
             "false" => Ok(Some(false)),
-            _ => Err(invalid(name, &word, "true, false")),
+            _ => Err(invalid_option(name, &value, "true, false")),
         },
     };
-    match (read("auto.commit.enable", old)?, read("enable.auto.commit", new)?) {
-        (Some(old), Some(new)) if old != new => {
-            Err(invalid("enable.auto.commit", &new, "the same as auto.commit.enable"))
-        }
-        (old, new) => Ok(old.or(new).unwrap_or(true)),
+    match (parse("auto.commit.enable", proxy_option)?, parse("enable.auto.commit", kafka_option)?) {
+        (Some(proxy_option), Some(kafka_option)) if proxy_option != kafka_option => Err(
+            invalid_option("enable.auto.commit", &kafka_option, "the same as auto.commit.enable"),
+        ),
+        (proxy_option, kafka_option) => Ok(proxy_option.or(kafka_option).unwrap_or(true)),
     }
 }
 
 impl NewInstance {
-    fn join(self, GroupPath(group): GroupPath) -> Result<JoinGroup, Error> {
+    fn into_join(self, GroupPath(group): GroupPath) -> Result<JoinGroup, Error> {
         let name = self.id.or(self.name);
         let name = name.unwrap_or_else(|| format!("rest-consumer-{}", Uuid::new_v4()));
         let lower = |text: Option<String>| text.map(|text| text.to_ascii_lowercase());
         let auto_offset_reset = match lower(self.auto_offset_reset).as_deref() {
             None => OffsetReset::default(),
-            Some(name) => OffsetReset::named(name)
-                .map_err(|_none| invalid("auto.offset.reset", &name, "earliest, latest, none"))?,
+            Some(name) => OffsetReset::from_name(name).map_err(|_none| {
+                invalid_option("auto.offset.reset", &name, "earliest, latest, none")
+            })?,
         };
-        let commits = if self.enable_auto_commit.is_some() { NEXT } else { "last" };
-        let auto_commit = auto_commit(self.auto_commit_enable, self.enable_auto_commit)?;
+        let commits = if self.enable_auto_commit.is_some() { COMMITS_NEXT } else { "last" };
+        let auto_commit = parse_auto_commit(self.auto_commit_enable, self.enable_auto_commit)?;
         if let Some(bytes) = &self.fetch_min_bytes
             && !bytes.to_string().parse().is_ok_and(|bytes: i64| bytes <= 10_000_000)
         {
-            return Err(invalid("fetch.min.bytes", bytes, "at most 10000000"));
+            return Err(invalid_option("fetch.min.bytes", bytes, "at most 10000000"));
         }
         match lower(self.isolation_level).as_deref() {
             None | Some("read_committed" | "read_uncommitted") => {}
             Some(other) => {
-                return Err(invalid("isolation.level", &other, "read_committed, read_uncommitted"));
+                return Err(invalid_option(
+                    "isolation.level",
+                    &other,
+                    "read_committed, read_uncommitted",
+                ));
             }
         }
         let format = match lower(self.format).as_deref() {
             None | Some("binary") => "binary",
             Some("json") => "json",
             Some("text") => "text",
-            Some(other) => return Err(invalid(FORMAT, &other, "binary, json, text")),
+            Some(other) => return Err(invalid_option(FORMAT_KEY, &other, "binary, json, text")),
         };
         let mut settings = BTreeMap::from([
-            (FORMAT.to_owned(), format.to_owned()),
-            (COMMITS.to_owned(), commits.to_owned()),
+            (FORMAT_KEY.to_owned(), format.to_owned()),
+            (COMMITS_KEY.to_owned(), commits.to_owned()),
         ]);
         if let Some(value) = &self.consumer_request_timeout_ms {
             let ms = value.to_string().parse::<i64>();
-            let ms = ms.map_err(|_error| invalid(REQUEST_TIMEOUT, value, "milliseconds"))?;
+            let ms =
+                ms.map_err(|_error| invalid_option(REQUEST_TIMEOUT_KEY, value, "milliseconds"))?;
             // A negative value selects the default.
             if ms >= 0 {
-                settings.insert(REQUEST_TIMEOUT.to_owned(), ms.to_string());
+                settings.insert(REQUEST_TIMEOUT_KEY.to_owned(), ms.to_string());
             }
         }
         Ok(JoinGroup {
@@ -175,7 +184,7 @@ impl NewInstance {
             member: Some(MemberId::new(&name)?),
             instance: None,
             client: name,
-            subscription: Subscription::nothing(),
+            subscription: Subscription::empty(),
             assignor: None,
             delivery: Delivery::Server,
             session_timeout: Some(SESSION_TIMEOUT),
@@ -200,19 +209,19 @@ impl NewInstance {
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    at: GroupPath,
-    Origin(origin): Origin,
+    principal: RequestPrincipal,
+    path: GroupPath,
+    BaseUrl(origin): BaseUrl,
     headers: HeaderMap,
-    Document(wanted): Document<NewInstance>,
+    JsonBody(request): JsonBody<NewInstance>,
 ) -> Result<Response, Error> {
-    let join = who.joining(wanted.join(at)?);
+    let join = principal.attach_origin(request.into_join(path)?);
     let group = join.group.clone();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let id = joined.member.as_str();
-    let (at_group, at_id) = (segment(group.as_str()), segment(id));
-    let base_uri = format!("{origin}/consumers/{at_group}/instances/{at_id}");
-    answer(&headers, &Instance { instance_id: id.to_owned(), base_uri })
+    let (group_segment, id_segment) = (segment(group.as_str()), segment(id));
+    let base_uri = format!("{origin}/consumers/{group_segment}/instances/{id_segment}");
+    respond(&headers, &Instance { instance_id: id.to_owned(), base_uri })
 }
 
 /// Deletes a consumer instance and reassigns its partitions immediately.
@@ -231,11 +240,11 @@ pub(super) async fn delete(
     QueryParams(options): QueryParams<DeleteParams>,
 ) -> Result<StatusCode, Error> {
     let (groups, deadline) = (state.broker.groups(), state.deadline(None)?);
-    let left = if options.commit.unwrap_or(true) {
+    let result = if options.commit.unwrap_or(true) {
         groups.leave(&group, &member, deadline).await
     } else {
         groups.leave_without_commit(&group, &member, deadline).await
     };
-    left.map_err(as_v2)?;
+    result.map_err(v2_error)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -16,7 +16,7 @@ mod position;
 mod records;
 mod subscription;
 
-use super::answer;
+use super::respond;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::boxed::routes;
@@ -52,17 +52,17 @@ impl<S: Send + Sync> FromRequestParts<S> for InstancePath {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = NamedPathParams::from_request_parts(parts, state).await?;
-        let member = MemberId::new(named.get("instance")?)?;
-        Ok(Self { group: named.group()?, member })
+        let path = NamedPathParams::from_request_parts(parts, state).await?;
+        let member = MemberId::new(path.get("instance")?)?;
+        Ok(Self { group: path.group()?, member })
     }
 }
 
 /// Maps a broker error to REST Proxy v2, which reports an unknown group, an unknown member and a fenced member alike as
 /// not found.
-fn as_v2(error: Error) -> Error {
-    let gone = [ErrorKind::UnknownGroup, ErrorKind::UnknownMember, ErrorKind::FencedInstance];
-    if gone.contains(&error.kind) {
+fn v2_error(error: Error) -> Error {
+    let not_found = [ErrorKind::UnknownGroup, ErrorKind::UnknownMember, ErrorKind::FencedInstance];
+    if not_found.contains(&error.kind) {
         let message = format!("Consumer instance not found. ({})", error.message);
         Error::new(ErrorKind::UnknownMember, message)
     } else if error.kind == ErrorKind::NotOwner {

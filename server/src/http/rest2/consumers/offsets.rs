@@ -1,14 +1,14 @@
 //! `POST` and `GET …/offsets`: the committed offsets of an instance's group.
 
-use super::instance::{COMMITS, NEXT};
-use super::{InstancePath, answer, as_v2};
+use super::instance::{COMMITS_KEY, COMMITS_NEXT};
+use super::{InstancePath, respond, v2_error};
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::Committer;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::extract::QueryParams;
-use crate::http::extract::document::Document;
-use crate::http::records::{place_at, places, query_places};
+use crate::http::extract::document::JsonBody;
+use crate::http::records::{parse_partition_list, topic_partition, topic_partitions};
 use crate::http::state::HttpState;
 use crate::security::Operation;
 use axum::extract::State;
@@ -96,17 +96,18 @@ struct CommittedIn {
     metadata: String,
 }
 
-fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
-    let row = |each: OffsetIn| {
-        let offset = each.offset.checked_add(plus).filter(|next| i64::try_from(*next).is_ok());
+fn parse_offsets(offsets: Vec<OffsetIn>, increment: u64) -> Result<Vec<NewOffset>, Error> {
+    let convert = |entry: OffsetIn| {
+        let offset =
+            entry.offset.checked_add(increment).filter(|next| i64::try_from(*next).is_ok());
         let offset = offset.ok_or_else(|| {
-            let message = format!("offset {} exceeds the largest possible offset", each.offset);
+            let message = format!("offset {} exceeds the largest possible offset", entry.offset);
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
-        let (at, metadata) = (place_at(&each.topic, each.partition)?, each.metadata);
+        let (at, metadata) = (topic_partition(&entry.topic, entry.partition)?, entry.metadata);
         Ok(NewOffset { at, offset, metadata: metadata.unwrap_or_default(), leader_epoch: None })
     };
-    named.into_iter().map(row).collect()
+    offsets.into_iter().map(convert).collect()
 }
 
 /// Commits offsets; an empty body commits all records that the instance has read.
@@ -133,39 +134,41 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
 )]
 pub(super) async fn commit(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     InstancePath { group, member }: InstancePath,
     _async: QueryParams<CommitParams>,
     headers: HeaderMap,
-    Document(Commit { offsets, partitions }): Document<Commit>,
+    JsonBody(Commit { offsets, partitions }): JsonBody<Commit>,
 ) -> Result<Response, Error> {
     let deadline = state.deadline(None)?;
-    let answered = answer(&headers, &Vec::<CommittedIn>::new())?;
-    let (offsets, answered) = match (offsets, partitions) {
+    let response = respond(&headers, &Vec::<CommittedIn>::new())?;
+    let (offsets, response) = match (offsets, partitions) {
         (None, None) => {
-            who.check_member(&state, &group, &member).await.map_err(as_v2)?;
-            let done = state.broker.groups().commit_received(&group, &member, deadline).await;
-            return done.map(|()| answered).map_err(as_v2);
+            principal.check_member(&state, &group, &member).await.map_err(v2_error)?;
+            let result = state.broker.groups().commit_received(&group, &member, deadline).await;
+            return result.map(|()| response).map_err(v2_error);
         }
         (Some(offsets), None) => {
-            let view = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-            if view.settings.get(COMMITS).is_some_and(|commits| commits == NEXT) {
-                (rows(offsets, 0)?, StatusCode::NO_CONTENT.into_response())
+            let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+            if view.settings.get(COMMITS_KEY).is_some_and(|commits| commits == COMMITS_NEXT) {
+                (parse_offsets(offsets, 0)?, StatusCode::NO_CONTENT.into_response())
             } else {
-                (rows(offsets, 1)?, answered)
+                (parse_offsets(offsets, 1)?, response)
             }
         }
-        (None, Some(partitions)) => (rows(partitions, 0)?, StatusCode::NO_CONTENT.into_response()),
+        (None, Some(partitions)) => {
+            (parse_offsets(partitions, 0)?, StatusCode::NO_CONTENT.into_response())
+        }
         (Some(_), Some(_)) => {
             let message = "specify only one of offsets and partitions";
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    who.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
+    principal.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
     let by = Committer::Member { id: member, generation: None };
     let commit = CommitOffsets { group, by, offsets };
-    state.broker.groups().commit_offsets(commit, deadline).await.map_err(as_v2)?;
-    Ok(answered)
+    state.broker.groups().commit_offsets(commit, deadline).await.map_err(v2_error)?;
+    Ok(response)
 }
 
 /// Returns the committed offsets of the instance's group.
@@ -185,20 +188,21 @@ pub(super) async fn commit(
 )]
 pub(super) async fn committed(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     InstancePath { group, member }: InstancePath,
-    QueryParams(asks): QueryParams<PartitionsParams>,
+    QueryParams(query): QueryParams<PartitionsParams>,
     headers: HeaderMap,
-    Document(which): Document<Which>,
+    JsonBody(selection): JsonBody<Which>,
 ) -> Result<Response, Error> {
-    let view = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    let which = match (which.partitions, asks.partitions.as_deref()) {
-        (Some(named), _) => places(&named)?,
-        (None, Some(named)) => query_places(named)?,
-        (None, None) => places(&who.visible(view).assigned)?,
+    let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+    let selection = match (selection.partitions, query.partitions.as_deref()) {
+        (Some(listed), _) => topic_partitions(&listed)?,
+        (None, Some(listed)) => parse_partition_list(listed)?,
+        (None, None) => topic_partitions(&principal.visible(view).assigned)?,
     };
-    who.check_partitions(Operation::Describe, &which)?;
-    let rows = state.broker.groups().committed_offsets(&group, Some(which)).await.map_err(as_v2)?;
+    principal.check_partitions(Operation::Describe, &selection)?;
+    let rows =
+        state.broker.groups().committed_offsets(&group, Some(selection)).await.map_err(v2_error)?;
     let row = |row: protocol::api::CommittedOffset| {
         let offset = row.offset?;
         Some(CommittedIn {
@@ -208,5 +212,5 @@ pub(super) async fn committed(
             metadata: row.metadata,
         })
     };
-    answer(&headers, &Committed { offsets: rows.into_iter().filter_map(row).collect() })
+    respond(&headers, &Committed { offsets: rows.into_iter().filter_map(row).collect() })
 }

@@ -1,12 +1,12 @@
 //! `POST …/positions`, `…/positions/beginning` and `…/positions/end`: seeking a consumer instance.
 
 use super::assignment::Places;
-use super::{InstancePath, as_v2};
+use super::{InstancePath, v2_error};
 use crate::broker::SeekTo;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
-use crate::http::records::{few, place_at, places};
+use crate::http::extract::document::JsonBody;
+use crate::http::records::{check_selection_size, topic_partition, topic_partitions};
 use crate::http::state::HttpState;
 use crate::security::Operation;
 use axum::extract::State;
@@ -60,37 +60,39 @@ struct ByTime {
 }
 
 impl Seek {
-    fn read(&self) -> Result<Vec<(TopicPartition, SeekTo)>, Error> {
-        few(self.offsets.len().saturating_add(self.timestamps.len()))?;
-        let by_offset = self
-            .offsets
-            .iter()
-            .map(|each| Ok((place_at(&each.topic, each.partition)?, SeekTo::Offset(each.offset))));
-        let by_time = self.timestamps.iter().map(|each| {
-            let ms = timestamp::parse(&each.timestamp).map_err(|why| {
-                let message = format!("timestamp {:?}: {why}", each.timestamp);
+    fn parse(&self) -> Result<Vec<(TopicPartition, SeekTo)>, Error> {
+        check_selection_size(self.offsets.len().saturating_add(self.timestamps.len()))?;
+        let by_offset = self.offsets.iter().map(|entry| {
+            Ok((topic_partition(&entry.topic, entry.partition)?, SeekTo::Offset(entry.offset)))
+        });
+        let by_time = self.timestamps.iter().map(|entry| {
+            let ms = timestamp::parse(&entry.timestamp).map_err(|reason| {
+                let message = format!("timestamp {:?}: {reason}", entry.timestamp);
                 Error::new(ErrorKind::InvalidRequest, message)
             })?;
-            Ok((place_at(&each.topic, each.partition)?, SeekTo::Timestamp(ms)))
+            Ok((topic_partition(&entry.topic, entry.partition)?, SeekTo::Timestamp(ms)))
         });
         by_offset.chain(by_time).collect()
     }
 }
 
-async fn go(
+async fn apply_seek(
     state: &HttpState,
-    who: &RequestPrincipal,
-    at: InstancePath,
-    to: Vec<(TopicPartition, SeekTo)>,
+    principal: &RequestPrincipal,
+    path: InstancePath,
+    targets: Vec<(TopicPartition, SeekTo)>,
 ) -> Result<StatusCode, Error> {
-    let InstancePath { group, member } = at;
-    who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;
-    state.broker.groups().seek(&group, &member, to).await.map_err(as_v2)?;
+    let InstancePath { group, member } = path;
+    principal.check_partitions(Operation::Read, targets.iter().map(|(path, _)| path))?;
+    state.broker.groups().seek(&group, &member, targets).await.map_err(v2_error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn all_to(named: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, Error> {
-    Ok(places(&named.partitions)?.into_iter().map(|at| (at, to)).collect())
+fn uniform_targets(request: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, Error> {
+    Ok(topic_partitions(&request.partitions)?
+        .into_iter()
+        .map(|partition| (partition, to))
+        .collect())
 }
 
 /// Seeks an instance to new positions, by offset or by timestamp.
@@ -107,12 +109,12 @@ fn all_to(named: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, E
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    at: InstancePath,
-    Document(seek): Document<Seek>,
+    principal: RequestPrincipal,
+    path: InstancePath,
+    JsonBody(seek): JsonBody<Seek>,
 ) -> Result<StatusCode, Error> {
-    let to = seek.read()?;
-    go(&state, &who, at, to).await
+    let targets = seek.parse()?;
+    apply_seek(&state, &principal, path, targets).await
 }
 
 /// Seeks an instance to the beginning of the given partitions.
@@ -129,12 +131,12 @@ pub(super) async fn seek(
 )]
 pub(super) async fn to_beginning(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    at: InstancePath,
-    Document(named): Document<Places>,
+    principal: RequestPrincipal,
+    path: InstancePath,
+    JsonBody(request): JsonBody<Places>,
 ) -> Result<StatusCode, Error> {
-    let to = all_to(&named, SeekTo::Beginning)?;
-    go(&state, &who, at, to).await
+    let targets = uniform_targets(&request, SeekTo::Beginning)?;
+    apply_seek(&state, &principal, path, targets).await
 }
 
 /// Seeks an instance to the end of the given partitions.
@@ -151,10 +153,10 @@ pub(super) async fn to_beginning(
 )]
 pub(super) async fn to_end(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
-    at: InstancePath,
-    Document(named): Document<Places>,
+    principal: RequestPrincipal,
+    path: InstancePath,
+    JsonBody(request): JsonBody<Places>,
 ) -> Result<StatusCode, Error> {
-    let to = all_to(&named, SeekTo::End)?;
-    go(&state, &who, at, to).await
+    let targets = uniform_targets(&request, SeekTo::End)?;
+    apply_seek(&state, &principal, path, targets).await
 }

@@ -1,15 +1,15 @@
 //! `GET …/records`: polling for an instance's records, in its embedded format.
 
-use super::instance::{FORMAT, REQUEST_TIMEOUT};
-use super::{InstancePath, as_v2};
+use super::instance::{FORMAT_KEY, REQUEST_TIMEOUT_KEY};
+use super::{InstancePath, v2_error};
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::codec::media::{self, Media};
+use crate::http::codec::media::{self, MediaType};
 use crate::http::codec::record::shape::V2Fetched;
 use crate::http::extract::QueryParams;
-use crate::http::records::{PageBounds, PageLimits, next_of};
-use crate::http::response::typed;
+use crate::http::records::{PageBounds, PageLimits, poll_page};
+use crate::http::response::with_content_type;
 use crate::http::rest2::fetch_limits;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
@@ -49,26 +49,26 @@ pub(super) struct PollParams {
 )]
 pub(super) async fn poll(
     State(state): State<HttpState>,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     InstancePath { group, member }: InstancePath,
-    QueryParams(asks): QueryParams<PollParams>,
+    QueryParams(query): QueryParams<PollParams>,
     ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let view = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    let form = form(&view);
-    let answered_as = accepted(&headers, form)?;
+    let view = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+    let format = embedded_format(&view);
+    let response_type = negotiate(&headers, format)?;
     if view.topics.is_empty() && view.topic_pattern.is_none() && view.manual.is_empty() {
         let message =
             format!("instance {member} is neither subscribed to topics nor assigned partitions");
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
-    let said = view.settings.get(REQUEST_TIMEOUT).and_then(|ms| ms.parse().ok());
+    let configured_ms = view.settings.get(REQUEST_TIMEOUT_KEY).and_then(|ms| ms.parse().ok());
     let poll = Poll {
         group,
         member,
-        wait: fetch_limits::wait(&state, &[asks.timeout, said]),
-        bytes_max: fetch_limits::bytes_max(&state, asks.max_bytes),
+        wait: fetch_limits::wait(&state, &[query.timeout, configured_ms]),
+        bytes_max: fetch_limits::bytes_max(&state, query.max_bytes),
         delivered: None,
     };
     let bounds = PageBounds {
@@ -76,17 +76,18 @@ pub(super) async fn poll(
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
-    let polled = next_of(&state, &who, poll, PageLimits { media: form, bounds, budget }).await;
-    let Delivered { answer: page, receipt, .. } = polled.map_err(as_v2)?;
-    state.metrics.fetched(page.records, page.to.len());
-    let whole = page.to.replaced(|records| {
-        let mut to = BytesMut::with_capacity(records.len() + 2);
-        to.put_u8(b'[');
-        to.put_slice(&records);
-        to.put_u8(b']');
-        to.freeze()
+    let polled =
+        poll_page(&state, &principal, poll, PageLimits { media: format, bounds, budget }).await;
+    let Delivered { answer: page, receipt, .. } = polled.map_err(v2_error)?;
+    state.metrics.record_fetch(page.records, page.buf.len());
+    let body = page.buf.finish_with(|records| {
+        let mut buf = BytesMut::with_capacity(records.len() + 2);
+        buf.put_u8(b'[');
+        buf.put_slice(&records);
+        buf.put_u8(b']');
+        buf.freeze()
     });
-    let mut response = typed(answered_as.name(), whole);
+    let mut response = with_content_type(response_type.name(), body);
     if let Some(receipt) = receipt {
         response.extensions_mut().insert(receipt);
     }
@@ -95,23 +96,23 @@ pub(super) async fn poll(
 }
 
 /// Returns the embedded format of an instance.
-fn form(view: &MemberView) -> Media {
-    match view.settings.get(FORMAT).map(String::as_str) {
-        Some("json") => Media::V2Json,
-        Some("text") => Media::V2Text,
-        _ => Media::V2Binary,
+fn embedded_format(view: &MemberView) -> MediaType {
+    match view.settings.get(FORMAT_KEY).map(String::as_str) {
+        Some("json") => MediaType::V2Json,
+        Some("text") => MediaType::V2Text,
+        _ => MediaType::V2Binary,
     }
 }
 
 /// Negotiates the content type of the response. The body uses the instance's format, whichever type is chosen.
-fn accepted(headers: &HeaderMap, form: Media) -> Result<Media, Error> {
-    let offered = [form, Media::V2, Media::Json];
-    Media::accepted(headers, &offered).map_err(|error| {
-        let forms = [Media::V2Json, Media::V2Binary, Media::V2Text];
-        if forms.iter().any(|other| media::asks_for(headers, other.name())) {
+fn negotiate(headers: &HeaderMap, format: MediaType) -> Result<MediaType, Error> {
+    let offered = [format, MediaType::V2, MediaType::Json];
+    MediaType::negotiate(headers, &offered).map_err(|error| {
+        let formats = [MediaType::V2Json, MediaType::V2Binary, MediaType::V2Text];
+        if formats.iter().any(|other| media::accepts_explicitly(headers, other.name())) {
             let message = format!(
                 "The requested embedded data format does not match the deserializer for this \
-                 consumer instance: it reads {form}"
+                 consumer instance: it reads {format}"
             );
             return Error::new(ErrorKind::NotAcceptable, message);
         }

@@ -1,10 +1,10 @@
 //! `POST`, `GET` and `DELETE …/subscription`: subscriptions to topics whose partitions the group's instances share.
 
-use super::{InstancePath, answer, as_v2};
+use super::{InstancePath, respond, v2_error};
 use crate::coordinator::Subscription;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
-use crate::http::extract::document::Document;
+use crate::http::extract::document::JsonBody;
 use crate::http::records::subscription;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -50,24 +50,29 @@ pub(super) struct Subscribed {
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
     InstancePath { group, member }: InstancePath,
-    who: RequestPrincipal,
-    Document(Wish { topics, topic_pattern }): Document<Wish>,
+    principal: RequestPrincipal,
+    JsonBody(Wish { topics, topic_pattern }): JsonBody<Wish>,
 ) -> Result<StatusCode, Error> {
-    let wants = subscription(topics.as_deref(), topic_pattern.as_deref(), None)?;
-    let wants = wants.ok_or_else(|| {
+    let requested = subscription(topics.as_deref(), topic_pattern.as_deref(), None)?;
+    let requested = requested.ok_or_else(|| {
         let message = "no subscription: specify topics or topic_pattern";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    who.check_reads(&state, &wants)?;
-    let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    if !now.manual.is_empty() {
+    principal.authorize_subscription(&state, &requested)?;
+    let current = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+    if !current.manual.is_empty() {
         let message = format!(
             "instance {member} has manually assigned partitions, so it cannot also subscribe"
         );
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let deadline = state.deadline(None)?;
-    state.broker.groups().subscribe(&group, &member, wants, deadline).await.map_err(as_v2)?;
+    state
+        .broker
+        .groups()
+        .subscribe(&group, &member, requested, deadline)
+        .await
+        .map_err(v2_error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -85,18 +90,19 @@ pub(super) async fn subscribe(
 pub(super) async fn show(
     State(state): State<HttpState>,
     InstancePath { group, member }: InstancePath,
-    who: RequestPrincipal,
+    principal: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    answer(&headers, &Subscribed { topics: topics(who.visible(now)) })
+    let current = state.broker.groups().member(&group, &member).await.map_err(v2_error)?;
+    respond(&headers, &Subscribed { topics: subscribed_topics(principal.visible(current)) })
 }
 
-fn topics(view: MemberView) -> Vec<String> {
+fn subscribed_topics(view: MemberView) -> Vec<String> {
     if view.topic_pattern.is_none() {
         return view.topics;
     }
-    let mut topics: Vec<String> = view.target.into_iter().map(|place| place.topic).collect();
+    let mut topics: Vec<String> =
+        view.target.into_iter().map(|partition| partition.topic).collect();
     topics.dedup();
     topics
 }
@@ -114,7 +120,7 @@ pub(super) async fn unsubscribe(
     State(state): State<HttpState>,
     InstancePath { group, member }: InstancePath,
 ) -> Result<StatusCode, Error> {
-    let (nothing, deadline) = (Subscription::nothing(), state.deadline(None)?);
-    state.broker.groups().subscribe(&group, &member, nothing, deadline).await.map_err(as_v2)?;
+    let (empty, deadline) = (Subscription::empty(), state.deadline(None)?);
+    state.broker.groups().subscribe(&group, &member, empty, deadline).await.map_err(v2_error)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -28,14 +28,14 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The timeout for a call to the coordinator.
-const PATIENCE: Duration = Duration::from_secs(5);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a member of a new group waits for the first assignment.
-const FIRST_WAIT: Duration = Duration::from_secs(2);
+const FIRST_ASSIGNMENT_WAIT: Duration = Duration::from_secs(2);
 /// The heartbeat interval sent to members, which is much shorter than the session timeout.
-pub(in crate::kafka) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
+pub(in crate::kafka) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// The member epochs that indicate leaving the group, and a static member leaving temporarily.
-const LEAVES: i32 = -1;
-const PAUSES: i32 = -2;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The error code and message of a rejected heartbeat.
 type HeartbeatError = (ErrorCode, String);
@@ -47,21 +47,25 @@ pub(in crate::kafka) async fn heartbeat(
     request: Request,
 ) -> Response {
     let member_id = Some(request.member_id.clone());
-    match beat(client, version, request).await {
+    match try_heartbeat(client, version, request).await {
         Ok(response) => response,
         Err((error, message)) => {
-            client.state.metrics.error("ConsumerGroupHeartbeat", error);
+            client.state.metrics.record_error("ConsumerGroupHeartbeat", error);
             let error_message = Some(message);
             Response { error_code: error.0, error_message, member_id, ..Response::default() }
         }
     }
 }
 
-async fn beat(client: &Client, version: i16, request: Request) -> Result<Response, HeartbeatError> {
-    let group = client.group(&request.group_id, Operation::Read).map_err(|error| {
+async fn try_heartbeat(
+    client: &Client,
+    version: i16,
+    request: Request,
+) -> Result<Response, HeartbeatError> {
+    let group = client.authorize_group(&request.group_id, Operation::Read).map_err(|error| {
         (error, format!("invalid or unauthorized group {:?}", request.group_id))
     })?;
-    check(&request)?;
+    validate_heartbeat(&request)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
     if let Some(topic) = topics.find(|topic| !client.may_topic(topic, Operation::Describe)) {
         let message = format!("not allowed to describe topic {topic:?}");
@@ -75,43 +79,48 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
         "" if request.member_epoch == 0 => Uuid::new_v4().to_string(),
         id => id.to_owned(),
     };
-    let id = MemberId::new(&id).map_err(|error| refused(&error))?;
+    let id = MemberId::new(&id).map_err(|error| heartbeat_error(&error))?;
     let groups = client.broker().groups();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + COORDINATOR_TIMEOUT;
     let (member_id, epoch) = (Some(id.to_string()), request.member_epoch);
-    if epoch == LEAVES {
-        groups.leave(&group, &id, deadline).await.map_err(|error| refused(&error))?;
+    if epoch == LEAVE_EPOCH {
+        groups.leave(&group, &id, deadline).await.map_err(|error| heartbeat_error(&error))?;
     }
-    if epoch == PAUSES {
-        pause(client, &group, &id).await;
+    if epoch == STATIC_LEAVE_EPOCH {
+        leave_temporarily(client, &group, &id).await;
     }
     if epoch < 0 {
-        return Ok(Response { member_id, member_epoch: epoch.max(PAUSES), ..Response::default() });
+        return Ok(Response {
+            member_id,
+            member_epoch: epoch.max(STATIC_LEAVE_EPOCH),
+            ..Response::default()
+        });
     }
-    let now = if epoch == 0 {
+    let current = if epoch == 0 {
         join(client, &group, &id, &request).await?
     } else {
-        if let Some(subscription) = subscription(client, &group, &request)? {
-            let subscribed = groups.subscribe(&group, &id, subscription, deadline).await;
-            subscribed.map_err(|error| refused(&error))?;
+        if let Some(subscription) = updated_subscription(client, &group, &request)? {
+            let result = groups.subscribe(&group, &id, subscription, deadline).await;
+            result.map_err(|error| heartbeat_error(&error))?;
         }
-        said(client, &group, &id, None, Duration::ZERO).await?
+        send_heartbeat(client, &group, &id, None, Duration::ZERO).await?
     };
-    if u32::try_from(epoch).is_ok_and(|epoch| epoch > now.epoch.max(FIRST_EPOCH)) {
-        let message = format!("member {id} sent epoch {epoch}; its current epoch is {}", now.epoch);
+    if u32::try_from(epoch).is_ok_and(|epoch| epoch > current.epoch.max(FIRST_EPOCH)) {
+        let message =
+            format!("member {id} sent epoch {epoch}; its current epoch is {}", current.epoch);
         return Err((ErrorCode::FENCED_MEMBER_EPOCH, message));
     }
-    let now = if may_acknowledge(client, &request, &now) {
-        said(client, &group, &id, Some(now.generation), Duration::ZERO).await?
+    let current = if may_acknowledge(client, &request, &current) {
+        send_heartbeat(client, &group, &id, Some(current.generation), Duration::ZERO).await?
     } else {
-        now
+        current
     };
     Ok(Response {
         member_id,
-        member_epoch: i32::try_from(now.epoch.max(FIRST_EPOCH)).unwrap_or(i32::MAX),
-        heartbeat_interval_ms: i32::try_from(HEARTBEAT_EVERY.as_millis()).unwrap_or(i32::MAX),
+        member_epoch: i32::try_from(current.epoch.max(FIRST_EPOCH)).unwrap_or(i32::MAX),
+        heartbeat_interval_ms: i32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(i32::MAX),
         // Every response includes the assignment, so the next one compensates for a lost response.
-        assignment: Nullable(Some(by_topic(client, &now.assigned))),
+        assignment: Nullable(Some(assignment_by_topic(client, &current.assigned))),
         ..Response::default()
     })
 }
@@ -120,18 +129,18 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
 /// partitions.
 ///
 /// The member stops regardless of the response. If this fails, its earlier timeouts apply.
-async fn pause(client: &Client, group: &GroupName, id: &MemberId) {
-    if let Ok(now) = said(client, group, id, None, Duration::ZERO).await
-        && !now.revoke.is_empty()
+async fn leave_temporarily(client: &Client, group: &GroupName, id: &MemberId) {
+    if let Ok(current) = send_heartbeat(client, group, id, None, Duration::ZERO).await
+        && !current.revoke.is_empty()
     {
-        said(client, group, id, Some(now.generation), Duration::ZERO).await.ok();
+        send_heartbeat(client, group, id, Some(current.generation), Duration::ZERO).await.ok();
     }
 }
 
 /// Validates the required fields of a heartbeat.
-fn check(request: &Request) -> Result<(), HeartbeatError> {
-    let missing = match request.member_epoch {
-        ..PAUSES => "the member epoch must be at least -2",
+fn validate_heartbeat(request: &Request) -> Result<(), HeartbeatError> {
+    let reason = match request.member_epoch {
+        ..STATIC_LEAVE_EPOCH => "the member epoch must be at least -2",
         0 if request.rebalance_timeout_ms < 0 => "a joining member must set a rebalance timeout",
         0 if request.subscribed_topic_names.is_none()
             && request.subscribed_topic_regex.is_none() =>
@@ -143,28 +152,31 @@ fn check(request: &Request) -> Result<(), HeartbeatError> {
         }
         _ => return Ok(()),
     };
-    Err((ErrorCode::INVALID_REQUEST, missing.to_owned()))
+    Err((ErrorCode::INVALID_REQUEST, reason.to_owned()))
 }
 
 /// Returns whether the member has something to acknowledge and has released all partitions revoked in the latest
 /// generation.
-fn may_acknowledge(client: &Client, request: &Request, now: &MemberAssignment) -> bool {
-    if now.epoch == now.generation && now.awaited.is_empty() && now.revoke.is_empty() {
+fn may_acknowledge(client: &Client, request: &Request, current: &MemberAssignment) -> bool {
+    if current.epoch == current.generation
+        && current.awaited.is_empty()
+        && current.revoke.is_empty()
+    {
         return false;
     }
-    if now.revoke.is_empty() {
+    if current.revoke.is_empty() {
         return true;
     }
     let Some(owned) = &request.topic_partitions else { return false };
     let image = client.broker().cluster().metadata();
-    let ids = now.revoke.iter().map(|at| {
-        let topic = image.topic(&at.topic).map(|topic| topic.id).unwrap_or_default();
-        (topic, i32::try_from(at.partition.0).unwrap_or(i32::MAX))
+    let ids = current.revoke.iter().map(|topic_partition| {
+        let topic = image.topic(&topic_partition.topic).map(|topic| topic.id).unwrap_or_default();
+        (topic, i32::try_from(topic_partition.partition.0).unwrap_or(i32::MAX))
     });
     let revoked: BTreeSet<(Uuid, i32)> = ids.collect();
     let mut owned =
         owned.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it)));
-    !owned.any(|at| revoked.contains(&at))
+    !owned.any(|topic_partition| revoked.contains(&topic_partition))
 }
 
 async fn join(
@@ -174,9 +186,10 @@ async fn join(
     request: &Request,
 ) -> Result<MemberAssignment, HeartbeatError> {
     let groups = client.broker().groups();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + COORDINATOR_TIMEOUT;
     let instance = request.instance_id.as_deref().map(InstanceId::new).transpose();
-    let subscription = subscription(client, group, request)?.unwrap_or_else(Subscription::nothing);
+    let subscription =
+        updated_subscription(client, group, request)?.unwrap_or_else(Subscription::empty);
     let image = client.broker().cluster().metadata();
     let may_be_assigned = subscription.pattern().is_some()
         || subscription.named().into_iter().flatten().any(|topic| image.topic(topic).is_ok());
@@ -184,10 +197,10 @@ async fn join(
     let join = JoinGroup {
         group: group.clone(),
         member: Some(id.clone()),
-        instance: instance.map_err(|error| refused(&error))?,
+        instance: instance.map_err(|error| heartbeat_error(&error))?,
         client: client_id[..client_id.floor_char_boundary(NAME_BYTES_MAX)].to_owned(),
         subscription: subscription.clone(),
-        assignor: request.server_assignor.as_deref().map(assignor).transpose()?,
+        assignor: request.server_assignor.as_deref().map(parse_assignor).transpose()?,
         delivery: Delivery::Client,
         session_timeout: None,
         rebalance_timeout: u32::try_from(request.rebalance_timeout_ms)
@@ -200,35 +213,36 @@ async fn join(
     let identity = client.login.with_identity(Identity::clone);
     let join =
         join.with_origin(&identity.unwrap_or_else(|| Identity::of_connection(None)), client.ip);
-    let now = match groups.join(join, deadline).await {
+    let current = match groups.join(join, deadline).await {
         Ok(joined) => joined.assignment,
         Err(error) if error.kind == ErrorKind::MemberExists => {
             // The member is retrying after a lost response, or is rejoining.
-            let subscribed = groups.subscribe(group, id, subscription, deadline).await;
-            subscribed.map_err(|error| refused(&error))?;
-            said(client, group, id, None, Duration::ZERO).await?
+            let result = groups.subscribe(group, id, subscription, deadline).await;
+            result.map_err(|error| heartbeat_error(&error))?;
+            send_heartbeat(client, group, id, None, Duration::ZERO).await?
         }
-        Err(error) => return Err(refused(&error)),
+        Err(error) => return Err(heartbeat_error(&error)),
     };
-    if now.generation > 0 || !may_be_assigned {
-        return Ok(now);
+    if current.generation > 0 || !may_be_assigned {
+        return Ok(current);
     }
-    said(client, group, id, Some(0), FIRST_WAIT).await
+    send_heartbeat(client, group, id, Some(0), FIRST_ASSIGNMENT_WAIT).await
 }
 
-async fn said(
+async fn send_heartbeat(
     client: &Client,
     group: &GroupName,
     member: &MemberId,
     generation: Option<u32>,
     wait: Duration,
 ) -> Result<MemberAssignment, HeartbeatError> {
-    let beat = Heartbeat { group: group.clone(), member: member.clone(), generation, wait };
-    let answer = client.broker().groups().heartbeat(beat, Instant::now() + PATIENCE).await;
-    answer.map_err(|error| refused(&error))
+    let request = Heartbeat { group: group.clone(), member: member.clone(), generation, wait };
+    let result =
+        client.broker().groups().heartbeat(request, Instant::now() + COORDINATOR_TIMEOUT).await;
+    result.map_err(|error| heartbeat_error(&error))
 }
 
-fn refused(error: &Error) -> HeartbeatError {
+fn heartbeat_error(error: &Error) -> HeartbeatError {
     let code = if error.kind == ErrorKind::StaleGeneration {
         ErrorCode::FENCED_MEMBER_EPOCH
     } else if error.kind == ErrorKind::GroupNotEmpty {
@@ -241,7 +255,7 @@ fn refused(error: &Error) -> HeartbeatError {
 }
 
 /// Returns the assignor for the name of a Kafka server-side assignor.
-fn assignor(name: &str) -> Result<Assignor, HeartbeatError> {
+fn parse_assignor(name: &str) -> Result<Assignor, HeartbeatError> {
     match name {
         "uniform" => Ok(Assignor::Sticky),
         name => name.parse().map_err(|_unknown| {
@@ -252,7 +266,7 @@ fn assignor(name: &str) -> Result<Assignor, HeartbeatError> {
 }
 
 /// Returns the member's subscription if this heartbeat sets or changes it. A field that is null keeps its value.
-fn subscription(
+fn updated_subscription(
     client: &Client,
     group: &GroupName,
     request: &Request,
@@ -262,9 +276,9 @@ fn subscription(
     if names.is_none() && pattern.is_none() {
         return Ok(None);
     }
-    let keeps_both = client.broker().cluster().metadata().has_level(2);
-    let current = (keeps_both && request.member_epoch > 0)
-        .then(|| client.broker().groups().subscription_here(group, &request.member_id))
+    let supports_both = client.broker().cluster().metadata().has_level(2);
+    let current = (supports_both && request.member_epoch > 0)
+        .then(|| client.broker().groups().local_subscription(group, &request.member_id))
         .flatten();
     let names: BTreeSet<TopicName> = match names {
         // No topic can have an invalid name, so such a name selects nothing, as in Kafka.
@@ -279,7 +293,7 @@ fn subscription(
     Ok(Some(match pattern.filter(|pattern| !pattern.is_empty()) {
         None => Subscription::Topics(names),
         Some(pattern) if names.is_empty() => Subscription::Pattern(compile(pattern)?),
-        Some(pattern) if keeps_both => Subscription::TopicsAndPattern(names, compile(pattern)?),
+        Some(pattern) if supports_both => Subscription::TopicsAndPattern(names, compile(pattern)?),
         Some(pattern) => {
             // The dot is the only character of a topic name that has a meaning in a pattern.
             let names = names.iter().map(|name| format!("|{}", name.as_str().replace('.', r"\.")));
@@ -288,7 +302,7 @@ fn subscription(
     }))
 }
 
-fn by_topic(client: &Client, partitions: &Partitions) -> Assignment {
+fn assignment_by_topic(client: &Client, partitions: &Partitions) -> Assignment {
     let image = client.broker().cluster().metadata();
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
     for TopicPartition { topic, partition } in partitions {

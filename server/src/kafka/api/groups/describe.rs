@@ -1,6 +1,6 @@
 //! Group administration: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe` and `DeleteGroups`.
 
-use crate::broker::{ClassicError, FIRST_EPOCH, GroupNow, member_host};
+use crate::broker::{ClassicError, CurrentGroup, FIRST_EPOCH, member_host};
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{ClassicMember, ClassicState, Group, GroupState, Member, Partitions};
 use crate::error::ErrorKind;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout for deleting a group.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A group's state and type, with the names that Kafka clients expect.
 struct GroupStateAndType {
@@ -30,9 +30,9 @@ struct GroupStateAndType {
     protocol_type: String,
 }
 
-fn shown(group: &GroupNow) -> GroupStateAndType {
+fn state_and_type(group: &CurrentGroup) -> GroupStateAndType {
     match group {
-        GroupNow::Classic { state, group } => {
+        CurrentGroup::Classic { state, group } => {
             let state = match state {
                 ClassicState::Empty => "Empty",
                 ClassicState::PreparingRebalance => "PreparingRebalance",
@@ -46,10 +46,10 @@ fn shown(group: &GroupNow) -> GroupStateAndType {
             }
         }
         // A group that only has committed offsets has no protocol yet. Clients expect it as an empty classic group.
-        GroupNow::Native(group) if !group.was_joined() => {
+        CurrentGroup::Native(group) if !group.was_joined() => {
             GroupStateAndType { state: "Empty", is_classic: true, protocol_type: String::new() }
         }
-        GroupNow::Native(group) => {
+        CurrentGroup::Native(group) => {
             let state = native_state(group.state());
             GroupStateAndType { state, is_classic: false, protocol_type: CONSUMER.to_owned() }
         }
@@ -73,10 +73,12 @@ pub(in crate::kafka) async fn list(
     request: list_groups::Request,
 ) -> list_groups::Response {
     let mut groups = Vec::new();
-    let sees_all = client.rights().may_cluster(Operation::Describe);
-    let here = client.broker().groups().coordinated_here().into_iter();
-    for name in here.filter(|name| sees_all || client.sees(ResourceKind::Group, name.as_str())) {
-        let group = match client.broker().groups().group_now(&name).await {
+    let may_list_all = client.permissions().may_cluster(Operation::Describe);
+    let coordinated = client.broker().groups().coordinated_groups().into_iter();
+    for name in coordinated
+        .filter(|name| may_list_all || client.may_describe(ResourceKind::Group, name.as_str()))
+    {
+        let group = match client.broker().groups().current_group(&name).await {
             Ok(group) => group,
             // A partial list would look complete to the client.
             Err(ClassicError::Failed(error)) if errors::is_temporary(error.kind) => {
@@ -86,12 +88,14 @@ pub(in crate::kafka) async fn list(
             // The group was deleted in the meantime, or another node coordinates it now.
             Err(_) => continue,
         };
-        let GroupStateAndType { state, is_classic, protocol_type } = shown(&group);
+        let GroupStateAndType { state, is_classic, protocol_type } = state_and_type(&group);
         let kind = if is_classic { "classic" } else { CONSUMER };
-        let has = |filter: &[String], value: &str| {
+        let matches_filter = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
         };
-        if has(&request.states_filter, state) && has(&request.types_filter, kind) {
+        if matches_filter(&request.states_filter, state)
+            && matches_filter(&request.types_filter, kind)
+        {
             groups.push(list_groups::ListedGroup {
                 group_id: name.to_string(),
                 protocol_type,
@@ -109,40 +113,44 @@ pub(in crate::kafka) async fn describe(
     version: i16,
     request: describe_groups::Request,
 ) -> describe_groups::Response {
-    let is_asked = request.include_authorized_operations;
+    let include_operations = request.include_authorized_operations;
     let mut groups = Vec::new();
     for name in request.groups {
-        let mut row = describe_groups::DescribedGroup {
+        let mut described = describe_groups::DescribedGroup {
             group_id: name.clone(),
             group_state: "Dead".to_owned(),
             ..Default::default()
         };
-        match now(client, &name).await {
+        match group_snapshot(client, &name).await {
             Ok(group) => {
-                let shown = shown(&group);
-                row.group_state = shown.state.to_owned();
-                row.protocol_type = shown.protocol_type;
-                (row.protocol_data, row.members) = members(client, &group);
+                let summary = state_and_type(&group);
+                described.group_state = summary.state.to_owned();
+                described.protocol_type = summary.protocol_type;
+                (described.protocol_data, described.members) = describe_members(client, &group);
             }
             // Before version 6, an unknown group is reported in state `Dead` without an error.
             Err(ErrorCode::GROUP_ID_NOT_FOUND) if version < 6 => {}
             Err(error) => {
-                row.error_code = error.0;
-                row.error_message = Some(format!("group {name} cannot be described"));
+                described.error_code = error.0;
+                described.error_message = Some(format!("group {name} cannot be described"));
             }
         }
-        if row.error_code == 0 {
-            row.authorized_operations = client.on_group(is_asked, &name);
+        if described.error_code == 0 {
+            described.authorized_operations = client.group_operations(include_operations, &name);
         }
-        groups.push(row);
+        groups.push(described);
     }
     describe_groups::Response { groups, ..Default::default() }
 }
 
-async fn now(client: &Client, name: &str) -> Result<GroupNow, ErrorCode> {
-    let group = client.broker().groups().group_now(&client.group(name, Operation::Describe)?).await;
+async fn group_snapshot(client: &Client, name: &str) -> Result<CurrentGroup, ErrorCode> {
+    let group = client
+        .broker()
+        .groups()
+        .current_group(&client.authorize_group(name, Operation::Describe)?)
+        .await;
     group.map_err(|error| match &error {
-        ClassicError::Failed(why) if why.kind == ErrorKind::UnknownGroup => {
+        ClassicError::Failed(cause) if cause.kind == ErrorKind::UnknownGroup => {
             ErrorCode::GROUP_ID_NOT_FOUND
         }
         ClassicError::NotCoordinator
@@ -152,12 +160,12 @@ async fn now(client: &Client, name: &str) -> Result<GroupNow, ErrorCode> {
     })
 }
 
-fn members(
+fn describe_members(
     client: &Client,
-    group: &GroupNow,
+    group: &CurrentGroup,
 ) -> (String, Vec<describe_groups::DescribedGroupMember>) {
     match group {
-        GroupNow::Classic { group, .. } => {
+        CurrentGroup::Classic { group, .. } => {
             let member = |(id, member): (&String, &ClassicMember)| {
                 let mut metadata = Bytes::copy_from_slice(member.metadata(&group.protocol));
                 let mut assignment = Bytes::copy_from_slice(&member.assignment);
@@ -175,28 +183,29 @@ fn members(
             };
             (group.protocol.clone(), group.members.iter().map(member).collect())
         }
-        GroupNow::Native(group) if !group.was_joined() => (String::new(), Vec::new()),
-        GroupNow::Native(group) => {
+        CurrentGroup::Native(group) if !group.was_joined() => (String::new(), Vec::new()),
+        CurrentGroup::Native(group) => {
             let member = |(id, member): (&crate::coordinator::MemberId, &Member)| {
                 let spec = member.spec();
                 describe_groups::DescribedGroupMember {
                     member_id: id.to_string(),
                     group_instance_id: spec.instance.as_ref().map(ToString::to_string),
                     client_id: spec.client.clone(),
-                    client_host: host(member),
-                    member_assignment: encode_assignment(&by_topic(client, member.owned())),
+                    client_host: client_host(member),
+                    member_assignment: encode_assignment(&visible_by_topic(client, member.owned())),
                     ..Default::default()
                 }
             };
-            (assignor(group), group.members().map(member).collect())
+            (assignor_name(group), group.members().map(member).collect())
         }
     }
 }
 
 /// Rewrites a classic consumer's subscription and assignment without the topics that the client may not describe.
 fn hide_topics(client: &Client, metadata: &mut Bytes, assignment: &mut Bytes) {
-    let rights = client.rights();
-    let is_visible = |topic: &String| rights.may(Operation::Describe, ResourceKind::Topic, topic);
+    let permissions = client.permissions();
+    let is_visible =
+        |topic: &String| permissions.may(Operation::Describe, ResourceKind::Topic, topic);
     let mut topics = subscribed_topics(metadata.clone()).unwrap_or_default();
     let mut partitions = assigned_partitions(assignment.clone()).unwrap_or_default();
     if topics.iter().chain(partitions.iter().map(|(topic, _)| topic)).all(is_visible) {
@@ -208,22 +217,25 @@ fn hide_topics(client: &Client, metadata: &mut Bytes, assignment: &mut Bytes) {
 }
 
 /// Returns the address from which a member joined, in the format of Java's `InetAddress`.
-fn host(member: &Member) -> String {
+fn client_host(member: &Member) -> String {
     member_host(member.spec()).map_or_else(String::new, |host| format!("/{host}"))
 }
 
-fn assignor(group: &Group) -> String {
+fn assignor_name(group: &Group) -> String {
     group.basis().map(|basis| basis.assignor).unwrap_or_default().name().to_owned()
 }
 
 /// Groups partitions by topic, without the topics that the client may not describe.
-fn by_topic(client: &Client, partitions: &Partitions) -> Vec<(String, Vec<i32>)> {
+fn visible_by_topic(client: &Client, partitions: &Partitions) -> Vec<(String, Vec<i32>)> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    for at in partitions {
-        let number = i32::try_from(at.partition.0).unwrap_or(i32::MAX);
-        topics.entry(at.topic.to_string()).or_default().push(number);
+    for topic_partition in partitions {
+        let number = i32::try_from(topic_partition.partition.0).unwrap_or(i32::MAX);
+        topics.entry(topic_partition.topic.to_string()).or_default().push(number);
     }
-    topics.into_iter().filter(|(topic, _)| client.sees(ResourceKind::Topic, topic)).collect()
+    topics
+        .into_iter()
+        .filter(|(topic, _)| client.may_describe(ResourceKind::Topic, topic))
+        .collect()
 }
 
 /// Handles a `ConsumerGroupDescribe` request for groups with server-side assignment. Clients use `DescribeGroups` for
@@ -233,35 +245,41 @@ pub(in crate::kafka) async fn describe_consumer(
     _: i16,
     request: consumer_group_describe::Request,
 ) -> consumer_group_describe::Response {
-    let is_asked = request.include_authorized_operations;
+    let include_operations = request.include_authorized_operations;
     let mut groups = Vec::new();
     for name in request.group_ids {
-        let mut row = consumer_group_describe::DescribedGroup {
+        let mut described = consumer_group_describe::DescribedGroup {
             group_id: name.clone(),
             ..Default::default()
         };
-        match now(client, &name).await {
-            Ok(GroupNow::Native(group)) if group.was_joined() => {
-                fill(client, &group, &mut row);
-                row.authorized_operations = client.on_group(is_asked, &name);
+        match group_snapshot(client, &name).await {
+            Ok(CurrentGroup::Native(group)) if group.was_joined() => {
+                fill_description(client, &group, &mut described);
+                described.authorized_operations =
+                    client.group_operations(include_operations, &name);
             }
-            Ok(GroupNow::Native(_) | GroupNow::Classic { .. }) => {
-                row.error_code = ErrorCode::GROUP_ID_NOT_FOUND.0;
-                row.error_message = Some(format!("group {name} is a classic group"));
+            Ok(CurrentGroup::Native(_) | CurrentGroup::Classic { .. }) => {
+                described.error_code = ErrorCode::GROUP_ID_NOT_FOUND.0;
+                described.error_message = Some(format!("group {name} is a classic group"));
             }
-            Err(error) => row.error_code = error.0,
+            Err(error) => described.error_code = error.0,
         }
-        groups.push(row);
+        groups.push(described);
     }
     consumer_group_describe::Response { groups, ..Default::default() }
 }
 
-fn fill(client: &Client, group: &Group, row: &mut consumer_group_describe::DescribedGroup) {
+fn fill_description(
+    client: &Client,
+    group: &Group,
+    described: &mut consumer_group_describe::DescribedGroup,
+) {
     use consumer_group_describe::{Assignment, TopicPartitions};
     let image = client.broker().cluster().metadata();
     let assignment = |partitions: &Partitions| {
-        let topics = by_topic(client, partitions).into_iter().map(|(name, partitions)| {
-            let id = lookup::topic(&image, &name, uuid::Uuid::nil()).map(|named| named.topic.id);
+        let topics = visible_by_topic(client, partitions).into_iter().map(|(name, partitions)| {
+            let id =
+                lookup::topic(&image, &name, uuid::Uuid::nil()).map(|resolved| resolved.topic.id);
             TopicPartitions { topic_id: id.unwrap_or_default(), topic_name: name, partitions }
         });
         Assignment { topic_partitions: topics.collect() }
@@ -270,13 +288,14 @@ fn fill(client: &Client, group: &Group, row: &mut consumer_group_describe::Descr
     let member = |(id, member): (&crate::coordinator::MemberId, &Member)| {
         let spec = member.spec();
         let topics = spec.subscription.named().into_iter().flatten().map(ToString::to_string);
-        let topics = topics.filter(|topic| client.sees(ResourceKind::Topic, topic)).collect();
+        let topics =
+            topics.filter(|topic| client.may_describe(ResourceKind::Topic, topic)).collect();
         consumer_group_describe::Member {
             member_id: id.to_string(),
             instance_id: spec.instance.as_ref().map(ToString::to_string),
             member_epoch: epoch(member.epoch()),
             client_id: spec.client.clone(),
-            client_host: host(member),
+            client_host: client_host(member),
             subscribed_topic_names: topics,
             subscribed_topic_regex: spec.subscription.pattern().map(|it| it.as_str().to_owned()),
             assignment: assignment(member.owned()),
@@ -285,11 +304,11 @@ fn fill(client: &Client, group: &Group, row: &mut consumer_group_describe::Descr
             ..Default::default()
         }
     };
-    native_state(group.state()).clone_into(&mut row.group_state);
-    row.group_epoch = epoch(group.generation());
-    row.assignment_epoch = epoch(group.generation());
-    row.assignor_name = assignor(group);
-    row.members = group.members().map(member).collect();
+    native_state(group.state()).clone_into(&mut described.group_state);
+    described.group_epoch = epoch(group.generation());
+    described.assignment_epoch = epoch(group.generation());
+    described.assignor_name = assignor_name(group);
+    described.members = group.members().map(member).collect();
 }
 
 /// Handles a `DeleteGroups` request.
@@ -300,15 +319,15 @@ pub(in crate::kafka) async fn delete(
 ) -> delete_groups::Response {
     let mut results = Vec::new();
     for name in request.groups_names {
-        let deleted = match client.group(&name, Operation::Delete) {
+        let result = match client.authorize_group(&name, Operation::Delete) {
             Ok(group) => {
-                let deleted =
-                    client.broker().groups().delete(&group, Instant::now() + PATIENCE).await;
-                deleted.map_err(|error| errors::of_coordinator(&error))
+                let result =
+                    client.broker().groups().delete(&group, Instant::now() + DELETE_TIMEOUT).await;
+                result.map_err(|error| errors::of_coordinator(&error))
             }
             Err(error) => Err(error),
         };
-        let error_code = deleted.err().map_or(0, |error| error.0);
+        let error_code = result.err().map_or(0, |error| error.0);
         results.push(delete_groups::DeletableGroupResult { group_id: name, error_code });
     }
     delete_groups::Response { results, ..Default::default() }

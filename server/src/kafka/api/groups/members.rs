@@ -2,7 +2,9 @@
 
 use crate::broker::ClassicSession;
 use crate::coordinator::ClassicMember;
-use crate::coordinator::classic::{JoinAnswer, JoinRequest, Joining, LeaveRequest, SyncRequest};
+use crate::coordinator::classic::{
+    JoinOutcome, JoinRequest, JoinResponse, LeaveRequest, SyncRequest,
+};
 use crate::kafka::errors;
 use crate::kafka::state::Client;
 use crate::security::Operation;
@@ -11,7 +13,7 @@ use protocol::kafka::{ErrorCode, heartbeat, join_group, leave_group, sync_group}
 use uuid::Uuid;
 
 /// The maximum number of characters of a client id that are stored and used as the prefix of the member id.
-const NAME_CHARS_MAX: usize = 100;
+const CLIENT_ID_CHARS_MAX: usize = 100;
 
 /// Handles a `JoinGroup` request. The response is sent once the join phase is complete.
 pub(in crate::kafka) async fn join(
@@ -22,21 +24,21 @@ pub(in crate::kafka) async fn join(
     use join_group::{Response, ResponseMember};
     let member_id = request.member_id.clone();
     let protocol_type = request.protocol_type.clone();
-    let failed = |error: ErrorCode, member_id: String| {
-        client.state.metrics.error("JoinGroup", error);
+    let error_response = |error: ErrorCode, member_id: String| {
+        client.state.metrics.record_error("JoinGroup", error);
         // The protocol name is not nullable before version 7, so send an empty string.
         let protocol_name = (version < 7).then(String::new);
         Response { error_code: error.0, member_id, protocol_name, ..Response::default() }
     };
-    let name = match client.group(&request.group_id, Operation::Read) {
+    let name = match client.authorize_group(&request.group_id, Operation::Read) {
         Ok(name) => name,
-        Err(error) => return failed(error, member_id),
+        Err(error) => return error_response(error, member_id),
     };
     let join = join_request(client, version, request);
     match client.broker().groups().join_classic(&name, join).await {
-        Ok(Joining::Answer(answer)) => {
-            let JoinAnswer { member_id, generation, protocol, leader, members, skip_assignment } =
-                answer;
+        Ok(JoinOutcome::Answer(joined)) => {
+            let JoinResponse { member_id, generation, protocol, leader, members, skip_assignment } =
+                joined;
             let members = members.into_iter().map(|(member_id, group_instance_id, metadata)| {
                 ResponseMember { member_id, group_instance_id, metadata: metadata.into() }
             });
@@ -51,25 +53,25 @@ pub(in crate::kafka) async fn join(
                 ..Response::default()
             }
         }
-        Ok(Joining::IdRequired(id) | Joining::Waits(id)) => {
-            failed(ErrorCode::MEMBER_ID_REQUIRED, id)
+        Ok(JoinOutcome::IdRequired(id) | JoinOutcome::Waits(id)) => {
+            error_response(ErrorCode::MEMBER_ID_REQUIRED, id)
         }
-        Err(error) => failed(errors::of_group(&error), member_id),
+        Err(error) => error_response(errors::of_group(&error), member_id),
     }
 }
 
 fn join_request(client: &Client, version: i16, request: join_group::Request) -> JoinRequest {
-    let milliseconds = |said: i32| u32::try_from(said).unwrap_or(0);
+    let milliseconds = |ms: i32| u32::try_from(ms).unwrap_or(0);
     let session_timeout_ms = milliseconds(request.session_timeout_ms);
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
         // Version 0 has no rebalance timeout.
-        said if said <= 0 => session_timeout_ms,
-        said => milliseconds(said),
+        ms if ms <= 0 => session_timeout_ms,
+        ms => milliseconds(ms),
     };
     let protocols =
         request.protocols.into_iter().map(|it| (it.name, it.metadata.to_vec())).collect();
     let client_id = client.client_id();
-    let client_id: String = client_id.chars().take(NAME_CHARS_MAX).collect();
+    let client_id: String = client_id.chars().take(CLIENT_ID_CHARS_MAX).collect();
     JoinRequest {
         member_id: request.member_id,
         member: ClassicMember {
@@ -106,22 +108,22 @@ pub(in crate::kafka) async fn sync(
             .map(|it| (it.member_id, it.assignment.to_vec()))
             .collect(),
     };
-    let synced = match client.group(&request.group_id, Operation::Read) {
+    let result = match client.authorize_group(&request.group_id, Operation::Read) {
         Ok(name) => {
-            let synced = client.broker().groups().sync_classic(&name, sync).await;
-            synced.map_err(|error| errors::of_group(&error))
+            let result = client.broker().groups().sync_classic(&name, sync).await;
+            result.map_err(|error| errors::of_group(&error))
         }
         Err(error) => Err(error),
     };
-    match synced {
-        Ok(answer) => Response {
-            protocol_type: Some(answer.protocol_type),
-            protocol_name: Some(answer.protocol),
-            assignment: Bytes::from(answer.assignment),
+    match result {
+        Ok(response) => Response {
+            protocol_type: Some(response.protocol_type),
+            protocol_name: Some(response.protocol),
+            assignment: Bytes::from(response.assignment),
             ..Response::default()
         },
         Err(error) => {
-            client.state.metrics.error("SyncGroup", error);
+            client.state.metrics.record_error("SyncGroup", error);
             Response { error_code: error.0, ..Response::default() }
         }
     }
@@ -134,17 +136,17 @@ pub(in crate::kafka) async fn heartbeat(
     request: heartbeat::Request,
 ) -> heartbeat::Response {
     let heartbeat::Request { group_id, generation_id, member_id, group_instance_id } = request;
-    let beaten = match client.group(&group_id, Operation::Read) {
+    let result = match client.authorize_group(&group_id, Operation::Read) {
         Ok(name) => {
             let instance = group_instance_id.as_deref();
             let member = ClassicSession { id: &member_id, instance, generation: generation_id };
-            let beaten = client.broker().groups().heartbeat_classic(&name, member).await;
-            beaten.map_err(|error| errors::of_group(&error))
+            let result = client.broker().groups().heartbeat_classic(&name, member).await;
+            result.map_err(|error| errors::of_group(&error))
         }
         Err(error) => Err(error),
     };
     heartbeat::Response {
-        error_code: beaten.err().map_or(0, |error| error.0),
+        error_code: result.err().map_or(0, |error| error.0),
         ..heartbeat::Response::default()
     }
 }
@@ -161,32 +163,33 @@ pub(in crate::kafka) async fn leave(
     } else {
         vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
     };
-    let leaving: Vec<LeaveRequest> = members
+    let leave_requests: Vec<LeaveRequest> = members
         .iter()
         .map(|member| LeaveRequest {
             member_id: member.member_id.clone(),
             instance: member.group_instance_id.clone(),
         })
         .collect();
-    let left = match client.group(&request.group_id, Operation::Read) {
+    let outcome = match client.authorize_group(&request.group_id, Operation::Read) {
         Ok(name) => {
-            let left = client.broker().groups().leave_classic(&name, &leaving).await;
-            left.map_err(|error| errors::of_group(&error))
+            let outcome = client.broker().groups().leave_classic(&name, &leave_requests).await;
+            outcome.map_err(|error| errors::of_group(&error))
         }
         Err(error) => Err(error),
     };
-    let left = match left {
-        Ok(left) => left,
+    let outcome = match outcome {
+        Ok(outcome) => outcome,
         Err(error) => return Response { error_code: error.0, ..Response::default() },
     };
-    let code =
-        |left: &Result<String, _>| left.as_ref().err().map_or(0, |it| errors::refusal(*it).0);
+    let code = |outcome: &Result<String, _>| {
+        outcome.as_ref().err().map_or(0, |it| errors::of_rejection(*it).0)
+    };
     if version < 3 {
-        let error_code = left.first().map_or(0, code);
+        let error_code = outcome.first().map_or(0, code);
         return Response { error_code, ..Response::default() };
     }
-    let members = members.into_iter().zip(&left).map(|(member, left)| MemberResponse {
-        error_code: code(left),
+    let members = members.into_iter().zip(&outcome).map(|(member, outcome)| MemberResponse {
+        error_code: code(outcome),
         member_id: member.member_id,
         group_instance_id: member.group_instance_id,
     });

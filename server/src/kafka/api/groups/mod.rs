@@ -12,9 +12,9 @@ use crate::security::Operation;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
 
-/// The first and last coordinator key types in the Kafka protocol: consumer groups and share group state.
-const GROUP: i8 = 0;
-const SHARE: i8 = 2;
+/// The lowest and highest coordinator key types in the Kafka protocol: consumer groups and share group state.
+const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_SHARE: i8 = 2;
 
 /// Handles a `FindCoordinator` request.
 pub(in crate::kafka) async fn find_coordinator(
@@ -25,7 +25,7 @@ pub(in crate::kafka) async fn find_coordinator(
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
     let mut coordinators = Vec::with_capacity(keys.len());
     for key in keys {
-        coordinators.push(match find(client, request.key_type, &key).await {
+        coordinators.push(match coordinator_address(client, request.key_type, &key).await {
             Ok(Address { node: node_id, host, port, .. }) => {
                 Coordinator { key, node_id, host, port, ..Coordinator::default() }
             }
@@ -47,24 +47,24 @@ pub(in crate::kafka) async fn find_coordinator(
     Response { node_id, host, port, error_code, error_message, ..Response::default() }
 }
 
-async fn find(
+async fn coordinator_address(
     client: &Client,
-    kind: i8,
+    key_type: i8,
     key: &str,
 ) -> Result<Address, (ErrorCode, Option<String>)> {
-    if !(GROUP..=SHARE).contains(&kind) {
+    if !(KEY_TYPE_GROUP..=KEY_TYPE_SHARE).contains(&key_type) {
         return Err((
             ErrorCode::INVALID_REQUEST,
-            Some(format!("unknown coordinator key type {kind}")),
+            Some(format!("unknown coordinator key type {key_type}")),
         ));
     }
-    if kind != GROUP {
+    if key_type != KEY_TYPE_GROUP {
         let message =
             "Ottla has no transactions; an idempotent producer needs none (enable.idempotence)";
-        return Err((client.no_transactions(), Some(message.to_owned())));
+        return Err((client.no_transactions_code(), Some(message.to_owned())));
     }
-    let name = client.group(key, Operation::Describe).map_err(|error| (error, None))?;
-    let coordinator = client.broker().groups().coordinator_now(&name).await;
+    let name = client.authorize_group(key, Operation::Describe).map_err(|error| (error, None))?;
+    let coordinator = client.broker().groups().find_coordinator(&name).await;
     let coordinator =
         coordinator.map_err(|error| (errors::of_coordinator(&error), Some(error.message)))?;
     let image = client.broker().cluster().metadata();

@@ -1,6 +1,6 @@
 //! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP API.
 
-use crate::broker::{ClassicSession, FIRST_EPOCH, FetchFrom, GroupNow, NewOffset};
+use crate::broker::{ClassicSession, CurrentGroup, FIRST_EPOCH, FetchFrom, NewOffset};
 use crate::coordinator::GroupName;
 use crate::coordinator::limits::METADATA_BYTES_MAX;
 use crate::error::ErrorKind;
@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 /// The timeout for committing or deleting offsets.
-const PATIENCE: Duration = Duration::from_secs(5);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848 member may use.
-const COMMIT_WITH_EPOCH: i16 = 9;
+const MEMBER_EPOCH_VERSION_MIN: i16 = 9;
 
 /// Handles an `OffsetCommit` request. The offsets that pass validation are stored atomically.
 pub(in crate::kafka) async fn commit(
@@ -33,28 +33,28 @@ pub(in crate::kafka) async fn commit(
     let mut offsets = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let named = client.topic(&image, &topic.name, Uuid::nil(), Operation::Read);
+        let resolved = client.authorize_topic(&image, &topic.name, Uuid::nil(), Operation::Read);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for row in topic.partitions {
-            let partition_index = row.partition_index;
-            let checked = match &named {
-                Ok(named) => new_offset(client, &named.name, row).await,
+        for entry in topic.partitions {
+            let partition_index = entry.partition_index;
+            let validated = match &resolved {
+                Ok(resolved) => validate_offset(client, &resolved.name, entry).await,
                 Err(error) => Err(*error),
             };
-            let error_code = checked.as_ref().err().map_or(0, |error| error.0);
-            offsets.extend(checked);
+            let error_code = validated.as_ref().err().map_or(0, |error| error.0);
+            offsets.extend(validated);
             partitions.push(ResponsePartition { partition_index, error_code });
         }
         topics.push(ResponseTopic { name: topic.name, partitions });
     }
-    let stored = match client.group(&request.group_id, Operation::Read) {
+    let result = match client.authorize_group(&request.group_id, Operation::Read) {
         Ok(_) if offsets.is_empty() => Ok(Vec::new()),
         Ok(name)
-            if version < COMMIT_WITH_EPOCH
+            if version < MEMBER_EPOCH_VERSION_MIN
                 && client
                     .broker()
                     .groups()
-                    .subscription_here(&name, &request.member_id)
+                    .local_subscription(&name, &request.member_id)
                     .is_some() =>
         {
             Err(ErrorCode::UNSUPPORTED_VERSION)
@@ -65,56 +65,61 @@ pub(in crate::kafka) async fn commit(
                 instance: request.group_instance_id.as_deref(),
                 generation: request.generation_id_or_member_epoch,
             };
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + COORDINATOR_TIMEOUT;
             let groups = client.broker().groups();
-            let stored = groups.commit_classic(&name, member, offsets, deadline).await;
-            stored.map_err(|error| errors::of_group(&error))
+            let result = groups.commit_classic(&name, member, offsets, deadline).await;
+            result.map_err(|error| errors::of_group(&error))
         }
         Err(error) => Err(error),
     };
-    let lost = stored.iter().flatten().map(|at| (at.topic.as_str(), at.partition));
+    let lost = result
+        .iter()
+        .flatten()
+        .map(|topic_partition| (topic_partition.topic.as_str(), topic_partition.partition));
     let lost: BTreeSet<(&str, PartitionId)> = lost.collect();
     for ResponseTopic { name, partitions } in &mut topics {
         for partition in partitions.iter_mut().filter(|partition| partition.error_code == 0) {
             let number = lookup::partition(partition.partition_index);
-            let error = match &stored {
+            let error = match &result {
                 Err(error) => *error,
                 // With this code, a consumer reports to its application that the partition was reassigned.
                 Ok(_) if lost.contains(&(name.as_str(), number)) => ErrorCode::UNKNOWN_MEMBER_ID,
                 Ok(_) => continue,
             };
-            client.state.metrics.error("OffsetCommit", error);
+            client.state.metrics.record_error("OffsetCommit", error);
             partition.error_code = error.0;
         }
     }
     offset_commit::Response { topics, ..Default::default() }
 }
 
-async fn new_offset(
+async fn validate_offset(
     client: &Client,
     topic: &TopicName,
-    row: offset_commit::RequestPartition,
+    entry: offset_commit::RequestPartition,
 ) -> Result<NewOffset, ErrorCode> {
-    let partition = lookup::partition(row.partition_index);
-    let found = client.broker().replicas().partition_here(topic, partition);
-    found.map_err(|error| errors::of_partition(&error))?;
-    let metadata = row.committed_metadata.unwrap_or_default();
+    let partition = lookup::partition(entry.partition_index);
+    let handle = client.broker().replicas().resolve_partition(topic, partition);
+    handle.map_err(|error| errors::of_partition(&error))?;
+    let metadata = entry.committed_metadata.unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
     }
-    let at = TopicPartition::new(topic.clone(), partition);
-    let offset = match row.committed_offset {
+    let topic_partition = TopicPartition::new(topic.clone(), partition);
+    let offset = match entry.committed_offset {
         // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them to the current
         // offsets.
-        LATEST => client.broker().groups().find(&at, FetchFrom::Latest).await,
-        EARLIEST => client.broker().groups().find(&at, FetchFrom::Earliest).await,
+        LATEST => client.broker().groups().find_offset(&topic_partition, FetchFrom::Latest).await,
+        EARLIEST => {
+            client.broker().groups().find_offset(&topic_partition, FetchFrom::Earliest).await
+        }
         offset => Ok(u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?),
     };
     Ok(NewOffset {
-        at,
+        at: topic_partition,
         offset: offset.map_err(|error| errors::of_coordinator(&error))?,
         metadata,
-        leader_epoch: u64::try_from(row.committed_leader_epoch).ok(),
+        leader_epoch: u64::try_from(entry.committed_leader_epoch).ok(),
     })
 }
 
@@ -148,13 +153,13 @@ pub(in crate::kafka) async fn fetch(
             });
             let epoch = u32::try_from(group.member_epoch).ok();
             let member = group.member_id.zip(epoch);
-            let asked = OffsetFetchGroupQuery { group: group.group_id, member, topics };
-            let (topics, error) = stored(client, &asked).await;
+            let query = OffsetFetchGroupQuery { group: group.group_id, member, topics };
+            let (topics, error) = fetch_group_offsets(client, &query).await;
             let topics = topics
                 .into_iter()
                 .map(|topic| ResponseTopics { name: topic.name, partitions: topic.partitions });
             groups.push(ResponseGroup {
-                group_id: asked.group,
+                group_id: query.group,
                 // A group-level error applies to all topics, so none are listed.
                 topics: topics.filter(|_| error == ErrorCode::NONE).collect(),
                 error_code: error.0,
@@ -165,8 +170,8 @@ pub(in crate::kafka) async fn fetch(
     let topics = request
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
-    let asked = OffsetFetchGroupQuery { group: request.group_id, member: None, topics };
-    let (topics, error) = stored(client, &asked).await;
+    let query = OffsetFetchGroupQuery { group: request.group_id, member: None, topics };
+    let (topics, error) = fetch_group_offsets(client, &query).await;
     let partition = |row: offset_fetch::ResponsePartitions| ResponsePartition {
         partition_index: row.partition_index,
         committed_offset: row.committed_offset,
@@ -182,44 +187,47 @@ pub(in crate::kafka) async fn fetch(
     Response { topics: topics.collect(), error_code: error.0, ..Response::default() }
 }
 
-async fn stored(
+async fn fetch_group_offsets(
     client: &Client,
-    asked: &OffsetFetchGroupQuery,
+    query: &OffsetFetchGroupQuery,
 ) -> (Vec<OffsetFetchTopicResult>, ErrorCode) {
-    let found = async {
-        let name = client.group(&asked.group, Operation::Describe)?;
-        if let Some((id, epoch)) = &asked.member {
+    let result = async {
+        let name = client.authorize_group(&query.group, Operation::Describe)?;
+        if let Some((id, epoch)) = &query.member {
             check_member(client, &name, id, *epoch).await?;
         }
-        let all = client.broker().groups().committed_offsets(&name, None).await;
-        all.map_err(|error| errors::of_coordinator(&error))
+        let offsets = client.broker().groups().committed_offsets(&name, None).await;
+        offsets.map_err(|error| errors::of_coordinator(&error))
     };
-    let found = found.await;
-    let error = found.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-    let mut rows: BTreeMap<(String, u32), CommittedOffset> = found
+    let result = result.await;
+    let error = result.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
+    let mut committed: BTreeMap<(String, u32), CommittedOffset> = result
         .unwrap_or_default()
         .into_iter()
-        .filter(|row| client.sees(ResourceKind::Topic, &row.topic))
+        .filter(|row| client.may_describe(ResourceKind::Topic, &row.topic))
         .map(|row| ((row.topic.clone(), row.partition), row))
         .collect();
-    let told = match &asked.topics {
+    let topic_results = match &query.topics {
         Some(topics) => {
-            let each = topics.iter().map(|(name, numbers)| {
-                let may = client.may_topic(name, Operation::Describe);
-                let error =
-                    if may { ErrorCode::NONE } else { ErrorCode::TOPIC_AUTHORIZATION_FAILED };
+            let results = topics.iter().map(|(name, numbers)| {
+                let is_authorized = client.may_topic(name, Operation::Describe);
+                let error = if is_authorized {
+                    ErrorCode::NONE
+                } else {
+                    ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                };
                 let partitions = numbers.iter().map(|number| {
-                    let at = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
-                    let row = partition(*number, rows.remove(&at));
+                    let key = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
+                    let row = partition_result(*number, committed.remove(&key));
                     offset_fetch::ResponsePartitions { error_code: error.0, ..row }
                 });
                 OffsetFetchTopicResult { name: name.clone(), partitions: partitions.collect() }
             });
-            each.collect()
+            results.collect()
         }
-        None => all(rows),
+        None => all_topic_results(committed),
     };
-    (told, error)
+    (topic_results, error)
 }
 
 /// Rejects an unknown member or a stale member epoch (KIP-848).
@@ -229,10 +237,10 @@ async fn check_member(
     id: &str,
     epoch: u32,
 ) -> Result<(), ErrorCode> {
-    let group = client.broker().groups().group_now(name).await;
+    let group = client.broker().groups().current_group(name).await;
     let group = match group.map_err(|error| errors::of_group(&error))? {
-        GroupNow::Native(group) if group.was_joined() => group,
-        GroupNow::Native(_) | GroupNow::Classic { .. } => return Ok(()),
+        CurrentGroup::Native(group) if group.was_joined() => group,
+        CurrentGroup::Native(_) | CurrentGroup::Classic { .. } => return Ok(()),
     };
     let member = group.members().find(|(member, _)| member.as_str() == id);
     let (_, member) = member.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
@@ -243,10 +251,12 @@ async fn check_member(
     }
 }
 
-fn all(rows: BTreeMap<(String, u32), CommittedOffset>) -> Vec<OffsetFetchTopicResult> {
+fn all_topic_results(
+    committed: BTreeMap<(String, u32), CommittedOffset>,
+) -> Vec<OffsetFetchTopicResult> {
     let mut topics: Vec<OffsetFetchTopicResult> = Vec::new();
-    for ((name, number), row) in rows.into_iter().filter(|(_, row)| row.offset.is_some()) {
-        let row = partition(i32::try_from(number).unwrap_or(i32::MAX), Some(row));
+    for ((name, number), row) in committed.into_iter().filter(|(_, row)| row.offset.is_some()) {
+        let row = partition_result(i32::try_from(number).unwrap_or(i32::MAX), Some(row));
         match topics.last_mut().filter(|topic| topic.name == name) {
             Some(topic) => topic.partitions.push(row),
             None => topics.push(OffsetFetchTopicResult { name, partitions: vec![row] }),
@@ -255,16 +265,19 @@ fn all(rows: BTreeMap<(String, u32), CommittedOffset>) -> Vec<OffsetFetchTopicRe
     topics
 }
 
-fn partition(number: i32, row: Option<CommittedOffset>) -> offset_fetch::ResponsePartitions {
-    let offset = row.as_ref().and_then(|row| row.offset);
+fn partition_result(
+    number: i32,
+    committed: Option<CommittedOffset>,
+) -> offset_fetch::ResponsePartitions {
+    let offset = committed.as_ref().and_then(|committed| committed.offset);
     offset_fetch::ResponsePartitions {
         partition_index: number,
         committed_offset: offset.map_or(-1, lookup::offset),
-        committed_leader_epoch: row
+        committed_leader_epoch: committed
             .as_ref()
-            .and_then(|row| row.leader_epoch)
+            .and_then(|committed| committed.leader_epoch)
             .map_or(-1, lookup::epoch),
-        metadata: Some(row.map_or_else(String::new, |row| row.metadata)),
+        metadata: Some(committed.map_or_else(String::new, |committed| committed.metadata)),
         error_code: 0,
     }
 }
@@ -276,7 +289,7 @@ pub(in crate::kafka) async fn delete(
     request: offset_delete::Request,
 ) -> offset_delete::Response {
     use offset_delete::{Response, ResponsePartition, ResponseTopic};
-    let name = match client.group(&request.group_id, Operation::Delete) {
+    let name = match client.authorize_group(&request.group_id, Operation::Delete) {
         Ok(name) => name,
         Err(error) => return Response { error_code: error.0, ..Response::default() },
     };
@@ -284,21 +297,23 @@ pub(in crate::kafka) async fn delete(
     let mut topics = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::new();
-        for row in topic.partitions {
-            let partition = lookup::partition(row.partition_index);
-            let named = client.topic(&image, &topic.name, Uuid::nil(), Operation::Read);
-            let named = named.and_then(|named| match named.topic.partition(partition) {
-                Some(_) => Ok(named.name),
-                None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            });
-            let deleted = match named {
+        for entry in topic.partitions {
+            let partition = lookup::partition(entry.partition_index);
+            let resolved =
+                client.authorize_topic(&image, &topic.name, Uuid::nil(), Operation::Read);
+            let resolved =
+                resolved.and_then(|resolved| match resolved.topic.partition(partition) {
+                    Some(_) => Ok(resolved.name),
+                    None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                });
+            let result = match resolved {
                 Ok(topic) => {
-                    let at = TopicPartition::new(topic, partition);
-                    let deadline = Instant::now() + PATIENCE;
+                    let topic_partition = TopicPartition::new(topic, partition);
+                    let deadline = Instant::now() + COORDINATOR_TIMEOUT;
                     client
                         .broker()
                         .groups()
-                        .delete_offsets(&name, vec![at], deadline)
+                        .delete_offsets(&name, vec![topic_partition], deadline)
                         .await
                         .map_err(|error| {
                             if error.kind == ErrorKind::GroupNotEmpty {
@@ -309,12 +324,13 @@ pub(in crate::kafka) async fn delete(
                 }
                 Err(error) => Err(error),
             };
-            if deleted == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
+            if result == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
                 let error_code = ErrorCode::GROUP_ID_NOT_FOUND.0;
                 return Response { error_code, ..Response::default() };
             }
-            let error_code = deleted.err().map_or(0, |error| error.0);
-            partitions.push(ResponsePartition { partition_index: row.partition_index, error_code });
+            let error_code = result.err().map_or(0, |error| error.0);
+            partitions
+                .push(ResponsePartition { partition_index: entry.partition_index, error_code });
         }
         topics.push(ResponseTopic { name: topic.name, partitions });
     }

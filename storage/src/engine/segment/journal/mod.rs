@@ -26,7 +26,7 @@ use crate::{Fault, fault, planted};
 use parking_lot::Mutex;
 use record::{
     JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, PAGE_BYTES,
-    RECORDS_AT, damaged, read_records, record_bytes,
+    RECORDS_POSITION, corrupt_journal, read_records, record_bytes,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -40,7 +40,7 @@ const BYTES_MAX: u64 = 8 << 20;
 const BYTES_MIN: u64 = 64 << 10;
 /// The most bytes that one barrier copies to the journal. Above this, writing them twice costs more than syncing each
 /// file.
-const GATHERED_BYTES_MAX: u64 = 256 << 10;
+const JOURNALED_BYTES_MAX: u64 = 256 << 10;
 /// The largest average number of bytes per file that one barrier copies to the journal.
 const BYTES_PER_FILE_MAX: u64 = 64 << 10;
 /// The space that barriers leave free, so that segments can still be settled when the journal is full.
@@ -50,7 +50,7 @@ const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
 pub(super) struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    bytes: u64,
+    capacity: u64,
     state: Mutex<State>,
 }
 
@@ -61,13 +61,13 @@ struct State {
     lap: u64,
     salt: u64,
     /// The file position of the next record.
-    at: u64,
+    position: u64,
     /// The number of the next record.
-    number: u64,
+    next_number: u64,
     /// The number of the last durable record, plus one.
-    after: u64,
+    durable_end: u64,
     /// The segments that have bytes in this lap. Each holds its file until the file itself has been synced.
-    held: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
+    segments: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
 }
 
 impl Journal {
@@ -79,11 +79,11 @@ impl Journal {
         path_of: impl Fn(SegmentId) -> PathBuf,
     ) -> io::Result<Self> {
         let bytes = segment_bytes.clamp(BYTES_MIN, BYTES_MAX);
-        let journal = Self { disk, dir: dir.to_owned(), bytes, state: Mutex::default() };
+        let journal = Self { disk, dir: dir.to_owned(), capacity: bytes, state: Mutex::default() };
         match journal.disk.open(&journal.path()) {
-            Ok(file) => journal.replay(file, path_of).map_err(|error| journal.named(&error))?,
+            Ok(file) => journal.replay(file, path_of).map_err(|error| journal.with_path(&error))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                journal.make(&mut journal.state.lock());
+                journal.ensure_file(&mut journal.state.lock());
             }
             Err(error) => return Err(error),
         }
@@ -94,8 +94,8 @@ impl Journal {
         self.dir.join("journal")
     }
 
-    fn named(&self, error: &io::Error) -> io::Error {
-        fault::named(error, format!("{}: {error}", self.path().display()))
+    fn with_path(&self, error: &io::Error) -> io::Error {
+        fault::with_message(error, format!("{}: {error}", self.path().display()))
     }
 
     fn replay(
@@ -103,15 +103,18 @@ impl Journal {
         file: Arc<dyn DiskFile>,
         path_of: impl Fn(SegmentId) -> PathBuf,
     ) -> io::Result<()> {
-        let content = content(&*file)?;
+        let content = read_all(&*file)?;
         let mut state = self.state.lock();
-        if let Some(head) = JournalHeader::read(&content)? {
-            state.lap = head.lap;
-            let segments =
-                if planted!(JournalIgnored) { BTreeMap::new() } else { left(&content, head)? };
-            for (segment, pieces) in &segments {
+        if let Some(header) = JournalHeader::read(&content)? {
+            state.lap = header.lap;
+            let segments = if planted!(JournalIgnored) {
+                BTreeMap::new()
+            } else {
+                unsettled_writes(&content, header)?
+            };
+            for (segment, writes) in &segments {
                 match self.disk.open(&path_of(*segment)) {
-                    Ok(file) => restore(&*file, *segment, pieces)?,
+                    Ok(file) => restore(&*file, *segment, writes)?,
                     // The segment was removed after the record was written.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
@@ -128,28 +131,29 @@ impl Journal {
 
     /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough, and returns whether
     /// it did. `sync` is used to sync the segment files if the journal fills up.
-    pub(super) fn gather(
+    pub(super) fn try_commit(
         &self,
         files: &[Arc<SegmentFile>],
         sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
     ) -> io::Result<bool> {
-        let spans: Vec<_> = files.iter().map(|file| (file, file.unsynced())).collect();
-        let total: u64 = spans.iter().map(|(_, span)| span.end - span.start).sum();
+        let ranges: Vec<_> = files.iter().map(|file| (file, file.unsynced())).collect();
+        let total: u64 = ranges.iter().map(|(_, range)| range.end - range.start).sum();
         let count = u64::try_from(files.len()).unwrap_or(u64::MAX);
         let needed = record_bytes(files.len(), total);
-        if total > GATHERED_BYTES_MAX.min(count.saturating_mul(BYTES_PER_FILE_MAX)) {
+        if total > JOURNALED_BYTES_MAX.min(count.saturating_mul(BYTES_PER_FILE_MAX)) {
             return Ok(false);
         }
         files.iter().try_for_each(|file| file.check_health())?;
         let mut state = self.state.lock();
-        if !self.make(&mut state) || state.at + needed + RESERVED_BYTES > self.bytes {
+        if !self.ensure_file(&mut state) || state.position + needed + RESERVED_BYTES > self.capacity
+        {
             return Ok(false);
         }
         for file in files {
             // Register the file before writing, because a record may survive a crash even if its sync fails.
-            state.held.insert(file.id, Some(Arc::clone(file)));
+            state.segments.insert(file.id, Some(Arc::clone(file)));
         }
-        match state.write_spans(&spans) {
+        match state.write_ranges(&ranges) {
             Ok(()) => {}
             // The journal is sparse until it has been filled once, so it can run out of space. The segment files
             // already have space for these bytes, so sync them instead.
@@ -158,57 +162,63 @@ impl Journal {
                 for file in files {
                     file.poison();
                 }
-                return Err(self.named(&error));
+                return Err(self.with_path(&error));
             }
         }
-        for (file, span) in &spans {
-            file.synced_to(span.end);
+        for (file, range) in &ranges {
+            file.mark_synced(range.end);
         }
-        self.renew(&mut state, sync);
+        self.restart_if_full(&mut state, sync);
         Ok(true)
     }
 
     /// Creates the journal file if it does not exist, and returns whether it exists afterwards. Without a journal,
     /// files are synced individually.
-    fn make(&self, state: &mut State) -> bool {
+    fn ensure_file(&self, state: &mut State) -> bool {
         if state.file.is_some() {
             return true;
         }
-        let made = self.disk.create(&self.path()).and_then(|file| {
-            file.set_len(self.bytes)?;
+        let created = self.disk.create(&self.path()).and_then(|file| {
+            file.set_len(self.capacity)?;
             state.file = Some(file);
             state.next_lap()?;
             self.disk.sync_dir(&self.dir)
         });
-        if let Err(error) = &made {
+        if let Err(error) = &created {
             tracing::warn!(%error, "cannot create the journal; files are synced individually for now");
             state.file = None;
             // Remove the incomplete file, which would otherwise be mistaken for a corrupt journal.
             drop(self.disk.remove(&self.path()));
         }
-        made.is_ok()
+        created.is_ok()
     }
 
     /// Starts a new lap if the next barrier might not fit. This fails while any journaled file cannot be synced,
     /// because the journal holds the only durable copy of that file's bytes.
-    fn renew(&self, state: &mut State, sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>) {
-        if state.file.is_none() || state.at + self.bytes / 4 + RESERVED_BYTES <= self.bytes {
+    fn restart_if_full(
+        &self,
+        state: &mut State,
+        sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
+    ) {
+        if state.file.is_none()
+            || state.position + self.capacity / 4 + RESERVED_BYTES <= self.capacity
+        {
             return;
         }
-        let held: Vec<_> = state
-            .held
+        let files: Vec<_> = state
+            .segments
             .values()
             .flatten()
             .filter(|_| !planted!(JournalReusedEarly))
             .cloned()
             .collect();
-        if let Err(error) = sync(&held).and_then(|()| state.next_lap()) {
+        if let Err(error) = sync(&files).and_then(|()| state.next_lap()) {
             tracing::warn!(%error, "cannot restart the journal; files are synced individually");
         }
     }
 
     /// Records that `files` were fully synced.
-    pub(super) fn synced(
+    pub(super) fn mark_synced(
         &self,
         files: &[Arc<SegmentFile>],
         sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>,
@@ -216,18 +226,18 @@ impl Journal {
         let mut state = self.state.lock();
         for file in files {
             // Keep the segment's entry, because its journal records would still be replayed.
-            if let Some(held) = state.held.get_mut(&file.id) {
-                held.take_if(|held| Arc::ptr_eq(held, file));
+            if let Some(entry) = state.segments.get_mut(&file.id) {
+                entry.take_if(|entry| Arc::ptr_eq(entry, file));
             }
         }
-        self.renew(&mut state, sync);
+        self.restart_if_full(&mut state, sync);
     }
 
     /// Syncs the file and marks its journal records as obsolete, so that they are never replayed. Call it before
     /// modifying existing bytes of the file.
     pub(super) fn settle(&self, file: &SegmentFile) -> io::Result<()> {
         let mut state = self.state.lock();
-        if !state.held.contains_key(&file.id) {
+        if !state.segments.contains_key(&file.id) {
             return Ok(());
         }
         file.sync()?;
@@ -240,13 +250,16 @@ impl Journal {
         segment: SegmentId,
         seed: ChecksumSeed,
     ) -> io::Result<()> {
-        if state.at + PAGE_BYTES > self.bytes {
-            return Err(self.named(&damaged("it is full, and a file in it cannot be synced")));
+        if state.position + PAGE_BYTES > self.capacity {
+            return Err(
+                self.with_path(&corrupt_journal("it is full, and a file in it cannot be synced"))
+            );
         }
-        let piece = JournalSegmentEntry { segment, seed, what: JournalEntryKind::Settled };
-        let draft = JournalRecordBuilder::new(state.lap, state.number, state.after, &[piece]);
-        state.write(draft).map_err(|error| self.named(&error))?;
-        state.held.remove(&segment);
+        let entry = JournalSegmentEntry { segment, seed, kind: JournalEntryKind::Settled };
+        let record =
+            JournalRecordBuilder::new(state.lap, state.next_number, state.durable_end, &[entry]);
+        state.write(record).map_err(|error| self.with_path(&error))?;
+        state.segments.remove(&segment);
         Ok(())
     }
 
@@ -254,17 +267,20 @@ impl Journal {
     /// journal may hold the only copy.
     pub(super) fn recover(&self, segment: SegmentId, file: &dyn DiskFile) -> io::Result<()> {
         let mut state = self.state.lock();
-        let (true, Some(journal)) = (state.held.contains_key(&segment), state.file.clone()) else {
+        let (true, Some(journal)) = (state.segments.contains_key(&segment), state.file.clone())
+        else {
             return Ok(());
         };
-        let head = JournalHeader { lap: state.lap, salt: state.salt };
-        let pieces = left(&content(&*journal)?, head)?.remove(&segment).unwrap_or_default();
-        restore(file, segment, &pieces)?;
+        let journal_header = JournalHeader { lap: state.lap, salt: state.salt };
+        let writes = unsettled_writes(&read_all(&*journal)?, journal_header)?
+            .remove(&segment)
+            .unwrap_or_default();
+        restore(file, segment, &writes)?;
         match FileHeader::read(file)? {
             FileHeaderOutcome::Header(header) => {
-                self.write_settled(&mut state, segment, ChecksumSeed::of(header.salt))
+                self.write_settled(&mut state, segment, ChecksumSeed::from_salt(header.salt))
             }
-            FileHeaderOutcome::Nothing | FileHeaderOutcome::Damaged(_) => Ok(()),
+            FileHeaderOutcome::Blank | FileHeaderOutcome::Corrupt(_) => Ok(()),
         }
     }
 
@@ -275,7 +291,7 @@ impl Journal {
 
     /// Releases the files of the segments for which `removed` returns true.
     pub(super) fn forget(&self, removed: impl Fn(SegmentId) -> bool) {
-        self.state.lock().held.retain(|segment, _| !removed(*segment));
+        self.state.lock().segments.retain(|segment, _| !removed(*segment));
     }
 }
 
@@ -284,40 +300,45 @@ impl State {
     fn next_lap(&mut self) -> io::Result<()> {
         let (salt, _) = uuid::Uuid::new_v4().as_u64_pair();
         let salt = if planted!(JournalOldLap) { 0 } else { salt };
-        let head = JournalHeader { lap: self.lap + 1, salt };
+        let header = JournalHeader { lap: self.lap + 1, salt };
         let file = self.file.as_ref().expect("the journal file exists");
-        file.write_all_at(JournalHeader::place(head.lap), &mut [IoSlice::new(&head.encode())])?;
+        file.write_all_at(
+            JournalHeader::position(header.lap),
+            &mut [IoSlice::new(&header.encode())],
+        )?;
         file.sync_data()?;
-        (self.lap, self.salt) = (head.lap, head.salt);
-        (self.at, self.number, self.after) = (RECORDS_AT, 0, 0);
-        self.held.clear();
+        (self.lap, self.salt) = (header.lap, header.salt);
+        (self.position, self.next_number, self.durable_end) = (RECORDS_POSITION, 0, 0);
+        self.segments.clear();
         Ok(())
     }
 
     /// Copies the given byte range of each file into one journal record.
-    fn write_spans(&mut self, spans: &[(&Arc<SegmentFile>, Range<u64>)]) -> io::Result<()> {
-        let piece = |(file, span): &(&Arc<SegmentFile>, Range<u64>)| {
-            let what = JournalEntryKind::Bytes { at: span.start, len: span.end - span.start };
-            JournalSegmentEntry { segment: file.id, seed: file.seed, what }
+    fn write_ranges(&mut self, ranges: &[(&Arc<SegmentFile>, Range<u64>)]) -> io::Result<()> {
+        let to_entry = |(file, range): &(&Arc<SegmentFile>, Range<u64>)| {
+            let kind =
+                JournalEntryKind::Bytes { position: range.start, len: range.end - range.start };
+            JournalSegmentEntry { segment: file.id, seed: file.seed, kind }
         };
-        let pieces: Vec<JournalSegmentEntry> = spans.iter().map(piece).collect();
-        let mut draft = JournalRecordBuilder::new(self.lap, self.number, self.after, &pieces);
-        for (file, span) in spans {
-            draft.add(span.end - span.start, |to| file.read_back(span.start, to))?;
+        let entries: Vec<JournalSegmentEntry> = ranges.iter().map(to_entry).collect();
+        let mut record =
+            JournalRecordBuilder::new(self.lap, self.next_number, self.durable_end, &entries);
+        for (file, range) in ranges {
+            record.add(range.end - range.start, |buffer| file.read_back(range.start, buffer))?;
         }
-        self.write(draft)
+        self.write(record)
     }
 
-    fn write(&mut self, draft: JournalRecordBuilder) -> io::Result<()> {
-        let record = draft.finish(self.salt);
+    fn write(&mut self, builder: JournalRecordBuilder) -> io::Result<()> {
+        let record = builder.finish(self.salt);
         let file = self.file.as_ref().expect("the journal file exists");
-        let (at, number) = (self.at, self.number);
+        let (position, number) = (self.position, self.next_number);
         // A record's position and number are never reused, even if the write fails.
-        self.at += u64::try_from(record.len()).unwrap_or(u64::MAX);
-        self.number += 1;
-        file.write_all_at(at, &mut [IoSlice::new(&record)])?;
+        self.position += u64::try_from(record.len()).unwrap_or(u64::MAX);
+        self.next_number += 1;
+        file.write_all_at(position, &mut [IoSlice::new(&record)])?;
         file.sync_data()?;
-        self.after = number + 1;
+        self.durable_end = number + 1;
         Ok(())
     }
 }
@@ -326,39 +347,43 @@ impl State {
 type JournaledWrites = Vec<(ChecksumSeed, u64, Vec<u8>)>;
 
 /// Returns the journaled writes that have not been settled, grouped by segment.
-fn left(content: &[u8], head: JournalHeader) -> io::Result<BTreeMap<SegmentId, JournaledWrites>> {
+fn unsettled_writes(
+    content: &[u8],
+    header: JournalHeader,
+) -> io::Result<BTreeMap<SegmentId, JournaledWrites>> {
     let mut segments: BTreeMap<SegmentId, JournaledWrites> = BTreeMap::new();
-    let records = read_records(content, head)?;
-    for (JournalSegmentEntry { segment, seed, what }, data) in
-        records.into_iter().flat_map(|record| record.pieces)
+    let records = read_records(content, header)?;
+    for (JournalSegmentEntry { segment, seed, kind }, data) in
+        records.into_iter().flat_map(|record| record.entries)
     {
-        match what {
-            JournalEntryKind::Bytes { at, .. } => {
-                segments.entry(segment).or_default().push((seed, at, data));
+        match kind {
+            JournalEntryKind::Bytes { position, .. } => {
+                segments.entry(segment).or_default().push((seed, position, data));
             }
             JournalEntryKind::Settled => {
-                segments.entry(segment).or_default().retain(|(of, ..)| *of != seed);
+                segments.entry(segment).or_default().retain(|(write_seed, ..)| *write_seed != seed);
             }
         }
     }
-    segments.retain(|_, pieces| !pieces.is_empty());
+    segments.retain(|_, writes| !writes.is_empty());
     Ok(segments)
 }
 
-/// Writes `pieces` to `file` and syncs it. Skips pieces that belong to a different segment or to a previous use of the
+/// Writes `writes` to `file` and syncs it. Skips pieces that belong to a different segment or to a previous use of the
 /// file.
-fn restore(file: &dyn DiskFile, segment: SegmentId, pieces: &JournaledWrites) -> io::Result<()> {
+fn restore(file: &dyn DiskFile, segment: SegmentId, writes: &JournaledWrites) -> io::Result<()> {
     let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
-    let seed = ChecksumSeed::of(header.salt);
-    let own = pieces.iter().filter(|(of, ..)| header.id == segment && *of == seed);
+    let seed = ChecksumSeed::from_salt(header.salt);
+    let matching =
+        writes.iter().filter(|(write_seed, ..)| header.id == segment && *write_seed == seed);
     let mut is_changed = false;
-    for (_, at, data) in own {
-        file.write_all_at(*at, &mut [IoSlice::new(data)])?;
+    for (_, position, data) in matching {
+        file.write_all_at(*position, &mut [IoSlice::new(data)])?;
         is_changed = true;
     }
     if is_changed { file.sync_data() } else { Ok(()) }
 }
 
-fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
-    file.read_to_vec(0, super::frame::in_memory(file.len()?))
+fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    file.read_to_vec(0, super::frame::to_usize(file.len()?))
 }
