@@ -20,11 +20,13 @@ pub(super) struct MetadataCache {
 }
 
 /// The cached metadata of one topic.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CachedTopic {
     /// The `host:port` of each partition's leader, if known.
     leaders: Vec<Option<String>>,
-    loaded_at: Instant,
+    /// When the topic was looked up. If it never was, `leaders` holds only the leaders that responses reported, and its
+    /// length is not the partition count.
+    loaded_at: Option<Instant>,
 }
 
 impl MetadataCache {
@@ -37,7 +39,7 @@ impl MetadataCache {
     /// list.
     pub(super) async fn partitions(&self, topic: &TopicName) -> Result<u32, Error> {
         if let Some(cached) = self.topics().get(topic)
-            && cached.loaded_at.elapsed() < METADATA_AGE_MAX
+            && cached.loaded_at.is_some_and(|loaded_at| loaded_at.elapsed() < METADATA_AGE_MAX)
         {
             return Ok(partition_count(&cached.leaders));
         }
@@ -50,7 +52,8 @@ impl MetadataCache {
             .map(|partition| Some(address(partition.leader?)?.http.clone()))
             .collect();
         let partitions = partition_count(&leaders);
-        self.topics().insert(topic.clone(), CachedTopic { leaders, loaded_at: Instant::now() });
+        self.topics()
+            .insert(topic.clone(), CachedTopic { leaders, loaded_at: Some(Instant::now()) });
         Ok(partitions)
     }
 
@@ -69,11 +72,16 @@ impl MetadataCache {
         leader: Option<String>,
     ) {
         let mut topics = self.topics();
-        let cached = topics
-            .get_mut(topic)
-            .and_then(|cached| cached.leaders.get_mut(usize::try_from(partition.0).ok()?));
-        if let Some(cached) = cached {
-            *cached = leader;
+        let Ok(index) = usize::try_from(partition.0) else { return };
+        if !topics.contains_key(topic) {
+            topics.insert(topic.clone(), CachedTopic::default());
+        }
+        let Some(cached) = topics.get_mut(topic) else { return };
+        if cached.loaded_at.is_none() && leader.is_some() && cached.leaders.len() <= index {
+            cached.leaders.resize(index + 1, None);
+        }
+        if let Some(entry) = cached.leaders.get_mut(index) {
+            *entry = leader;
         }
     }
 
@@ -84,4 +92,20 @@ impl MetadataCache {
 
 fn partition_count(leaders: &[Option<String>]) -> u32 {
     u32::try_from(leaders.len()).expect("a topic has at most 1000 partitions")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_leader_is_cached_without_a_topic_lookup() {
+        let cache = MetadataCache::new(Client::new(["localhost:1"]).unwrap());
+        let (topic, partition) = (TopicName::new("t").unwrap(), PartitionId(2));
+        cache.set_leader(&topic, partition, Some("b:8080".to_owned()));
+        assert_eq!(cache.leader(&topic, partition).as_deref(), Some("b:8080"));
+        assert_eq!(cache.leader(&topic, PartitionId(1)), None);
+        cache.set_leader(&topic, partition, None);
+        assert_eq!(cache.leader(&topic, partition), None);
+    }
 }
