@@ -5,7 +5,7 @@
 //! # let data = tempfile::tempdir()?;
 //! # let server = server::Server::start_alone(data.path()).await?;
 //! # let broker = server.http_address().to_string();
-//! use client::consumer::Begin;
+//! use client::consumer::AutoOffsetReset;
 //! use client::{Client, Consumer, NewTopic, Producer, TopicName};
 //! use std::time::Duration;
 //!
@@ -21,7 +21,7 @@
 //! let mut consumer = Consumer::builder([&broker])
 //!     .group("billing")
 //!     .topics(["orders"])
-//!     .begin(Begin::Earliest)
+//!     .begin(AutoOffsetReset::Earliest)
 //!     .build()?;
 //! let record = consumer.next().await?;
 //! assert_eq!((record.key_text(), record.text()), ("ada".into(), "tea".into()));

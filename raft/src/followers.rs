@@ -181,9 +181,9 @@ mod tests {
     fn each_follower_ack_is_reported_once_and_the_first_is_recorded() {
         let (followers, recorder) = (Followers::default(), Arc::new(RecordingObserver::default()));
         let record = |entries: RangeInclusive<u64>, follower| {
-            let (began, took) = (Instant::now(), Duration::ZERO);
+            let (started, took) = (Instant::now(), Duration::ZERO);
             let entries = at(*entries.start())..=at(*entries.end());
-            let stored_by = StoredBy { follower: NodeId(follower), began, took };
+            let stored_by = StoredBy { follower: NodeId(follower), began: started, took };
             followers.record_stored(GroupId::new(7), &entries, stored_by);
         };
         let observer: Arc<dyn FollowerObserver> = Arc::<RecordingObserver>::clone(&recorder);

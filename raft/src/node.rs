@@ -361,7 +361,7 @@ impl Node {
     ) -> Group {
         let Inner {
             options,
-            proposal_budget: room,
+            proposal_budget: budget,
             counters: tally,
             leadership_logger: announcer,
             rate_limiters: paces,
@@ -402,7 +402,7 @@ impl Node {
             replica,
             role,
             failure: Mutex::default(),
-            proposal_budget: room.clone(),
+            proposal_budget: budget.clone(),
             append_lock: Arc::default(),
             liveness,
             loss,

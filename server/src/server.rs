@@ -237,19 +237,19 @@ impl Server {
         let disk_failure = async {
             loop {
                 ticker.tick().await;
-                if let Some((fault, why)) = self.store.failure() {
-                    let why = format!("the state of this node cannot be persisted: {why}");
-                    return Failure { why, cause: Cause::Disk(fault) };
+                if let Some((fault, reason)) = self.store.failure() {
+                    let reason = format!("the state of this node cannot be persisted: {reason}");
+                    return Failure { why: reason, cause: Cause::Disk(fault) };
                 }
-                if let Some((fault, why)) = self.broker.cluster().metadata_failure() {
-                    let why = format!("the metadata cannot be persisted: {why}");
-                    return Failure { why, cause: fault.map_or(Cause::Other, Cause::Disk) };
+                if let Some((fault, reason)) = self.broker.cluster().metadata_failure() {
+                    let reason = format!("the metadata cannot be persisted: {reason}");
+                    return Failure { why: reason, cause: fault.map_or(Cause::Other, Cause::Disk) };
                 }
             }
         };
         tokio::select! {
             failure = disk_failure => failure,
-            why = self.broker.cluster().await_rejection() => Failure { why, cause: Cause::Refused },
+            reason = self.broker.cluster().await_rejection() => Failure { why: reason, cause: Cause::Refused },
         }
     }
 

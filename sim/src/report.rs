@@ -98,8 +98,10 @@ impl Report {
                     "seed {seed}: {seconds} simulated seconds of {nodes} nodes on {engine}, history {hash} of {events} events; {figures}"
                 );
             }
-            (Format::Text, Verdict::Failed { why, check, timeline }) => {
-                println!("seed {seed} failed after {seconds} simulated seconds: {why} ({check})");
+            (Format::Text, Verdict::Failed { why: reason, check, timeline }) => {
+                println!(
+                    "seed {seed} failed after {seconds} simulated seconds: {reason} ({check})"
+                );
                 print!(
                     "{}",
                     timeline::render(

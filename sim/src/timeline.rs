@@ -22,10 +22,10 @@ pub(crate) fn render(events: &[TimelineEvent]) -> String {
         nodes.iter().map(|node| format!("{:>5}", cell(*node))).collect::<Vec<_>>().concat()
     };
     let mut text = format!("  seconds  fault{}\n", columns(&|node| format!("n{node}")));
-    for TimelineEvent { seconds, fault, node, what } in events {
+    for TimelineEvent { seconds, fault, node, what: description } in events {
         let (name, marker) = fault.as_deref().map_or(("", "o"), |name| (name, "x"));
         let lines = columns(&|column| if column == *node { marker } else { "|" }.to_owned());
-        writeln!(text, "{seconds:>9.3}{name:>7}{lines}  {what}").unwrap();
+        writeln!(text, "{seconds:>9.3}{name:>7}{lines}  {description}").unwrap();
     }
     text
 }
@@ -36,11 +36,11 @@ mod tests {
 
     #[test]
     fn timeline_draws_one_column_per_node() {
-        let event = |seconds, fault: Option<&str>, node, what: &str| TimelineEvent {
+        let event = |seconds, fault: Option<&str>, node, description: &str| TimelineEvent {
             seconds,
             fault: fault.map(str::to_owned),
             node,
-            what: what.to_owned(),
+            what: description.to_owned(),
         };
         let events = [
             event(1.5, Some("1.2"), 3, "kill"),

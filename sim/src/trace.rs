@@ -67,8 +67,13 @@ impl Trace {
         self.push_timeline_event(None, node, description.to_owned());
     }
 
-    fn push_timeline_event(&self, fault: Option<String>, NodeId(node): NodeId, what: String) {
-        let event = TimelineEvent { seconds: self.seconds(), fault, node, what };
+    fn push_timeline_event(
+        &self,
+        fault: Option<String>,
+        NodeId(node): NodeId,
+        description: String,
+    ) {
+        let event = TimelineEvent { seconds: self.seconds(), fault, node, what: description };
         self.state.lock().unwrap().timeline.push(event);
     }
 

@@ -149,8 +149,10 @@ mod tests {
     #[test]
     fn each_kind_of_wrong_broker_address_has_its_own_hint() {
         let exit_and_hint = |obstacle| {
-            let why = NoResponse { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
-            let failure = Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why });
+            let reason =
+                NoResponse { why: "why".to_owned(), obstacle: Some(obstacle), before: None };
+            let failure =
+                Failure::from(Error::Unreachable { tried: "a:1".to_owned(), why: reason });
             (failure.exit, failure.hint.unwrap())
         };
         for (obstacle, exit, expected_hint) in [

@@ -85,8 +85,8 @@ struct Finding {
 }
 
 impl Finding {
-    fn new(what: &'static str, found: impl Into<String>) -> Self {
-        Self { what, level: Level::Ok, found: found.into(), advice: None }
+    fn new(description: &'static str, found: impl Into<String>) -> Self {
+        Self { what: description, level: Level::Ok, found: found.into(), advice: None }
     }
 
     /// Sets the severity and the suggested fix.

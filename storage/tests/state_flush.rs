@@ -126,14 +126,14 @@ fn a_state_that_cannot_be_opened_names_its_directory() {
     let path = dir.path().join("state");
     drop(State::open(&path).unwrap());
     std::fs::write(path.join("conf"), b"not what sled wrote").unwrap();
-    let refused = State::open(&path).err().map(|error| error.to_string()).unwrap();
-    assert!(refused.contains(&path.display().to_string()), "{refused}");
+    let message = State::open(&path).err().map(|error| error.to_string()).unwrap();
+    assert!(message.contains(&path.display().to_string()), "{message}");
 }
 
 #[test]
 fn a_state_in_use_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let _first = State::open(dir.path()).unwrap();
-    let refused = State::open(dir.path()).err().map(|error| error.to_string()).unwrap();
-    assert!(refused.contains(&dir.path().display().to_string()), "{refused}");
+    let message = State::open(dir.path()).err().map(|error| error.to_string()).unwrap();
+    assert!(message.contains(&dir.path().display().to_string()), "{message}");
 }

@@ -90,16 +90,16 @@ struct Options {
 /// # producer.close().await?;
 /// use futures::TryStreamExt;
 /// use client::Consumer;
-/// use client::consumer::Place;
+/// use client::consumer::StartPosition;
 /// use std::time::Duration;
 ///
 /// let mut consumer = Consumer::builder([address]).build()?;
-/// consumer.assign_topic("orders", Place::Earliest).await?;
+/// consumer.assign_topic("orders", StartPosition::Earliest).await?;
 ///
 /// for record in consumer.poll(Duration::from_secs(5)).await? {
 ///     println!("{} {}: {}", record.at, record.offset, record.text());
 /// #   assert_eq!(record.text(), "tea");
-///     consumer.seek(&record.at, Place::Offset(record.offset))?;
+///     consumer.seek(&record.at, StartPosition::Offset(record.offset))?;
 /// }
 ///
 /// let again = std::pin::pin!(consumer.stream()).try_next().await?;
@@ -463,8 +463,8 @@ impl Consumer {
             }
             self.handle_membership_events().await?;
             self.auto_commit();
-            if let Some(taken) = take(&mut self.fetch_buffer)? {
-                return Ok(Some(taken));
+            if let Some(records) = take(&mut self.fetch_buffer)? {
+                return Ok(Some(records));
             }
             let membership_event = async {
                 match &mut self.membership_events {

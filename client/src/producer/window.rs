@@ -329,8 +329,8 @@ mod tests {
             producer_fields(&self.window.admit(number, batch, deadline, ()))
         }
 
-        fn respond(&mut self, number: u64, answer: Result<u64, Error>) -> Option<FinalResult> {
-            self.window.on_response(number, answer, self.now).map(|completed| completed.result)
+        fn respond(&mut self, number: u64, response: Result<u64, Error>) -> Option<FinalResult> {
+            self.window.on_response(number, response, self.now).map(|completed| completed.result)
         }
 
         /// Advances the clock past the backoff and returns the number, epoch and sequence of the retried batch.

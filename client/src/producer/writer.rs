@@ -42,9 +42,9 @@ impl TopicWriter {
     pub async fn send(&mut self, record: &NewRecord<'_>) -> Result<Delivery, SendError> {
         let Self { producer, topic, .. } = &*self;
         if record.topic != topic.name.as_str() {
-            let why =
+            let reason =
                 format!("the record is for {}, but the writer for {}", record.topic, topic.name);
-            return Err(Error::Invalid(why).into());
+            return Err(Error::Invalid(reason).into());
         }
         let bytes = (record.bytes() + RECORD_OVERHEAD_BYTES).min(producer.inner.buffer_bytes);
         let permit = if let Some(permit) = self.try_reserve(bytes) {

@@ -31,8 +31,8 @@ fn describe_missing(index: &Index, sent: &IndexedSend) -> Option<String> {
             .then(|| format!("value {value} was acknowledged but is not in the log"));
     };
     let stored = final_log.value_at(log, offset);
-    let may_be_gone = index.may_be_removed(sent.key, (offset, value), final_log.log_start);
-    if stored == Some(value) || (may_be_gone && (stored.is_none() || offset < final_log.log_start))
+    let is_removable = index.may_be_removed(sent.key, (offset, value), final_log.log_start);
+    if stored == Some(value) || (is_removable && (stored.is_none() || offset < final_log.log_start))
     {
         return None;
     }

@@ -71,8 +71,8 @@ impl Janitor {
     }
 
     /// Registers a resource that is about to be created, or has just been created.
-    pub fn register(&self, made: Resource) -> io::Result<()> {
-        self.send(&CleanupEntry::Made(made))
+    pub fn register(&self, resource: Resource) -> io::Result<()> {
+        self.send(&CleanupEntry::Made(resource))
     }
 
     /// Unregisters a resource that has already been released.

@@ -326,8 +326,8 @@ impl Builder {
                 let member = member.map(|member| self.index.names.number(member));
                 let offsets = commit.offsets.iter().map(|(key, offset)| (*key, *offset)).collect();
                 let body = GroupBody::Commit { offsets, reset: commit.reset };
-                let said = commit.generation;
-                self.index.groups.push(GroupOp { op, group, member, said, body });
+                let claimed = commit.generation;
+                self.index.groups.push(GroupOp { op, group, member, said: claimed, body });
             }
             Operation::Committed(committed) => {
                 let group = self.index.names.number(&committed.group);
@@ -347,15 +347,17 @@ impl Builder {
         invocation: Option<&Operation>,
         body: GroupBody,
     ) {
-        let said = match invocation {
-            Some(Operation::Join(said) | Operation::Heartbeat(said) | Operation::Leave(said)) => {
-                said.generation
-            }
+        let request = match invocation {
+            Some(
+                Operation::Join(request)
+                | Operation::Heartbeat(request)
+                | Operation::Leave(request),
+            ) => request.generation,
             _ => None,
         };
         let group = self.index.names.number(&membership.group);
         let member = Some(self.index.names.number(&membership.member));
-        self.index.groups.push(GroupOp { op, group, member, said, body });
+        self.index.groups.push(GroupOp { op, group, member, said: request, body });
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "other operations do not involve metadata")]

@@ -144,15 +144,19 @@ pub(super) mod tests {
             keys: vec![X],
             ..Fault::default()
         };
-        let mut tale = (0..20)
-            .fold(HistoryBuilder::new(), |tale, value| tale.send(0, Ok, &[(X, value, value)]));
-        tale =
-            tale.info_event(Process::Nemesis, Operation::Fault(fault)).send(0, Ok, &[(X, 20, 20)]);
-        let events = tale.events.len();
-        for event in &mut tale.events[events - 1..] {
+        let mut history = (0..20).fold(HistoryBuilder::new(), |history, value| {
+            history.send(0, Ok, &[(X, value, value)])
+        });
+        history = history.info_event(Process::Nemesis, Operation::Fault(fault)).send(
+            0,
+            Ok,
+            &[(X, 20, 20)],
+        );
+        let events = history.events.len();
+        for event in &mut history.events[events - 1..] {
             event.time += 300_000_000;
         }
-        tale
+        history
     }
 
     #[test]

@@ -100,12 +100,13 @@ fn server_processes(pattern: &str) -> Vec<String> {
     lines.filter(|line| line.contains(pattern) && line.contains("server")).collect()
 }
 
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut deadline = ScaledDeadline::after(TIMEOUT);
-        let wait = deadline.until(async || if condition() { Ok(()) } else { Err(what.to_owned()) });
-        wait.await.unwrap_or_else(|what| panic!("timed out waiting until: {what}"));
+        let wait =
+            deadline.until(async || if condition() { Ok(()) } else { Err(description.to_owned()) });
+        wait.await.unwrap_or_else(|description| panic!("timed out waiting until: {description}"));
     });
 }
 

@@ -170,8 +170,8 @@ impl PeerClient {
             && self.network.replica.is_voter(self.target)
         {
             let network_time = sent_at.elapsed().saturating_sub(took);
-            let began = (sent_at + network_time / 2).into_std();
-            let stored_by = StoredBy { follower: self.target.node, began, took };
+            let started = (sent_at + network_time / 2).into_std();
+            let stored_by = StoredBy { follower: self.target.node, began: started, took };
             self.network.replica.followers.record_stored(
                 self.network.replica.group,
                 &entries,

@@ -360,7 +360,7 @@ async fn append_next(
     let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
     let bytes_permit = match group.proposal_budget.take(write.payload.len(), deadline).await {
         Ok(bytes_permit) => bytes_permit,
-        Err(why) => return why.into_outcome(),
+        Err(reason) => return reason.into_outcome(),
     };
     let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
     let resources = ProposalResources {

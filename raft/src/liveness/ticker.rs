@@ -73,16 +73,16 @@ pub(crate) async fn run(
                 yield_now().await;
             }
             let ReplicaLiveness { heartbeat, replica, .. } = &*group;
-            let is_turn = is_heartbeat_round(round, group.id, period)
+            let is_due = is_heartbeat_round(round, group.id, period)
                 && !(planted!(SilentAtRest) && group.id.get() % 64 == 63);
             // Fast path: most groups of a large node are quiescent and need only this check.
             if heartbeat.is_quiescent_after(since + timing.heartbeat)
-                || (!is_turn && group.quiescence.is_quiescent())
+                || (!is_due && group.quiescence.is_quiescent())
             {
                 continue;
             }
             detector.check(&group, timeout, now + timing.heartbeat);
-            let action = heartbeat.action(group.role(), is_turn, since);
+            let action = heartbeat.action(group.role(), is_due, since);
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
             if action == HeartbeatAction::RunElectionTimer
                 && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)

@@ -296,8 +296,9 @@ pub(super) async fn receive(
     }
     let version = socket.read_u16_le().await?;
     if version < VERSION {
-        let why = "the peer runs an older version that cannot authenticate with the cluster secret";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        let reason =
+            "the peer runs an older version that cannot authenticate with the cluster secret";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
 
     let acceptor_nonce: Proof = rand::random();
@@ -312,8 +313,8 @@ pub(super) async fn receive(
     socket.read_exact(&mut proof).await?;
     let transcript = HandshakeTranscript { acceptor_nonce, dialler_nonce, class, hello };
     if !secret.verify(&transcript.parts(DIALLER, &[]), &proof) {
-        let why = "the peer does not have the cluster's secret";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        let reason = "the peer does not have the cluster's secret";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
     }
     let hello: Hello = storage::codec::decode(&transcript.hello)?;
     if hello.address.len() > ADDRESS_BYTES_MAX {

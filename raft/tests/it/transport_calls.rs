@@ -309,9 +309,9 @@ fn not_sent(reason: &str) -> CallError {
 }
 
 fn is_not_sent(error: &CallError, fragment: &str) -> bool {
-    matches!(error, CallError::NotSent { to: TWO, why } if why.contains(fragment))
+    matches!(error, CallError::NotSent { to: TWO, why: reason } if reason.contains(fragment))
 }
 
 fn is_unanswered(error: &CallError, fragment: &str) -> bool {
-    matches!(error, CallError::Unanswered { to: TWO, why } if why.contains(fragment))
+    matches!(error, CallError::Unanswered { to: TWO, why: reason } if reason.contains(fragment))
 }

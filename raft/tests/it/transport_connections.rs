@@ -227,8 +227,8 @@ async fn hung_peer_is_disconnected_after_the_idle_timeout() {
         });
     }
     let error = one.call(TWO, ConnectionClass::Data, "are you there?").await.unwrap_err();
-    let CallError::Unanswered { why, .. } = &error else { panic!("{error}") };
-    assert_eq!(why, "the peer sent nothing for 200ms with a request pending");
+    let CallError::Unanswered { why: reason, .. } = &error else { panic!("{error}") };
+    assert_eq!(reason, "the peer sent nothing for 200ms with a request pending");
     TestNode::stop([one, two]).await;
 }
 

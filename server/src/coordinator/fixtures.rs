@@ -28,7 +28,7 @@ pub(super) fn partitions(name: &str, numbers: Range<u32>) -> Partitions {
     numbers.map(|number| tp(name, number)).collect()
 }
 
-pub(super) fn topics_wanted(topics: &[&str]) -> Subscription {
+pub(super) fn subscribe_to(topics: &[&str]) -> Subscription {
     Subscription::Topics(topics.iter().map(|name| topic(name)).collect())
 }
 
@@ -39,7 +39,7 @@ pub(super) fn spec(id: &str, topics: &[&str]) -> MemberSpec {
         attempt: Uuid::from_u128(1),
         instance: None,
         client: "c".into(),
-        subscription: topics_wanted(topics),
+        subscription: subscribe_to(topics),
         assignor: None,
         delivery: Delivery::Client,
         session_timeout_ms: SESSION_TIMEOUT_MS,

@@ -1,7 +1,7 @@
 //! One test for each row of the decision tables in `group`, and tests of complete rebalances.
 
 use super::*;
-use crate::coordinator::fixtures::{member, partitions, spec, topics, topics_wanted, tp};
+use crate::coordinator::fixtures::{member, partitions, spec, subscribe_to, topics, tp};
 use crate::coordinator::planner;
 use crate::coordinator::target::Topics;
 
@@ -80,7 +80,7 @@ mod states {
         let mut group = two_members();
         let changes: [fn(&mut Group); 3] = [
             |group| drop(group.join(spec("c", &["t"]), AT_MS).unwrap()),
-            |group| drop(group.subscribe(&member("a"), topics_wanted(&["u"])).unwrap()),
+            |group| drop(group.subscribe(&member("a"), subscribe_to(&["u"])).unwrap()),
             |group| drop(group.leave(&member("b"), AT_MS).unwrap()),
         ];
         for change in changes {

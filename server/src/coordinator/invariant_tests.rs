@@ -1,6 +1,6 @@
 //! Applies random sequences of operations to a group and checks the invariants after every step.
 
-use super::fixtures::{group, join, member, spec, topics, topics_wanted, tp};
+use super::fixtures::{group, join, member, spec, subscribe_to, topics, tp};
 use super::planner;
 use super::target::Topics;
 use super::{
@@ -326,7 +326,7 @@ fn id(index: usize) -> MemberId {
 }
 
 fn subscription_at(index: usize) -> super::Subscription {
-    topics_wanted(TOPIC_NAMES.get(index).map_or(TOPIC_NAMES, std::slice::from_ref))
+    subscribe_to(TOPIC_NAMES.get(index).map_or(TOPIC_NAMES, std::slice::from_ref))
 }
 
 proptest! {

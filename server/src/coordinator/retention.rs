@@ -140,7 +140,7 @@ fn milliseconds(duration: Duration) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::fixtures::{group, join, member, spec, topics, topics_wanted, tp};
+    use crate::coordinator::fixtures::{group, join, member, spec, subscribe_to, topics, tp};
     use crate::coordinator::{CommitRule, Committer, OffsetCommit};
     use storage::Offset;
 
@@ -182,7 +182,7 @@ mod tests {
         }
 
         fn subscribe(&mut self, topics: &[&str]) {
-            let (group, member, subscription) = (group("g"), member("m"), topics_wanted(topics));
+            let (group, member, subscription) = (group("g"), member("m"), subscribe_to(topics));
             self.groups.apply(Command::Subscribe { group, member, subscription }).unwrap();
         }
 

@@ -132,7 +132,13 @@ impl HttpMetrics {
     }
 
     /// Records the duration of a completed request.
-    pub(super) fn answered(&self, route: &str, method: &Method, status: u16, elapsed: Duration) {
+    pub(super) fn record_response(
+        &self,
+        route: &str,
+        method: &Method,
+        status: u16,
+        elapsed: Duration,
+    ) {
         let labels = RequestDurationLabels {
             route: route.to_owned(),
             method: method_label(method),

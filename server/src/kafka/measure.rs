@@ -22,7 +22,7 @@ impl RequestTiming {
     pub(super) fn begin(client: &Client, frame: &Frame) -> Stages {
         let stages = client.broker().monitor().stages(frame.started_at.into_std(), None);
         let received_at = frame.received_at.into_std();
-        stages.record(Stage::Body, (stages.began(), received_at));
+        stages.record(Stage::Body, (stages.started(), received_at));
         stages.record(Stage::Turn, (received_at, Instant::now()));
         stages
     }

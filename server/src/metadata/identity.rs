@@ -33,7 +33,7 @@ impl Identity {
     ///
     /// # Errors
     /// `InvalidInput` if the directory belongs to another node.
-    pub fn open(state: &State, node: NodeId, founders: Vec<NodeId>) -> io::Result<Self> {
+    pub fn open(state: &State, node: NodeId, initial_members: Vec<NodeId>) -> io::Result<Self> {
         if let Some(identity) = Self::read(state)? {
             if identity.node != node {
                 let owner = identity.node;
@@ -43,7 +43,8 @@ impl Identity {
             }
             return Ok(identity);
         }
-        let identity = Self { node, disk: Uuid::new_v4(), cluster: Uuid::nil(), founders };
+        let identity =
+            Self { node, disk: Uuid::new_v4(), cluster: Uuid::nil(), founders: initial_members };
         identity.write(state)?;
         Ok(identity)
     }

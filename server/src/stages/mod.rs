@@ -123,23 +123,23 @@ pub(crate) struct Stages(Arc<StageRecording>);
 
 #[derive(Debug)]
 struct StageRecording {
-    began: Instant,
+    started: Instant,
     /// The trace that the request belongs to, if any.
     trace: OnceLock<Trace>,
     parts: Mutex<Vec<StageInterval>>,
 }
 
 impl Stages {
-    /// Creates an empty list for a request that started at `began`.
-    pub(crate) fn since(began: Instant) -> Self {
-        Self::of_trace(began, None)
+    /// Creates an empty list for a request that started at `started`.
+    pub(crate) fn since(started: Instant) -> Self {
+        Self::of_trace(started, None)
     }
 
     /// Creates an empty list for a request that may belong to a trace. If the trace is sampled, short parts are
     /// recorded too.
-    pub(crate) fn of_trace(began: Instant, trace: Option<Trace>) -> Self {
+    pub(crate) fn of_trace(started: Instant, trace: Option<Trace>) -> Self {
         let trace = trace.map_or_else(OnceLock::new, OnceLock::from);
-        Self(Arc::new(StageRecording { began, trace, parts: Mutex::default() }))
+        Self(Arc::new(StageRecording { started, trace, parts: Mutex::default() }))
     }
 
     /// Returns the trace that the request belongs to.
@@ -153,8 +153,8 @@ impl Stages {
     }
 
     /// Returns the start time of the request.
-    pub(crate) fn began(&self) -> Instant {
-        self.0.began
+    pub(crate) fn started(&self) -> Instant {
+        self.0.started
     }
 
     /// Wraps a future so that it records its parts in this list.
@@ -182,18 +182,18 @@ impl Stages {
         stage: Stage,
         group: Option<GroupId>,
         peer: Option<NodeId>,
-        (began, ended): (Instant, Instant),
+        (started, ended): (Instant, Instant),
     ) {
-        let duration = ended.saturating_duration_since(began);
+        let duration = ended.saturating_duration_since(started);
         if duration >= PART_MIN || self.sampled_trace().is_some() {
-            let began = began.saturating_duration_since(self.0.began);
+            let started = started.saturating_duration_since(self.0.started);
             self.push([StageInterval {
                 stage,
                 group,
                 node: None,
                 peer,
                 span: None,
-                began,
+                began: started,
                 took: duration,
             }]);
         }
@@ -213,12 +213,12 @@ pub(crate) struct StageTimer {
     stage: Stage,
     group: Option<GroupId>,
     peer: Option<NodeId>,
-    began: Instant,
+    started: Instant,
 }
 
 /// Starts a part of the request that the current task is handling.
 pub(crate) fn begin(stage: Stage, group: Option<GroupId>) -> StageTimer {
-    StageTimer { stage, group, peer: None, began: Instant::now() }
+    StageTimer { stage, group, peer: None, started: Instant::now() }
 }
 
 impl StageTimer {
@@ -236,7 +236,7 @@ impl StageTimer {
 
 impl Drop for StageTimer {
     fn drop(&mut self) {
-        record_current(self.stage, self.group, self.peer, (self.began, Instant::now()));
+        record_current(self.stage, self.group, self.peer, (self.started, Instant::now()));
     }
 }
 
@@ -269,10 +269,10 @@ pub(crate) fn join_trace(trace: Trace) {
 
 /// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
 /// so the network time is assumed to be equal in both directions.
-pub(crate) fn merge_remote(node: NodeId, group: GroupId, asked: Instant, remote: &RemoteStages) {
+pub(crate) fn merge_remote(node: NodeId, group: GroupId, sent_at: Instant, remote: &RemoteStages) {
     let merge = |stages: &Stages| {
-        let network_time = asked.elapsed().saturating_sub(remote.took);
-        let arrived = asked.saturating_duration_since(stages.0.began) + network_time / 2;
+        let network_time = sent_at.elapsed().saturating_sub(remote.took);
+        let arrived = sent_at.saturating_duration_since(stages.0.started) + network_time / 2;
         let part = |part: &StageInterval| StageInterval {
             node: part.node.or(Some(node)),
             began: arrived.saturating_add(part.began),
@@ -307,7 +307,7 @@ pub(crate) struct RemoteStages {
 impl From<&Stages> for RemoteStages {
     fn from(stages: &Stages) -> Self {
         let span = stages.sampled_trace().map(|trace| trace.span);
-        Self { took: stages.0.began.elapsed(), span, parts: stages.parts() }
+        Self { took: stages.0.started.elapsed(), span, parts: stages.parts() }
     }
 }
 
@@ -329,7 +329,7 @@ struct ProposalTimer<'a> {
 impl Drop for ProposalTimer<'_> {
     fn drop(&mut self) {
         let (group, timeline, ended) = (self.group, self.progress.timeline(), Instant::now());
-        for (stage, began, ended) in parts_of(timeline, self.proposed_at, ended) {
+        for (stage, started, ended) in parts_of(timeline, self.proposed_at, ended) {
             let peer = if stage != Stage::Replicate {
                 None
             } else if timeline.committed.is_some() {
@@ -337,7 +337,7 @@ impl Drop for ProposalTimer<'_> {
             } else {
                 missing_follower(group)
             };
-            record_current(stage, Some(group.id()), peer, (began, ended));
+            record_current(stage, Some(group.id()), peer, (started, ended));
         }
     }
 }
@@ -386,7 +386,7 @@ fn parts_of(
         (Stage::Replicate, flushed, committed_at),
         (Stage::Apply, committed_at, ended),
     ];
-    parts.into_iter().filter(|(_, began, ended)| began < ended)
+    parts.into_iter().filter(|(_, started, ended)| started < ended)
 }
 
 #[cfg(test)]
@@ -405,8 +405,8 @@ mod tests {
         };
         let parts = parts_of(timeline, proposed_at, at(100));
         let millis =
-            |began: Instant, ended: Instant| (ended - began).as_millis().try_into().unwrap();
-        parts.map(|(stage, began, ended)| (stage, millis(began, ended))).collect()
+            |started: Instant, ended: Instant| (ended - started).as_millis().try_into().unwrap();
+        parts.map(|(stage, started, ended)| (stage, millis(started, ended))).collect()
     }
 
     #[test]
@@ -445,8 +445,8 @@ mod tests {
 
     #[tokio::test]
     async fn remote_stages_are_placed_between_the_request_and_the_response() {
-        let began = Instant::now();
-        let stages = Stages::since(began);
+        let started = Instant::now();
+        let stages = Stages::since(started);
         let part = StageInterval {
             stage: Stage::Log,
             group: None,
@@ -457,10 +457,10 @@ mod tests {
             took: Duration::from_millis(2),
         };
         let remote = RemoteStages { took: Duration::ZERO, span: Some(7), parts: vec![part] };
-        stages.sync_scope(|| merge_remote(NodeId(3), GroupId::new(7), began, &remote));
+        stages.sync_scope(|| merge_remote(NodeId(3), GroupId::new(7), started, &remote));
         assert_eq!((stages.parts()[0].stage, stages.parts()[0].span), (Stage::Serve, Some(7)));
         let recorded = stages.parts()[1];
         assert_eq!((recorded.node, recorded.took), (Some(NodeId(3)), part.took));
-        assert!(recorded.began >= part.began && recorded.began <= part.began + began.elapsed());
+        assert!(recorded.began >= part.began && recorded.began <= part.began + started.elapsed());
     }
 }

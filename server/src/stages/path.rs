@@ -36,12 +36,12 @@ pub(crate) fn critical_path(parts: &[StageInterval], total: Duration) -> Vec<Cri
 /// Attributes a gap in the path to the stages that enclose it, innermost first. Each outer stage gets the remainder.
 fn fill_gap(
     parts: &[StageInterval],
-    began: Duration,
+    started: Duration,
     ended: Duration,
     path: &mut Vec<CriticalPathShare>,
 ) {
     let within = |part: &StageInterval| {
-        let duration = part.ended().min(ended).saturating_sub(part.began.max(began));
+        let duration = part.ended().min(ended).saturating_sub(part.began.max(started));
         CriticalPathShare { part: *part, duration }
     };
     let mut filled = Duration::ZERO;
@@ -62,10 +62,11 @@ mod tests {
     use Stage::{Apply, Body, Forward, Log, Replicate, Serve, Turn, Wait};
     use storage::GroupId;
 
-    fn part(stage: Stage, group: u64, (began, ended): (u64, u64)) -> StageInterval {
-        let (began, took) = (Duration::from_millis(began), Duration::from_millis(ended - began));
+    fn part(stage: Stage, group: u64, (started, ended): (u64, u64)) -> StageInterval {
+        let (started, took) =
+            (Duration::from_millis(started), Duration::from_millis(ended - started));
         let group = Some(GroupId::new(group));
-        StageInterval { stage, group, node: None, peer: None, span: None, began, took }
+        StageInterval { stage, group, node: None, peer: None, span: None, began: started, took }
     }
 
     fn path(parts: &[StageInterval], total: u64) -> Vec<(Stage, u128)> {

@@ -94,13 +94,13 @@ async fn simulate(run: Run) -> Summary {
     cluster.check_idle().await;
     let is_leader = |role: &Role| matches!(role, Role::Leading { .. });
     let leaders = env.history.roles().iter().filter(|(.., role)| is_leader(role)).count();
-    let OperationCounts { appended, refused, unknown, read, linearized, trimmed } =
+    let OperationCounts { appended, refused: rejected, unknown, read, linearized, trimmed } =
         *context.counts.lock().unwrap();
     Summary {
         nodes: env.nodes.len(),
         figures: vec![
             ("appended", appended),
-            ("refused", refused),
+            ("refused", rejected),
             ("unknown", unknown),
             ("reads", read),
             ("linearized", linearized),

@@ -67,9 +67,9 @@ fn members_table(group: &GroupView) -> Option<String> {
 }
 
 /// Formats partitions as `orders:0,2,4 users:1`.
-fn format_assignment(places: &[PlaceView]) -> String {
+fn format_assignment(partitions: &[PlaceView]) -> String {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for PlaceView { topic, partition } in places {
+    for PlaceView { topic, partition } in partitions {
         topics.entry(topic).or_default().push(partition.to_string());
     }
     let topics = topics.iter().map(|(topic, numbers)| format!("{topic}:{}", numbers.join(",")));

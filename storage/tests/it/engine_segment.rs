@@ -110,23 +110,24 @@ fn a_frame_with_noncontiguous_record_offsets_is_rejected() {
     frames[2].header.base_offset = Offset::new(7);
     engine.write(id(1, 0), &frames).unwrap();
     drop(engine);
-    let Err(RecoverError::Corrupt { why, .. }) =
+    let Err(RecoverError::Corrupt { why: reason, .. }) =
         open_at(dir.path()).recover(id(1, 0), NONE_DURABLE)
     else {
         panic!("the segment was recovered")
     };
     let location = format!("byte {}", frame_position(2));
-    assert!(why.contains(&location) && why.contains("base offset at entry 2"), "{why}");
+    assert!(reason.contains(&location) && reason.contains("base offset at entry 2"), "{reason}");
 }
 
 #[test]
 fn a_hole_in_durable_data_fails_recovery_with_file_and_byte_position() {
     let (_dir, engine) = damaged_segment(lose_frame_1, Some(1));
-    let Err(RecoverError::Corrupt { place, why }) = engine.recover(id(1, 0), NONE_DURABLE) else {
+    let Err(RecoverError::Corrupt { place, why: reason }) = engine.recover(id(1, 0), NONE_DURABLE)
+    else {
         panic!("a hole in durable entries was not rejected")
     };
     assert!(place.ends_with("segments/1/00000000000000000000.log"), "{place}");
-    assert!(why.contains(&format!("frame at byte {}:", frame_position(1))), "{why}");
+    assert!(reason.contains(&format!("frame at byte {}:", frame_position(1))), "{reason}");
 }
 
 #[test]

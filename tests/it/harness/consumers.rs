@@ -276,8 +276,8 @@ impl Member {
         Self { command, id, task: tokio::spawn(run(state)) }
     }
 
-    pub fn send(&self, wish: MemberCommand) {
-        self.command.send_replace(wish);
+    pub fn send(&self, command: MemberCommand) {
+        self.command.send_replace(command);
     }
 
     /// Aborts the member without leaving the group, like `kill -9`.

@@ -319,8 +319,8 @@ const REGISTER: u8 = 20;
 const CHANGE: u8 = 17;
 
 /// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by the payload.
-fn encode_call(ask: impl Serialize, payload: &[u8]) -> bytes::Bytes {
-    let control = storage::codec::encode(&(ask, (Duration::from_secs(5), false)));
+fn encode_call(call: impl Serialize, payload: &[u8]) -> bytes::Bytes {
+    let control = storage::codec::encode(&(call, (Duration::from_secs(5), false)));
     [&(control.len() as u32).to_le_bytes()[..], &control, payload].concat().into()
 }
 

@@ -38,7 +38,7 @@ impl Principal {
                 if self.sees(ResourceKind::Topic, topic) {
                     return error;
                 }
-                self.refused(Operation::Read, "a topic that is assigned to this member")
+                self.denied(Operation::Read, "a topic that is assigned to this member")
             })
         })
     }

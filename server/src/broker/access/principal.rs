@@ -60,7 +60,7 @@ impl Principal {
         if self.may_cluster(operation) {
             Ok(())
         } else {
-            Err(self.refused(operation, "the cluster"))
+            Err(self.denied(operation, "the cluster"))
         }
     }
 
@@ -70,20 +70,20 @@ impl Principal {
         if is_allowed {
             Ok(())
         } else {
-            Err(self.refused(Operation::Create, &format!("topic {topic:?}")))
+            Err(self.denied(Operation::Create, &format!("topic {topic:?}")))
         }
     }
 
     /// Checks that the client may perform an operation on a topic.
     pub(crate) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
         let is_allowed = self.permissions.may(operation, ResourceKind::Topic, topic);
-        if is_allowed { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
+        if is_allowed { Ok(()) } else { Err(self.denied(operation, &format!("topic {topic:?}"))) }
     }
 
     /// Checks that the client may perform an operation on at least one topic.
     pub(crate) fn check_any_topic(&self, operation: Operation) -> Result<(), Error> {
         let may = self.permissions.may_some(operation, ResourceKind::Topic);
-        if may { Ok(()) } else { Err(self.refused(operation, "any topic")) }
+        if may { Ok(()) } else { Err(self.denied(operation, "any topic")) }
     }
 
     /// Checks that the client may perform an operation on each of these topics.
@@ -107,18 +107,19 @@ impl Principal {
     /// Checks that the client may perform an operation on a group.
     pub(crate) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
         let is_allowed = self.permissions.may(operation, ResourceKind::Group, group);
-        if is_allowed { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
+        if is_allowed { Ok(()) } else { Err(self.denied(operation, &format!("group {group:?}"))) }
     }
 
     /// Returns the authorization error. Its text does not reveal whether the resource exists.
-    pub(super) fn refused(&self, operation: Operation, what: &str) -> Error {
+    pub(super) fn denied(&self, operation: Operation, resource: &str) -> Error {
         let verb = format!("{operation:?}").to_lowercase();
         let hint = if matches!(self.identity.proof, Credential::Signed { .. }) {
             "; users of the identity provider get permissions only from ACLs and --oidc-admin"
         } else {
             ""
         };
-        let message = format!("user {} is not allowed: {verb} on {what}{hint}", self.identity.user);
+        let message =
+            format!("user {} is not allowed: {verb} on {resource}{hint}", self.identity.user);
         Error::new(ErrorKind::NotAllowed, message)
     }
 }

@@ -242,10 +242,10 @@ impl Cluster {
             MetadataChangeCall::Registration(Register {
                 broker,
                 software,
-                founders,
+                founders: initial_members,
                 listeners,
             }) => {
-                self.check_initial_member(image, broker.id, founders)?;
+                self.check_initial_member(image, broker.id, initial_members)?;
                 if let Some(reason) = software.too_old_for(image.software()) {
                     return Err(Error::new(ErrorKind::InvalidRequest, reason));
                 }

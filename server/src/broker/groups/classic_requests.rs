@@ -55,8 +55,8 @@ pub struct ClassicSession<'a> {
 }
 
 impl From<ClassicRejection> for ClassicError {
-    fn from(refused: ClassicRejection) -> Self {
-        Self::Refused(refused)
+    fn from(error: ClassicRejection) -> Self {
+        Self::Refused(error)
     }
 }
 

@@ -37,7 +37,9 @@ impl CoordinatorContext<'_> {
             match result {
                 Ok(_) => classics.with_group(term, name, |group, _| group.stored(&classic)),
                 Err(NotServed::Failed(error)) => {
-                    let Some(reason) = permanent_refusal(&error) else { return Err(error.into()) };
+                    let Some(reason) = permanent_rejection(&error) else {
+                        return Err(error.into());
+                    };
                     tracing::warn!(group = %name, %error, "the consumer group cannot be stored");
                     classics
                         .with_group(term, name, |group, now| group.reject(&classic, reason, now));
@@ -73,7 +75,7 @@ impl CoordinatorContext<'_> {
 }
 
 /// Returns the members' error if proposing the same state again would fail in the same way.
-fn permanent_refusal(error: &Error) -> Option<ClassicRejection> {
+fn permanent_rejection(error: &Error) -> Option<ClassicRejection> {
     if error.kind == ErrorKind::GroupFull {
         return Some(ClassicRejection::Full);
     }

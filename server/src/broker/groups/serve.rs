@@ -497,8 +497,8 @@ impl GroupCallContext<'_> {
             reader.deliveries.update_topic_ids(topics);
             reader.deliveries.begin_poll(&assignment.assigned, |tp| stored.get(tp).copied())
         });
-        let (reset, beat_every) = (reset_policy(spec), heartbeat_interval(spec.session_timeout_ms));
-        Ok(Ok(BeginPollReply { assignment, start, reset, beat_every }))
+        let (reset, interval) = (reset_policy(spec), heartbeat_interval(spec.session_timeout_ms));
+        Ok(Ok(BeginPollReply { assignment, start, reset, beat_every: interval }))
     }
 
     /// Ends a poll by advancing the member's positions, and returns the delivery number.

@@ -88,9 +88,9 @@ impl LatencyBreakdown {
             counted.max_by_key(|share| share.duration).map(|share| share.part)
         };
         let mut waited = longest(&|part| !part.stage.is_intentional());
-        if let Some(StageInterval { stage: Stage::Leader, began, .. }) = waited {
+        if let Some(StageInterval { stage: Stage::Leader, began: started, .. }) = waited {
             // A wait for a leader is attributed to the unresponsive node that was tried before it.
-            waited = longest(&|part| part.began < began && part.peer.is_some());
+            waited = longest(&|part| part.began < started && part.peer.is_some());
         }
         Some(Self {
             elapsed,
@@ -125,7 +125,7 @@ impl SlowRequests {
         name_of: impl FnOnce(GroupId) -> String,
         describe: impl FnOnce() -> RequestView,
     ) {
-        let (took, threshold) = (stages.began().elapsed(), self.live.now().slow_request);
+        let (took, threshold) = (stages.started().elapsed(), self.live.now().slow_request);
         if took < threshold || threshold.is_zero() {
             return;
         }
@@ -223,10 +223,10 @@ mod tests {
     use crate::config::Config;
     use raft::NodeId;
 
-    fn interval(stage: Stage, began: u64, took: u64) -> StageInterval {
-        let (began, took) = (Duration::from_millis(began), Duration::from_millis(took));
+    fn interval(stage: Stage, started: u64, took: u64) -> StageInterval {
+        let (started, took) = (Duration::from_millis(started), Duration::from_millis(took));
         let group = Some(GroupId::new(7));
-        StageInterval { stage, group, node: None, peer: None, span: None, began, took }
+        StageInterval { stage, group, node: None, peer: None, span: None, began: started, took }
     }
 
     #[test]
@@ -253,9 +253,9 @@ mod tests {
             let took = parts.iter().map(StageInterval::ended).max().unwrap();
             LatencyBreakdown::if_slow(parts, took, Duration::from_millis(100)).unwrap().node
         };
-        let forwarded = |node, began, took| {
+        let forwarded = |node, started, took| {
             let peer = Some(NodeId(node));
-            StageInterval { peer, ..interval(Stage::Forward, began, took) }
+            StageInterval { peer, ..interval(Stage::Forward, started, took) }
         };
         let on_node = |node, part| StageInterval { node: Some(NodeId(node)), ..part };
         let after_failover = [

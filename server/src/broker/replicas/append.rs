@@ -179,7 +179,7 @@ impl<'a> Append<'a> {
             Err(error)
                 if error.kind == ErrorKind::RecordTooLarge && self.trace.take().is_some() =>
             {
-                self.partitions.iter_mut().for_each(|(_, lane)| lane.remove_traces());
+                self.partitions.iter_mut().for_each(|(_, queue)| queue.remove_traces());
                 self.add(record, headers)
             }
             result => result,

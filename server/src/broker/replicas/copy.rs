@@ -143,7 +143,7 @@ impl Serve<CopyBatches> for Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
-        let refused = |refused| self.router.read_error(target, refused);
+        let to_error = |error| self.router.read_error(target, error);
         if partition.is_leader() {
             self.check_disk_space(target)?;
         }
@@ -151,7 +151,7 @@ impl Serve<CopyBatches> for Replicas {
         let batches = validate_copies(&target.name, call.batches).await?;
         loop {
             let ends =
-                partition.log_ends(Freshness::Linearizable, deadline).await.map_err(refused)?;
+                partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
             let missing = missing_batches(&target.name, ends, batches.clone())?;
             if missing.is_empty() {
                 return Ok(ends);

@@ -46,9 +46,9 @@ impl Serve<GetHistory> for Replicas {
         deadline: Instant,
     ) -> Result<PartitionHistory, NotServed> {
         let (partition, topic) = self.partition(target)?;
-        let refused = |refused| self.router.read_error(target, refused);
-        let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(refused)?;
-        let epochs = partition.epoch_starts(ends.high_watermark).await.map_err(refused)?;
+        let to_error = |error| self.router.read_error(target, error);
+        let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
+        let epochs = partition.epoch_starts(ends.high_watermark).await.map_err(to_error)?;
         let state = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
         let decided = state.compactions.snapshot().goal();
         // A topic that is no longer compacted makes no further progress towards its goal.

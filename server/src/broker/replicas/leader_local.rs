@@ -172,7 +172,7 @@ impl Replicas {
         let replica = Partition::new(group, self.router.id());
         match replica.ends_if_caught_up(read.offset, Instant::now() + READ_TIMEOUT).await {
             Ok(ends) => Some(Ok(Fetched { from: read.offset, batches: Vec::new(), tail: ends? })),
-            Err(refused) => Some(Err(self.router.read_error(&read.at.target, refused))),
+            Err(error) => Some(Err(self.router.read_error(&read.at.target, error))),
         }
     }
 
@@ -206,7 +206,7 @@ impl Replicas {
     ) -> Result<Option<i64>, NotServed> {
         let replica = self.replica(partition).ok_or_else(NotServed::no_leader)?;
         let latest = replica.latest_time().await;
-        latest.map_err(|refused| self.router.read_error(&partition.target, refused))
+        latest.map_err(|error| self.router.read_error(&partition.target, error))
     }
 
     /// Returns the end offset of a leader epoch in a partition that this node leads.
@@ -217,7 +217,7 @@ impl Replicas {
     ) -> Result<Option<EpochEnd>, NotServed> {
         let replica = self.replica(partition).ok_or_else(NotServed::no_leader)?;
         let end = replica.end_of_epoch(epoch, Instant::now() + READ_TIMEOUT).await;
-        end.map_err(|refused| self.router.read_error(&partition.target, refused))
+        end.map_err(|error| self.router.read_error(&partition.target, error))
     }
 
     /// Returns the log start offset of a partition's local replica, if there is one.

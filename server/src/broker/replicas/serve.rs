@@ -83,7 +83,7 @@ impl Replicas {
                 (appended.base_offset, appended.position.term, false)
             }
             Receipt::Duplicate { base_offset, term } => (base_offset, term, true),
-            Receipt::Refused(refusal) => return Err(out_of_sequence(target, refusal).into()),
+            Receipt::Refused(rejection) => return Err(out_of_sequence(target, rejection).into()),
         };
         if !duplicate {
             self.traffic.record_produced(topic.id, records, bytes);
@@ -152,7 +152,7 @@ impl Serve<FetchBatches> for Replicas {
             Err(PartitionReadError::Damaged(reason)) => {
                 Err(self.handle_damaged_read(target, &reason).await)
             }
-            Err(refused) => Err(self.router.read_error(target, refused)),
+            Err(error) => Err(self.router.read_error(target, error)),
         }
     }
 }
@@ -166,7 +166,7 @@ impl Serve<GetTail> for Replicas {
     ) -> Result<LogEnds, NotServed> {
         let (partition, _) = self.partition(target)?;
         let tail = partition.log_ends(call.freshness, deadline).await;
-        tail.map_err(|refused| self.router.read_error(target, refused))
+        tail.map_err(|error| self.router.read_error(target, error))
     }
 }
 
@@ -185,12 +185,12 @@ impl Serve<TrimLog> for Replicas {
             );
             return Err(Error::new(ErrorKind::PolicyViolation, message).into());
         }
-        let refused = |refused| self.router.read_error(target, refused);
-        let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(refused)?;
+        let error = |error| self.router.read_error(target, error);
+        let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(error)?;
         self.router.check_appended(target, outcome)?;
         let tail = partition.log_ends(Freshness::Leader, deadline).await;
         // The trim succeeded. If leadership moved in the meantime, only the new leader knows the log's ends.
-        tail.map_err(|refused| match self.router.read_error(target, refused) {
+        tail.map_err(|error| match self.router.read_error(target, error) {
             NotServed::NotLeader { .. } => outcome_unknown(target, "leadership was lost").into(),
             failed @ (NotServed::Failed(_) | NotServed::Removed(_)) => failed,
         })
@@ -296,9 +296,9 @@ fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
     }
 }
 
-fn out_of_sequence(target: &Target, refusal: SequenceRejection) -> Error {
-    let message = format!("{}: {refusal}", target.name);
-    match refusal {
+fn out_of_sequence(target: &Target, rejection: SequenceRejection) -> Error {
+    let message = format!("{}: {rejection}", target.name);
+    match rejection {
         SequenceRejection::Fenced { epoch } => Error::new(ErrorKind::ProducerFenced, message)
             .with_expected(ExpectedProducerState::Epoch(epoch)),
         SequenceRejection::Gap { due } | SequenceRejection::Stale { due } => {

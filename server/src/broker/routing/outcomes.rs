@@ -47,9 +47,9 @@ impl Router {
     pub(in crate::broker) fn read_error(
         &self,
         target: &Target,
-        refused: PartitionReadError,
+        error: PartitionReadError,
     ) -> NotServed {
-        match refused {
+        match error {
             PartitionReadError::NotLeader { leader } => self.not_leader(leader),
             PartitionReadError::OutOfRange { offset, start, end } => {
                 let message = format!("{}: offset {offset} is not in {start}..={end}", target.name);
@@ -59,8 +59,8 @@ impl Router {
                 let message = format!("{}: leadership could not be confirmed in time", target.name);
                 Error::new(ErrorKind::ReadTimedOut, message).into()
             }
-            PartitionReadError::Broken(why) | PartitionReadError::Damaged(why) => {
-                self.broken_replica_error(target, &why)
+            PartitionReadError::Broken(reason) | PartitionReadError::Damaged(reason) => {
+                self.broken_replica_error(target, &reason)
             }
         }
     }

@@ -42,7 +42,7 @@ pub(in crate::http) async fn guard(
 ) -> Response {
     let context = ErrorRenderContext::new(request.method(), request.version(), request.headers());
     let measurement = RequestMeasurement::begin(&state, &request, &context);
-    let responding = handle_request(&state, measurement.stages().began(), context, request, next);
+    let responding = handle_request(&state, measurement.stages().started(), context, request, next);
     let (response, user) = measurement.stages().scope(responding).await;
     measurement.end(user, response)
 }
@@ -124,7 +124,7 @@ async fn handle_request(
     }
     drop(in_flight);
     let route = route.as_ref().map_or("other", MatchedPath::as_str);
-    state.metrics.answered(route, &method, status.as_u16(), started.elapsed());
+    state.metrics.record_response(route, &method, status.as_u16(), started.elapsed());
     (response, user)
 }
 

@@ -95,8 +95,8 @@ pub(super) async fn import(
         let error = import.await.err()?;
         Some(RefusedGroup { group, error_code: error.row().code, message: error.message })
     });
-    let refused = imports.buffer_unordered(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
-    Ok(Json(OffsetsImported { refused: refused.collect().await }))
+    let rejected = imports.buffer_unordered(CONCURRENT_GROUPS_MAX).filter_map(std::future::ready);
+    Ok(Json(OffsetsImported { refused: rejected.collect().await }))
 }
 
 /// Checks that the caller may read the topics. A topic that it may not describe is reported as unknown, without its name.

@@ -126,7 +126,7 @@ impl FetchParams {
         PageBounds {
             records_max: self.max_records.unwrap_or(u64::MAX),
             page_bytes_max: state.limits.page_bytes_max,
-            inflated_bytes_max: state.limits.inflated_bytes_max,
+            decompressed_bytes_max: state.limits.inflated_bytes_max,
         }
     }
 }
@@ -289,7 +289,7 @@ fn render(
             v2_page(&mut buf, media, source, bounds)?
         }
         MediaType::Batches => return render_batches(fetched, budget),
-        MediaType::Octets => return render_value(fetched, bounds.inflated_bytes_max, budget),
+        MediaType::Octets => return render_value(fetched, bounds.decompressed_bytes_max, budget),
     };
     Ok((end, with_content_type(media.name(), buf.finish())))
 }
@@ -321,10 +321,10 @@ fn render_batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Respon
 /// Returns a single record with its value as the body and its other fields in response headers.
 fn render_value(
     fetched: &Fetched,
-    inflated_bytes_max: usize,
+    decompressed_bytes_max: usize,
     budget: &Budget,
 ) -> Result<(PageEnd, Response), Error> {
-    let bounds = PageBounds { records_max: 1, page_bytes_max: usize::MAX, inflated_bytes_max };
+    let bounds = PageBounds { records_max: 1, page_bytes_max: usize::MAX, decompressed_bytes_max };
     let mut value = ResponseBuffer::new(budget);
     let mut headers = HeaderMap::new();
     let end = fill_page(&mut value, fetched, bounds, |buf, record, _| {

@@ -338,7 +338,7 @@ impl FollowStream {
         let bounds = PageBounds {
             records_max,
             page_bytes_max: followed.fetch.bytes_max,
-            inflated_bytes_max: self.state.limits.inflated_bytes_max,
+            decompressed_bytes_max: self.state.limits.inflated_bytes_max,
         };
         let PartitionId(partition) = followed.fetch.partition;
         let (id_prefix, id_suffix) = self.position().id_affixes(&partition);

@@ -134,7 +134,7 @@ impl SearchStream {
         let bounds = PageBounds {
             records_max: u64::MAX,
             page_bytes_max: self.state.limits.page_bytes_max,
-            inflated_bytes_max: self.state.limits.inflated_bytes_max,
+            decompressed_bytes_max: self.state.limits.inflated_bytes_max,
         };
         let mut page = ResponseBuffer::new(&self.budget);
         let step = self.search.step(

@@ -17,7 +17,7 @@ pub(in crate::http) struct PageBounds {
     /// The page size, in bytes, after which no more records are added.
     pub(in crate::http) page_bytes_max: usize,
     /// The maximum decompressed size of a batch, in bytes.
-    pub(in crate::http) inflated_bytes_max: usize,
+    pub(in crate::http) decompressed_bytes_max: usize,
 }
 
 /// The end position and record count of a page.
@@ -65,7 +65,7 @@ pub(in crate::http) fn fill_page(
         };
         let budget = buf.reservation().budget().clone();
         let (records, _reservation) =
-            match decompress::records(batch, bounds.inflated_bytes_max, &budget) {
+            match decompress::records(batch, bounds.decompressed_bytes_max, &budget) {
                 Ok(decoded) => decoded,
                 Err(RecordDecodeError::Busy(_)) if end.records > 0 => return Ok(end),
                 Err(RecordDecodeError::Busy(busy)) => return Err(busy),
@@ -148,7 +148,7 @@ mod tests {
             LogEnds { log_start: 0, high_watermark: 7, leader: raft::NodeId(1), leader_epoch: 1 };
         let batches = vec![batch(2, &["a", "b", "c"]), batch(5, &["d", "e"])];
         let generous =
-            PageBounds { records_max: 100, page_bytes_max: 100, inflated_bytes_max: 1000 };
+            PageBounds { records_max: 100, page_bytes_max: 100, decompressed_bytes_max: 1000 };
         let cases = [
             (2, generous, "abcde", 7),
             (4, generous, "cde", 7),
@@ -177,7 +177,8 @@ mod tests {
         let sparse = batch(2, &["a", "b", "c"]).retain(1000, |record| record.offset == 3);
         let empty = batch(5, &["d", "e"]).retain(1000, |_| false);
         let batches = vec![sparse.unwrap().unwrap(), empty.unwrap().unwrap()];
-        let bounds = PageBounds { records_max: 9, page_bytes_max: 100, inflated_bytes_max: 1000 };
+        let bounds =
+            PageBounds { records_max: 9, page_bytes_max: 100, decompressed_bytes_max: 1000 };
         for (from, records_max, expected, next) in
             [(2, 9, "b", 7), (4, 9, "", 7), (2, 1, "b", 7), (6, 9, "", 7), (2, 0, "", 2)]
         {
@@ -198,7 +199,7 @@ mod tests {
             LogEnds { log_start: 0, high_watermark: 1, leader: raft::NodeId(1), leader_epoch: 1 };
         let long = "x".repeat(100);
         let fetched = Fetched { from: 9, batches: vec![batch(9, &[&long])], tail };
-        let bounds = PageBounds { records_max: 1, page_bytes_max: 1, inflated_bytes_max: 10 };
+        let bounds = PageBounds { records_max: 1, page_bytes_max: 1, decompressed_bytes_max: 10 };
         let error = fill_page(&mut buffer(1 << 20), &fetched, bounds, |_, _, _| {}).unwrap_err();
         assert_eq!(error.kind, ErrorKind::PartitionBroken);
         assert!(error.message.contains("offset 9"), "{error}");
@@ -211,7 +212,8 @@ mod tests {
         let long = "x".repeat(1000);
         let batches = vec![batch(0, &["a"]), batch(1, &[&long, &long, &long])];
         let fetched = Fetched { from: 0, batches, tail };
-        let bounds = PageBounds { records_max: 9, page_bytes_max: 9999, inflated_bytes_max: 4096 };
+        let bounds =
+            PageBounds { records_max: 9, page_bytes_max: 9999, decompressed_bytes_max: 4096 };
         let filled = |bytes_max| {
             fill_page(&mut buffer(bytes_max), &fetched, bounds, |to, record, _| {
                 to.put_slice(record.value.unwrap());

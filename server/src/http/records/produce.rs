@@ -124,7 +124,7 @@ fn parse_raw_record(
 /// accepts.
 fn parse_batches(
     body: Bytes,
-    inflated_bytes_max: usize,
+    decompressed_bytes_max: usize,
     budget: &Budget,
 ) -> Result<Vec<RecordBatch>, Error> {
     let batches = RecordBatch::split(body).map_err(|error| invalid_batch(&error))?;
@@ -132,7 +132,7 @@ fn parse_batches(
         if batch.compression() == Compression::None {
             return Ok(batch);
         }
-        let decoded = decompress::records(&batch, inflated_bytes_max, budget);
+        let decoded = decompress::records(&batch, decompressed_bytes_max, budget);
         let (records, _reservation) = decoded.map_err(|failure| match failure {
             RecordDecodeError::Busy(busy) => busy,
             RecordDecodeError::Batch(error) => invalid_batch(&error),

@@ -74,7 +74,7 @@ pub(super) async fn fetch(
     let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
-        inflated_bytes_max: state.limits.inflated_bytes_max,
+        decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let mut buf = ResponseBuffer::new(&budget);
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };

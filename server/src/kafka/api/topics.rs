@@ -91,8 +91,12 @@ pub(in crate::kafka) async fn create(
 }
 
 /// Returns the user and client id on whose behalf topics are changed.
-fn requester<'a>(client: &'a Client, user: &'a UserName, can_be_refused: bool) -> Requester<'a> {
-    Requester { user: user.as_str(), client_id: client.client_id(), can_be_refused }
+fn requester<'a>(client: &'a Client, user: &'a UserName, can_be_rejected: bool) -> Requester<'a> {
+    Requester {
+        user: user.as_str(),
+        client_id: client.client_id(),
+        can_be_refused: can_be_rejected,
+    }
 }
 
 async fn create_one(

@@ -73,8 +73,8 @@ struct FollowerSpanRecorder {
 
 impl FollowerObserver for FollowerSpanRecorder {
     fn stored(&self, group: GroupId, stored: StoredBy) {
-        let StoredBy { follower, began, took } = stored;
-        let ended_ns = now_ns().saturating_sub(nanoseconds((began + took).elapsed()));
+        let StoredBy { follower, began: started, took } = stored;
+        let ended_ns = now_ns().saturating_sub(nanoseconds((started + took).elapsed()));
         let Self { trace, parent, .. } = *self;
         let traced = TracedFollower { trace, parent, group, follower, ended_ns, took };
         // The span is dropped if the queue is full.
@@ -142,7 +142,7 @@ impl Traces {
             trace: trace.clone(),
             view: describe(),
             ended_ns: now_ns(),
-            took: stages.began().elapsed(),
+            took: stages.started().elapsed(),
             intervals: stages.parts(),
         })));
     }

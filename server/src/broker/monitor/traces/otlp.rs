@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn remote_spans_are_children_of_the_forwarding_span() {
-        let part = |stage, node, began, took| {
-            let (began, took) = (Duration::from_nanos(began), Duration::from_nanos(took));
+        let part = |stage, node, started, took| {
+            let (started, took) = (Duration::from_nanos(started), Duration::from_nanos(took));
             let (group, span) = (Some(GroupId::new(7)), (stage == Stage::Serve).then_some(12));
-            StageInterval { stage, group, node, peer: None, span, began, took }
+            StageInterval { stage, group, node, peer: None, span, began: started, took }
         };
         let remote = Some(NodeId(2));
         let request = TracedRequest {

@@ -221,7 +221,7 @@ impl GroupStream {
             let bounds = PageBounds {
                 records_max: records_left,
                 page_bytes_max: self.bytes_max.saturating_sub(page.buf.len()),
-                inflated_bytes_max: self.state.limits.inflated_bytes_max,
+                decompressed_bytes_max: self.state.limits.inflated_bytes_max,
             };
             let (topic, partition) = (at.topic.as_str(), at.partition.0);
             let filled = fill_page(&mut page.buf, &found, bounds, |buf, record, _| {

@@ -126,7 +126,7 @@ pub(super) async fn poll(
     let bounds = PageBounds {
         records_max: query.max_records.unwrap_or(u64::MAX),
         page_bytes_max: state.limits.page_bytes_max,
-        inflated_bytes_max: state.limits.inflated_bytes_max,
+        decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let limits = PageLimits { media, bounds, budget };
     let Delivered { answer: page, number: delivery, receipt } =

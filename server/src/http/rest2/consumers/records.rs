@@ -74,7 +74,7 @@ pub(super) async fn poll(
     let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
-        inflated_bytes_max: state.limits.inflated_bytes_max,
+        decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let polled =
         poll_page(&state, &principal, poll, PageLimits { media: format, bounds, budget }).await;
