@@ -1,32 +1,32 @@
 //! Fuzzes the recovery of log files: segments and the write-ahead journal.
 
-use crate::files::Files;
-use crate::memory::Bound;
+use crate::memory::MemoryBound;
+use crate::memory_disk::MemoryDisk;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::engine::segment::HEADER_BYTES;
-use storage::engine::{Engine, Frame, Known, SegmentId};
+use storage::engine::{Engine, Frame, KnownSegmentState, SegmentId};
 use storage::{EntryKind, GroupId, Header, Index, Offset, Position, Term};
 
 /// The memory bound for recovery, which uses two 1 MiB read buffers. The in-memory files count towards it too.
-const RECOVERY: Bound = Bound { per_byte: 64, besides: 8 << 20 };
+const RECOVERY_BOUND: MemoryBound = MemoryBound { per_byte: 64, fixed: 8 << 20 };
 const DIR: &str = "/data";
 const SEGMENT: SegmentId = SegmentId { group: GroupId::new(1), first: Index::ZERO };
 const SEGMENT_BYTES: u64 = 16 << 10;
 /// The salt that seeds the checksums of the segment file.
 const SALT: u64 = 7;
-const FRAME_HEAD_BYTES: usize = 64;
+const FRAME_HEADER_BYTES: usize = 64;
 /// The offset of a frame header byte that is always zero on disk. In fuzz input, a nonzero value marks a torn frame,
 /// whose checksums are not corrected.
-const TORN_AT: usize = 57;
+const TORN_FLAG_OFFSET: usize = 57;
 const PAGE_BYTES: usize = 4096;
 
-fn path() -> PathBuf {
+fn segment_path() -> PathBuf {
     Path::new(DIR).join(format!("segments/{}/{:020}.log", SEGMENT.group, SEGMENT.first.get()))
 }
 
-fn engine(disk: &Files) -> std::io::Result<impl Engine + use<>> {
+fn open_engine(disk: &MemoryDisk) -> std::io::Result<impl Engine + use<>> {
     storage::fuzzing::engine(Arc::new(disk.clone()), Path::new(DIR), SEGMENT_BYTES)
 }
 
@@ -47,18 +47,18 @@ fn file_header() -> Vec<u8> {
 }
 
 /// Corrects the checksums of all frames except those marked as torn.
-fn seal_frames(mut frames: &mut [u8]) {
-    while frames.len() >= FRAME_HEAD_BYTES {
-        let (head, rest) = frames.split_at_mut(FRAME_HEAD_BYTES);
-        let payload = u32::from_le_bytes(head[8..12].try_into().expect("four bytes"));
-        let payload = usize::try_from(payload).expect("32 bits").min(rest.len());
-        if std::mem::take(&mut head[TORN_AT]) == 0 {
-            head[4..8].copy_from_slice(&checksum(SALT, &rest[..payload]));
-            let crc = checksum(SALT, &head[4..]);
-            head[..4].copy_from_slice(&crc);
+fn fix_checksums(mut frames: &mut [u8]) {
+    while frames.len() >= FRAME_HEADER_BYTES {
+        let (header, rest) = frames.split_at_mut(FRAME_HEADER_BYTES);
+        let payload_len = u32::from_le_bytes(header[8..12].try_into().expect("four bytes"));
+        let payload_len = usize::try_from(payload_len).expect("32 bits").min(rest.len());
+        if std::mem::take(&mut header[TORN_FLAG_OFFSET]) == 0 {
+            header[4..8].copy_from_slice(&checksum(SALT, &rest[..payload_len]));
+            let crc = checksum(SALT, &header[4..]);
+            header[..4].copy_from_slice(&crc);
         }
-        let padded = payload.next_multiple_of(8).min(rest.len());
-        frames = &mut rest[padded..];
+        let padded_len = payload_len.next_multiple_of(8).min(rest.len());
+        frames = &mut rest[padded_len..];
     }
 }
 
@@ -67,26 +67,26 @@ fn seal_frames(mut frames: &mut [u8]) {
 pub fn segments(input: &[u8]) {
     let Some((durable, frames)) = input.split_first() else { return };
     let mut frames = frames.to_vec();
-    seal_frames(&mut frames);
-    let disk = Files::default();
-    disk.put(&path(), [file_header(), frames].concat());
+    fix_checksums(&mut frames);
+    let disk = MemoryDisk::default();
+    disk.put(&segment_path(), [file_header(), frames].concat());
     let durable = u64::from(*durable).checked_sub(1).map(Index::new);
-    let known = Known { base_offset: Offset::ZERO, durable };
-    recover(&disk, known, input.len());
+    let known = KnownSegmentState { base_offset: Offset::ZERO, durable };
+    check_recovery(&disk, known, input.len());
 }
 
 /// Checks that a recovered segment is readable, accepts another append, and yields the same entries in a second
 /// recovery.
-fn recover(disk: &Files, known: Known, input_bytes: usize) {
-    let first = engine(disk).expect("the other files are intact");
-    let mut headers = match RECOVERY.hold(input_bytes, || first.recover(SEGMENT, known)) {
+fn check_recovery(disk: &MemoryDisk, known: KnownSegmentState, input_bytes: usize) {
+    let first = open_engine(disk).expect("the other files are intact");
+    let mut headers = match RECOVERY_BOUND.enforce(input_bytes, || first.recover(SEGMENT, known)) {
         Ok(headers) => headers,
         Err(error) => {
             assert!(error.to_string().starts_with(DIR), "{error}");
             return;
         }
     };
-    assert_eq!(read(&first, &headers), headers);
+    assert_eq!(read_headers(&first, &headers), headers);
     let last = headers.last();
     let index = last.map_or(SEGMENT.first, |last| last.position.index.next());
     let next = Header {
@@ -101,38 +101,41 @@ fn recover(disk: &Files, known: Known, input_bytes: usize) {
     first.write(SEGMENT, &[frame]).expect("the disk has free space");
     headers.push(next);
     drop(first);
-    let second = engine(disk).expect("the other files are intact");
+    let second = open_engine(disk).expect("the other files are intact");
     assert_eq!(second.recover(SEGMENT, known).expect("the first recovery succeeded"), headers);
 }
 
 /// Reads all entries back from the engine and returns their headers.
-fn read(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
-    let mut found: Vec<Header> = Vec::new();
-    while found.len() < headers.len() {
-        let from = found.last().map_or(SEGMENT.first, |last| last.position.index.next());
-        let read = engine.read(SEGMENT, from, 1000).expect("recovery has checked them");
-        assert!(!read.is_empty(), "entry {from} is missing");
-        let heads = engine.headers(SEGMENT, from, read.len()).expect("recovery has checked them");
-        assert!(heads.iter().map(|it| it.header).eq(read.iter().map(|it| it.header)));
-        found.extend(read.iter().map(|entry| entry.header));
+fn read_headers(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
+    let mut actual: Vec<Header> = Vec::new();
+    while actual.len() < headers.len() {
+        let from = actual.last().map_or(SEGMENT.first, |last| last.position.index.next());
+        let entries = engine.read(SEGMENT, from, 1000).expect("recovery validated the entries");
+        assert!(!entries.is_empty(), "entry {from} is missing");
+        let header_entries =
+            engine.headers(SEGMENT, from, entries.len()).expect("recovery validated the entries");
+        assert!(header_entries.iter().map(|it| it.header).eq(entries.iter().map(|it| it.header)));
+        actual.extend(entries.iter().map(|entry| entry.header));
     }
-    found
+    actual
 }
 
 /// Fuzzes journal replay after a crash. The input describes the journal's two headers, its length-prefixed records, and
 /// the segment that they refer to. The engine must either reject the journal, or open and keep working.
 pub fn journal(input: &[u8]) {
-    let Some((&[lap, salts, frames], mut records)) = input.split_first_chunk() else { return };
+    let Some((&[lap, salts, frame_count], mut records)) = input.split_first_chunk() else {
+        return;
+    };
     let mut journal = Vec::new();
-    for (number, salt) in [salts & 15, salts >> 4].into_iter().enumerate() {
-        let mut head = b"OttlaJnl".to_vec();
-        head.extend(1_u64.to_le_bytes());
-        let lap = u64::from(lap & !1) + u64::try_from(number).expect("0 or 1");
-        head.extend(lap.to_le_bytes());
-        head.extend(u64::from(salt).to_le_bytes());
-        head.extend(crc32c::crc32c(&head).to_le_bytes());
-        head.resize(PAGE_BYTES, 0);
-        journal.extend(head);
+    for (slot, salt) in [salts & 15, salts >> 4].into_iter().enumerate() {
+        let mut header = b"OttlaJnl".to_vec();
+        header.extend(1_u64.to_le_bytes());
+        let lap = u64::from(lap & !1) + u64::try_from(slot).expect("0 or 1");
+        header.extend(lap.to_le_bytes());
+        header.extend(u64::from(salt).to_le_bytes());
+        header.extend(crc32c::crc32c(&header).to_le_bytes());
+        header.resize(PAGE_BYTES, 0);
+        journal.extend(header);
     }
     while let Some((length, rest)) = records.split_first_chunk::<2>() {
         let length = usize::from(u16::from_le_bytes(*length)).min(rest.len());
@@ -148,23 +151,27 @@ pub fn journal(input: &[u8]) {
         journal.extend(record);
     }
     let mut segment = file_header();
-    let stored: Vec<u8> = (0..u64::from(frames % 4)).flat_map(frame).collect();
-    segment.extend(&stored);
-    let disk = Files::default();
-    disk.put(&path(), segment);
+    let frames: Vec<u8> = (0..u64::from(frame_count % 4)).flat_map(empty_frame).collect();
+    segment.extend(&frames);
+    let disk = MemoryDisk::default();
+    disk.put(&segment_path(), segment);
     disk.put(&Path::new(DIR).join("journal"), journal);
-    match RECOVERY.hold(input.len(), || engine(&disk).map(drop)) {
+    match RECOVERY_BOUND.enforce(input.len(), || open_engine(&disk).map(drop)) {
         // The journal was replayed into the segment. If that corrupted the segment, its checksums must detect it.
-        Ok(()) => recover(&disk, Known { base_offset: Offset::ZERO, durable: None }, input.len()),
+        Ok(()) => check_recovery(
+            &disk,
+            KnownSegmentState { base_offset: Offset::ZERO, durable: None },
+            input.len(),
+        ),
         Err(error) => assert!(error.to_string().starts_with(DIR), "{error}"),
     }
 }
 
 /// Returns a valid frame with an empty payload.
-fn frame(index: u64) -> Vec<u8> {
-    let mut frame = vec![0; FRAME_HEAD_BYTES];
+fn empty_frame(index: u64) -> Vec<u8> {
+    let mut frame = vec![0; FRAME_HEADER_BYTES];
     frame[16..24].copy_from_slice(&index.to_le_bytes());
     frame[40..48].copy_from_slice(&(-1_i64).to_le_bytes());
-    seal_frames(&mut frame);
+    fix_checksums(&mut frame);
     frame
 }

@@ -1,43 +1,44 @@
-//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/internals/fuzzing.md` has the
-//! results.
+//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/internals/fuzzing.md`
+//! describes the targets.
 //!
 //! ```text
-//!   kafka     Kafka protocol messages                 disk      segments and the journal
-//!   batches   record batches and their codecs         machines  commands and checkpoints
-//!   json      records in HTTP bodies, JSON keys       logins    passwords, tokens, certificates, settings
-//!   peers     frames, calls and Raft messages         memory    memory bounds for decoders
+//!   kafka     Kafka protocol messages                 disk         segments and the journal
+//!   batches   record batches and their codecs         machines     commands and checkpoints
+//!   http      request headers and produce bodies      auth         SASL, tokens, certificates, settings
+//!   json      canonical JSON and timestamps           memory       memory bounds for decoders
+//!   peers     frames, calls and Raft messages         memory_disk  an in-memory disk for recovery
 //! ```
 //!
 //! The environment variable `DECODER` selects the target. If it is unset, the program lists the targets.
 #![no_main]
 
+#[cfg(feature = "server")]
+mod auth;
 mod batches;
 mod disk;
-mod files;
 #[cfg(feature = "server")]
 mod http;
 mod json;
 mod kafka;
 #[cfg(feature = "server")]
-mod logins;
-#[cfg(feature = "server")]
 mod machines;
 mod memory;
+mod memory_disk;
 mod peers;
 
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
 
 /// The name of a fuzz target and the function that processes one input.
-type Decoder = (&'static str, fn(&[u8]));
+type Target = (&'static str, fn(&[u8]));
 
-const DECODERS: &[Decoder] = &[
+const TARGETS: &[Target] = &[
     ("kafka-requests", kafka::requests),
     ("kafka-responses", kafka::responses),
     ("kafka-members", kafka::members),
     ("batches", batches::batches),
     ("codecs", batches::codecs),
-    ("json-spelling", json::spelling),
+    ("json-spelling", json::canonicalization),
     ("peer-frames", peers::frames),
     ("peer-messages", peers::messages),
     ("segments", disk::segments),
@@ -57,27 +58,27 @@ const DECODERS: &[Decoder] = &[
     #[cfg(feature = "server")]
     ("checkpoints", machines::checkpoints),
     #[cfg(feature = "server")]
-    ("sasl", logins::sasl),
+    ("sasl", auth::sasl),
     #[cfg(feature = "server")]
-    ("tokens", logins::tokens),
+    ("tokens", auth::tokens),
     #[cfg(feature = "server")]
-    ("certificates", logins::certificates),
+    ("certificates", auth::certificates),
     #[cfg(feature = "server")]
-    ("settings", logins::settings),
+    ("settings", auth::settings),
 ];
 
-static CHOSEN: OnceLock<Decoder> = OnceLock::new();
+static SELECTED: OnceLock<Target> = OnceLock::new();
 
-fn choose() {
+fn select_target() {
     let name = std::env::var("DECODER").unwrap_or_default();
-    let Some(decoder) = DECODERS.iter().find(|(known, _)| *known == name) else {
-        DECODERS.iter().for_each(|(name, _)| println!("{name}"));
+    let Some(target) = TARGETS.iter().find(|(candidate, _)| *candidate == name) else {
+        TARGETS.iter().for_each(|(name, _)| println!("{name}"));
         std::process::exit(i32::from(!name.is_empty()));
     };
-    CHOSEN.get_or_init(|| *decoder);
+    SELECTED.get_or_init(|| *target);
 }
 
-fuzz_target!(init: choose(), |input: &[u8]| {
-    let (_, attack) = CHOSEN.get().expect("the target is selected before the first input");
-    attack(input);
+fuzz_target!(init: select_target(), |input: &[u8]| {
+    let (_, run) = SELECTED.get().expect("the target is selected before the first input");
+    run(input);
 });

@@ -11,32 +11,32 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// An in-memory disk. Clones share the same files.
 #[derive(Clone, Default)]
-pub struct Files(Arc<Mutex<BTreeMap<PathBuf, File>>>);
+pub struct MemoryDisk(Arc<Mutex<BTreeMap<PathBuf, MemoryFile>>>);
 
 #[derive(Clone, Default)]
-pub struct File(Arc<Mutex<Vec<u8>>>);
+pub struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
-fn offset(at: u64) -> io::Result<usize> {
-    if at > FILE_BYTES_MAX {
+fn checked_offset(offset: u64) -> io::Result<usize> {
+    if offset > FILE_BYTES_MAX {
         return Err(io::Error::new(ErrorKind::FileTooLarge, "offset exceeds the file size limit"));
     }
-    Ok(usize::try_from(at).expect("files are small"))
+    Ok(usize::try_from(offset).expect("files are small"))
 }
 
-impl Files {
+impl MemoryDisk {
     /// Creates or replaces the file at `path`.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
-        self.files().insert(path.to_owned(), File(Arc::new(Mutex::new(bytes))));
+        self.files().insert(path.to_owned(), MemoryFile(Arc::new(Mutex::new(bytes))));
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, File>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, MemoryFile>> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
 
-impl Disk for Files {
+impl Disk for MemoryDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = File::default();
+        let file = MemoryFile::default();
         match self.files().insert(path.to_owned(), file.clone()) {
             None => Ok(Arc::new(file)),
             Some(_) => Err(ErrorKind::AlreadyExists.into()),
@@ -69,8 +69,8 @@ impl Disk for Files {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let files = self.files();
-        let inside = files.keys().filter_map(|path| path.strip_prefix(dir).ok()?.iter().next());
-        let mut names: Vec<PathBuf> = inside.map(|name| dir.join(name)).collect();
+        let children = files.keys().filter_map(|path| path.strip_prefix(dir).ok()?.iter().next());
+        let mut names: Vec<PathBuf> = children.map(|name| dir.join(name)).collect();
         names.dedup();
         Ok(names)
     }
@@ -92,32 +92,32 @@ impl Disk for Files {
     }
 }
 
-impl File {
+impl MemoryFile {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
 
-impl DiskFile for File {
-    fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        let (mut at, mut bytes) = (offset(at)?, self.bytes());
+impl DiskFile for MemoryFile {
+    fn write_all_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let (mut offset, mut bytes) = (checked_offset(offset)?, self.bytes());
         for slice in slices {
-            let end = at + slice.len();
+            let end = offset + slice.len();
             if bytes.len() < end {
                 bytes.resize(end, 0);
             }
-            bytes[at..end].copy_from_slice(slice);
-            at = end;
+            bytes[offset..end].copy_from_slice(slice);
+            offset = end;
         }
         Ok(())
     }
 
-    fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.bytes();
-        let rest = bytes.get(offset(at)?..).unwrap_or_default();
-        let read = rest.len().min(buffer.len());
-        buffer[..read].copy_from_slice(&rest[..read]);
-        Ok(read)
+        let rest = bytes.get(checked_offset(offset)?..).unwrap_or_default();
+        let len = rest.len().min(buffer.len());
+        buffer[..len].copy_from_slice(&rest[..len]);
+        Ok(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -125,7 +125,7 @@ impl DiskFile for File {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.bytes().resize(offset(len)?, 0);
+        self.bytes().resize(checked_offset(len)?, 0);
         Ok(())
     }
 
@@ -137,11 +137,11 @@ impl DiskFile for File {
         Ok(u64::try_from(self.bytes().len()).expect("files are small"))
     }
 
-    fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
+    fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
         let bytes = self.bytes();
-        let rest = bytes.get(offset(at)?..).unwrap_or_default();
+        let rest = bytes.get(checked_offset(offset)?..).unwrap_or_default();
         let next = rest.iter().position(|byte| *byte != 0);
-        Ok(next.map(|next| at + u64::try_from(next).expect("files are small")))
+        Ok(next.map(|next| offset + u64::try_from(next).expect("files are small")))
     }
 
     fn allocated(&self) -> io::Result<u64> {

@@ -1,48 +1,57 @@
 //! Fuzzes the parsers for authentication (SASL, signed tokens and certificates) and for the node's configuration file.
 
-use crate::memory::Bound;
+use crate::memory::MemoryBound;
 use jiter::JsonValue;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use server::config::SettingsFile;
 use server::fuzzing::kafka::{read_bearer, read_plain};
+use server::security::jwt::{self, ExpectedClaims, KeySet};
 use server::security::scram::{Exchange, FirstMessage};
-use server::security::jwt::{self, Expected, KeySet};
 use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use std::path::Path;
 use std::sync::LazyLock;
 
 /// The memory bound for an authentication message, which is copied a few times as it is split and decoded.
-const MESSAGE: Bound = Bound { per_byte: 100, besides: 64 << 10 };
+const MESSAGE_BOUND: MemoryBound = MemoryBound { per_byte: 100, fixed: 64 << 10 };
 /// The memory bound for a JWT or a key set. `jsonwebtoken` keeps unknown members as JSON trees, and serde buffers them
 /// once more for each flattened or untagged type that contains them.
-const TOKEN: Bound = Bound { per_byte: 400, besides: 64 << 10 };
+const TOKEN_BOUND: MemoryBound = MemoryBound { per_byte: 400, fixed: 64 << 10 };
 /// The memory bound for the configuration file. Each key is compared with all flags, and an error includes the usage
 /// text.
-const SETTINGS: Bound = Bound { per_byte: 2000, besides: 8 << 20 };
+const SETTINGS_BOUND: MemoryBound = MemoryBound { per_byte: 2000, fixed: 8 << 20 };
 const NOW: i64 = 1_700_000_000;
 
 /// Fuzzes the SASL message parsers. For SCRAM, a line feed separates the client's first and final messages, and `$` in
 /// the final message is replaced with the nonce from the server's challenge, which is random.
 pub fn sasl(input: &[u8]) {
-    MESSAGE.hold(input.len(), || {
+    MESSAGE_BOUND.enforce(input.len(), || {
         if let Some((name, password)) = read_plain(input) {
-            let sent = [name.as_bytes(), password.as_bytes()].join(&0);
-            assert!(input.ends_with(&sent));
+            let credentials = [name.as_bytes(), password.as_bytes()].join(&0);
+            assert!(input.ends_with(&credentials));
         }
-        if let Some((acts_as, token)) = read_bearer(input) {
-            assert!(input.len() >= acts_as.len() + token.len() + "n,,\u{1}auth=bearer ".len());
+        if let Some((authorization_id, token)) = read_bearer(input) {
+            assert!(
+                input.len() >= authorization_id.len() + token.len() + "n,,\u{1}auth=bearer ".len()
+            );
         }
     });
     let mut messages = input.splitn(2, |byte| *byte == b'\n');
-    let (first, last) = (messages.next().unwrap_or_default(), messages.next().unwrap_or_default());
-    let Some(first) = MESSAGE.hold(input.len(), || FirstMessage::read(first)) else { return };
-    let mechanism = Mechanism::ALL[first.name.len() % 2];
+    let (client_first, client_final) =
+        (messages.next().unwrap_or_default(), messages.next().unwrap_or_default());
+    let Some(client_first) =
+        MESSAGE_BOUND.enforce(input.len(), || FirstMessage::read(client_first))
+    else {
+        return;
+    };
+    let mechanism = Mechanism::ALL[client_first.name.len() % 2];
     let verifier = Verifier::of_salted(mechanism, b"salt".to_vec(), 4096, b"salted password");
-    let exchange = Exchange::begin(mechanism, first, verifier);
+    let exchange = Exchange::begin(mechanism, client_first, verifier);
     let nonce = exchange.challenge().split([',', '=']).nth(1).unwrap_or_default().to_owned();
-    let last = String::from_utf8_lossy(last).replace('$', &nonce);
-    let answer = MESSAGE.hold(last.len() + nonce.len(), || exchange.finish(last.as_bytes(), true));
-    assert_eq!(answer, None, "a login without the password must fail");
+    let client_final = String::from_utf8_lossy(client_final).replace('$', &nonce);
+    let response = MESSAGE_BOUND.enforce(client_final.len() + nonce.len(), || {
+        exchange.finish(client_final.as_bytes(), true)
+    });
+    assert_eq!(response, None, "a login without the password must fail");
 }
 
 /// The signing key and the public key set of the test identity provider.
@@ -61,16 +70,17 @@ fn base64(bytes: &[u8]) -> String {
 /// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is signed unchanged with a
 /// trusted key. If the token is accepted, the reference JSON parser must find the same issuer and subject.
 pub fn tokens(input: &[u8]) {
-    drop(TOKEN.hold(input.len(), || serde_json::from_slice::<KeySet>(input)));
+    drop(TOKEN_BOUND.enforce(input.len(), || serde_json::from_slice::<KeySet>(input)));
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
-    let (Some(head), Some(claims)) = (parts.next(), parts.next()) else { return };
+    let (Some(header), Some(claims)) = (parts.next(), parts.next()) else { return };
     let (pair, keys) = &*PROVIDER;
-    let message = format!("{}.{}", base64(head), base64(claims));
+    let message = format!("{}.{}", base64(header), base64(claims));
     let token = format!("{message}.{}", base64(pair.sign(message.as_bytes()).as_ref()));
     let text = |text: &str| text.to_owned();
-    let expected = Expected { issuer: text("i"), audience: text("a"), user_claim: text("sub") };
-    let read = TOKEN.hold(token.len(), || jwt::check(&token, keys, &expected, NOW));
-    let Ok(signed) = read else { return };
+    let expected =
+        ExpectedClaims { issuer: text("i"), audience: text("a"), user_claim: text("sub") };
+    let result = TOKEN_BOUND.enforce(token.len(), || jwt::check(&token, keys, &expected, NOW));
+    let Ok(verified) = result else { return };
     let Ok(JsonValue::Object(claims)) = JsonValue::parse(claims, false) else {
         panic!("accepted claims that are not a JSON object");
     };
@@ -79,16 +89,16 @@ pub fn tokens(input: &[u8]) {
         Some((_, JsonValue::Str(text))) => Some(&**text),
         _ => None,
     };
-    assert_eq!((claim("iss"), claim("sub")), (Some("i"), Some(signed.user.as_str())));
-    assert!(signed.until >= NOW - 30);
+    assert_eq!((claim("iss"), claim("sub")), (Some("i"), Some(verified.user.as_str())));
+    assert!(verified.until >= NOW - 30);
 }
 
 /// Fuzzes the parser for peer and client certificates.
 pub fn certificates(input: &[u8]) {
-    if let Ok(read) = MESSAGE.hold(input.len(), || certificate::read(input)) {
+    if let Ok(info) = MESSAGE_BOUND.enforce(input.len(), || certificate::read(input)) {
         let mapping = NameMapping::default();
-        let common_name = read.holder.to_string();
-        if let Some(name) = mapping.name(&read.subject, &common_name) {
+        let common_name = info.holder.to_string();
+        if let Some(name) = mapping.name(&info.subject, &common_name) {
             drop(UserName::new(&name));
         }
     }
@@ -97,7 +107,8 @@ pub fn certificates(input: &[u8]) {
 /// Fuzzes the parser for the `--config` file.
 pub fn settings(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
-    if let Err(error) = SETTINGS.hold(text.len(), || SettingsFile::read(Path::new("o.toml"), text))
+    if let Err(error) =
+        SETTINGS_BOUND.enforce(text.len(), || SettingsFile::read(Path::new("o.toml"), text))
     {
         assert!(error.to_string().starts_with("o.toml:"), "{error}");
     }
