@@ -120,7 +120,7 @@ pub struct Image {
     names: BTreeMap<Uuid, TopicName>,
 }
 
-/// The format version that added `given_up`. The `forms` module decodes earlier versions.
+/// The format version that added `given_up`. The `legacy_formats` module decodes earlier versions.
 const FORMAT: u8 = 7;
 /// [`FORMAT`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
 const FORMAT_WITH_DELETED_USERS: u8 = 8;
