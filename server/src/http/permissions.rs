@@ -27,9 +27,9 @@ pub(super) enum RequiredPermission {
     Group(Operation),
     /// This operation on the cluster.
     Cluster(Operation),
-    /// `Write` on at least one topic.
+    /// `Write` on some topic.
     WriteAnyTopic,
-    /// `Alter` on at least one topic.
+    /// `Alter` on some topic.
     AlterAnyTopic,
 }
 
@@ -217,8 +217,8 @@ mod tests {
                 RequiredPermission::Cluster(operation) => {
                     format!("{} on the cluster", verb(operation))
                 }
-                RequiredPermission::WriteAnyTopic => "Write on at least one topic".to_owned(),
-                RequiredPermission::AlterAnyTopic => "Alter on at least one topic".to_owned(),
+                RequiredPermission::WriteAnyTopic => "Write on some topic".to_owned(),
+                RequiredPermission::AlterAnyTopic => "Alter on some topic".to_owned(),
             };
             writeln!(text, "| {} `{route}` | {permission} |", methods.replace(' ', ", ")).unwrap();
         }

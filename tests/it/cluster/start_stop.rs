@@ -119,7 +119,7 @@ async fn nodes_find_each_other_after_all_their_addresses_change() {
         let line = log.lines().find(|line| line.contains("cannot reach node 2"))?;
         let unreachable_peers = [&cluster.nodes[1].peer, &cluster.nodes[2].peer];
         assert!(
-            line.contains("nor node 3")
+            line.contains("cannot reach node 3")
                 && unreachable_peers.iter().all(|index| line.contains(&**index)),
             "{line}"
         );

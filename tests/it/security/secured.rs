@@ -116,7 +116,7 @@ async fn an_authenticated_user_is_authorized_according_to_the_acls() {
     assert_eq!(wrong_password.unwrap().status(), StatusCode::UNAUTHORIZED);
     assert!(anonymous.get(url("/readyz")).send().await.unwrap().status().is_success());
     let plain = reqwest::get(format!("http://{}/v1/topics", cluster.nodes[0].http)).await.unwrap();
-    assert!(plain.text().await.unwrap().contains("https"));
+    assert!(plain.text().await.unwrap().contains("requires HTTPS"));
 
     let (_, findings, _) = run(&admin_file, &["doctor"]).await;
     let findings: Vec<Value> = serde_json::from_slice(&findings).unwrap();
