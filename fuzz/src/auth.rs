@@ -13,9 +13,6 @@ use std::sync::LazyLock;
 
 /// The memory bound for an authentication message, which is copied a few times as it is split and decoded.
 const MESSAGE_BOUND: MemoryBound = MemoryBound { per_byte: 100, fixed: 64 << 10 };
-/// The memory bound for a JWT or a key set. `jsonwebtoken` keeps unknown members as JSON trees, and serde buffers them
-/// once more for each flattened or untagged type that contains them.
-const TOKEN_BOUND: MemoryBound = MemoryBound { per_byte: 400, fixed: 64 << 10 };
 /// The memory bound for the configuration file. Each key is compared with all flags, and an error includes the usage
 /// text.
 const SETTINGS_BOUND: MemoryBound = MemoryBound { per_byte: 2000, fixed: 8 << 20 };
@@ -70,7 +67,7 @@ fn base64(bytes: &[u8]) -> String {
 /// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is signed unchanged with a
 /// trusted key. If the token is accepted, the reference JSON parser must find the same issuer and subject.
 pub fn tokens(input: &[u8]) {
-    drop(TOKEN_BOUND.enforce(input.len(), || serde_json::from_slice::<KeySet>(input)));
+    drop(MESSAGE_BOUND.enforce(input.len(), || serde_json::from_slice::<KeySet>(input)));
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
     let (Some(header), Some(claims)) = (parts.next(), parts.next()) else { return };
     let (pair, keys) = &*PROVIDER;
@@ -79,7 +76,7 @@ pub fn tokens(input: &[u8]) {
     let text = |text: &str| text.to_owned();
     let expected =
         ExpectedClaims { issuer: text("i"), audience: text("a"), user_claim: text("sub") };
-    let result = TOKEN_BOUND.enforce(token.len(), || jwt::check(&token, keys, &expected, NOW));
+    let result = MESSAGE_BOUND.enforce(token.len(), || jwt::check(&token, keys, &expected, NOW));
     let Ok(verified) = result else { return };
     let Ok(JsonValue::Object(claims)) = JsonValue::parse(claims, false) else {
         panic!("accepted claims that are not a JSON object");
