@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use storage::{Fault, fault};
 use tokio::io::AsyncReadExt;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -65,11 +65,14 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
     }
     raise_open_file_limit();
     limit_core_dumps(&config);
-    // Install the handlers first, so that a signal during startup is not lost.
-    let shutdown = match shutdown_signal() {
-        Ok(shutdown) => shutdown,
+    // Install the handlers first. Without one, a signal during startup kills the process.
+    let (shutdown, hangups) = match shutdown_signal()
+        .and_then(|shutdown| Ok((shutdown, signal(SignalKind::hangup())?)))
+    {
+        Ok(signals) => signals,
         Err(error) => return report_fatal(&format!("signals: {error}"), Exit::Failed),
     };
+    let level = config.log_level.clone();
     let server = match Box::pin(start(config, args.file.as_deref())).await {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
@@ -104,7 +107,7 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         }
         failure = server.failure() => Some(failure),
         never = systemd::ping_watchdog() => match never {},
-        never = follow_settings(&server, filter, args.file.as_deref()) => match never {},
+        never = follow_settings(&server, filter, level, hangups, args.file.as_deref()) => match never {},
     };
     systemd::notify_stopping();
     if let Some(Failure { why: reason, cause: Cause::Disk(fault) }) = &failure {
@@ -238,35 +241,31 @@ fn parse_targets(level: &str) -> Result<Targets, String> {
 }
 
 /// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
+///
+/// `level` is the level that `filter` currently applies.
 async fn follow_settings(
     server: &Server,
     filter: LogFilterHandle,
+    mut level: String,
+    mut hangups: Signal,
     file: Option<&Path>,
 ) -> Infallible {
     let live = server.live();
     let mut changes = live.changes();
-    let mut hangups = signal(SignalKind::hangup()).ok();
-    let mut level = live.now().log_level.clone();
     loop {
-        let hangup = async {
-            match &mut hangups {
-                Some(hangups) => hangups.recv().await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            _ = changes.changed() => {}
-            _ = hangup => {
-                server.reload_certificates();
-                reload_config(live, file);
-            }
-        }
         let current = changes.borrow_and_update().log_level.clone();
         if current != level {
             let reloaded = parse_targets(&current).map(|targets| filter.reload(targets));
             let done = matches!(reloaded, Ok(Ok(())));
             tracing::info!(level = current, done, "the log level setting changed");
             level = current;
+        }
+        tokio::select! {
+            _ = changes.changed() => {}
+            _ = hangups.recv() => {
+                server.reload_certificates();
+                reload_config(live, file);
+            }
         }
     }
 }
