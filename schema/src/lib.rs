@@ -1,0 +1,1 @@
+//! Decodes records whose schemas are stored in a Confluent-compatible schema registry.
