@@ -7,6 +7,7 @@ pub mod errors;
 pub mod group_streams;
 pub mod groups;
 pub mod idempotence;
+pub mod mistakes;
 pub mod native;
 pub mod openapi;
 pub mod proxies;

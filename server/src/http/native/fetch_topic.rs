@@ -41,7 +41,8 @@ pub(super) struct TopicParams {
     /// fetch. By default, all partitions are read from `offset`.
     #[param(example = "0:earliest")]
     offsets: Option<String>,
-    /// The start offset of partitions that have none in `offsets`. Defaults to `earliest`.
+    /// The start offset of all partitions, or of those that `offsets` lists without one, as in `offsets=0,1:9`.
+    /// Partitions that `offsets` does not list are not read. Defaults to `earliest`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     offset: Option<String>,
     /// Maximum bytes of batches, measured as stored. Defaults to 1048576.

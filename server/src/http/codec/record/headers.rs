@@ -1,6 +1,9 @@
 //! A record's headers as JSON: either `[{"name": "a", "value": "b"}]`, which preserves order and duplicates, or the
 //! short form `{"a": "b"}`. A binary value has `"encoding": "base64"`. The form that Karapace and the Strimzi bridge
 //! use, `[{"key": "a", "value": "Yg=="}]` with values always in base64, is also accepted.
+//!
+//! Users of the native API often write `key` and mean a text value. If that text happens to be valid base64, decoding it
+//! would silently store other bytes, so the native format rejects such [ambiguous](Headers::ambiguous) headers.
 
 use super::BASE64;
 use base64::Engine;
@@ -23,7 +26,11 @@ pub(super) enum Encoding {
 
 /// The ordered headers of a record.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::http) struct Headers<'a>(Vec<(Cow<'a, str>, Value<'a>)>);
+pub(in crate::http) struct Headers<'a> {
+    list: Vec<(Cow<'a, str>, Value<'a>)>,
+    /// The index of the first header whose value was decoded as base64 by default, but could be plain text.
+    first_ambiguous: Option<usize>,
+}
 
 /// A header value, borrowed from the request where possible.
 type Value<'a> = Option<Cow<'a, [u8]>>;
@@ -31,17 +38,23 @@ type Value<'a> = Option<Cow<'a, [u8]>>;
 impl<'a> Headers<'a> {
     /// Creates an empty list of headers.
     pub(in crate::http) const fn new() -> Self {
-        Self(Vec::new())
+        Self { list: Vec::new(), first_ambiguous: None }
     }
 
     /// Appends a header to the list.
     pub(in crate::http) fn push(&mut self, name: Cow<'a, str>, value: Value<'a>) {
-        self.0.push((name, value));
+        self.list.push((name, value));
     }
 
     /// Returns an iterator over the names and values.
     pub(in crate::http) fn iter(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> + Clone + '_ {
-        self.0.iter().map(|(name, value)| (name.as_ref(), value.as_deref()))
+        self.list.iter().map(|(name, value)| (name.as_ref(), value.as_deref()))
+    }
+
+    /// Returns the name of the first header that uses `key` without an `encoding`, and whose value could be either
+    /// base64 or plain text.
+    pub(super) fn ambiguous(&self) -> Option<&str> {
+        self.list.get(self.first_ambiguous?).map(|(name, _)| name.as_ref())
     }
 }
 
@@ -97,8 +110,14 @@ impl<'de> Visitor<'de> for HeadersVisitor {
                 (Some(JsonString(text)), Encoding::Utf8) => Some(utf8_bytes(text)),
                 (Some(JsonString(text)), Encoding::Base64) => {
                     let decoded = BASE64.decode(text.as_bytes()).map_err(|error| {
-                        A::Error::custom(format_args!("header {name:?} is not base64: {error}"))
+                        let hint = "for a text value, use `name` and no `encoding`";
+                        A::Error::custom(format_args!(
+                            "header {name:?} is not base64 ({hint}): {error}"
+                        ))
                     })?;
+                    if encoding.is_none() && !is_evidently_base64(&text, &decoded) {
+                        headers.first_ambiguous.get_or_insert(headers.list.len());
+                    }
                     Some(Cow::Owned(decoded))
                 }
             };
@@ -119,8 +138,14 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     }
 }
 
+/// Returns whether `text` is padded or decodes to readable text. Plain text almost never does either.
+fn is_evidently_base64(text: &str, decoded: &[u8]) -> bool {
+    let is_readable = str::from_utf8(decoded).is_ok_and(|it| !it.contains(char::is_control));
+    text.ends_with('=') || (text.len().is_multiple_of(4) && is_readable)
+}
+
 fn check_count<E: Error>(headers: &Headers<'_>) -> Result<(), E> {
-    if headers.0.len() < HEADERS_MAX {
+    if headers.list.len() < HEADERS_MAX {
         return Ok(());
     }
     Err(E::custom(format_args!("more than {HEADERS_MAX} headers in one record")))

@@ -150,6 +150,13 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
             (conversion(raw.key_encoding), conversion(raw.value_encoding));
         let add_context =
             |error: Error| Error { message: format!("record {index}: {}", error.message), ..error };
+        if let (JsonRecordFormat::Native, Some(name)) = (self.format, raw.headers.ambiguous()) {
+            let message = format!(
+                "header {name:?} is ambiguous: use `name` instead of `key` for a text value, \
+                 or add \"encoding\": \"base64\" for a binary one"
+            );
+            return Err(add_context(Error::new(ErrorKind::NotConvertible, message)));
+        }
         let timestamp =
             raw.timestamp.map(|raw| parse_timestamp(raw.get())).transpose().map_err(add_context)?;
         let key = decode_bytes(raw.key, key_conversion, self.depth_max, &mut self.key)

@@ -139,6 +139,9 @@ pub(super) struct Member {
     /// The member's partition assignment.
     #[serde(flatten)]
     share: Share,
+    /// The subscribed topics that do not exist. The member reads them once they are created. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unknown_topics: Vec<String>,
 }
 
 impl From<&MemberAssignment> for Share {
@@ -207,6 +210,7 @@ pub(super) async fn join(
     let deadline = state.deadline(query.timeout_ms)?;
     let join = principal.attach_origin(request.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
+    let unknown_topics = unknown_topics(&state, &join.subscription);
     let joined = state.broker.groups().join(join, deadline).await?;
     let Joined { member, assignment, session_timeout, heartbeat_interval } = joined;
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
@@ -216,10 +220,18 @@ pub(super) async fn join(
         session_timeout_ms: ms(session_timeout),
         heartbeat_interval_ms: ms(heartbeat_interval),
         share: Share::from(&assignment),
+        unknown_topics,
     };
     let mut headers = HeaderMap::new();
     headers.insert(header::LOCATION, location(&group, &member)?);
     Ok((StatusCode::CREATED, headers, Json(body)))
+}
+
+/// Returns the topics that a subscription names and that are not in this node's metadata.
+fn unknown_topics(state: &HttpState, subscription: &Subscription) -> Vec<String> {
+    let Subscription::Topics(topics) = subscription else { return Vec::new() };
+    let unknown = topics.iter().filter(|topic| state.broker.cluster().lookup(topic).is_err());
+    unknown.map(ToString::to_string).collect()
 }
 
 /// Returns the URL path of a member.
