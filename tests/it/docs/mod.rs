@@ -1,6 +1,7 @@
 //! Checks the manual: its commands work, its links resolve, and its generated references are current.
 
 mod commands;
+mod consumer_example;
 mod links;
 mod reference;
 
