@@ -48,8 +48,7 @@ pub fn in_background<T: Send + 'static>(
 ) -> AbortOnDropHandle<T> {
     static THREADS: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         let lower_priority = || {
-            // On Linux, `nice` affects only the calling thread.
-            if let Err(error) = rustix::process::nice(BACKGROUND_NICE) {
+            if let Err(error) = crate::process::lower_thread_priority(BACKGROUND_NICE) {
                 tracing::debug!(%error, "cannot lower the priority of a background thread");
             }
         };
@@ -178,6 +177,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has a nice value per thread")]
     async fn only_background_work_runs_at_a_lower_priority() {
         let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();

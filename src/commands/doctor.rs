@@ -11,14 +11,13 @@ use client::Client;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
 use protocol::api::ClusterView;
-use rustix::fs::{StatFs, statfs};
-use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
+use server::process;
 use server::security::certificate;
-use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use storage::disk::{Disk, RealDisk, file_system_name};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -43,13 +42,15 @@ const EVENTS_MAX: usize = 10_000;
 /// The remaining validity, in days, below which a certificate should be renewed.
 const CERTIFICATE_DAYS_MIN: i64 = 30;
 
-/// The file systems that are unsuitable for a data directory: the `statfs` magic number, the name and the reason.
-const UNSUITABLE_FILE_SYSTEMS: &[(i64, &str, &str)] = &[
-    (0x0102_1994, "tmpfs", "tmpfs is held in memory, so all data is lost on reboot"),
-    (0x6969, "nfs", "flushed data may still be lost if the network fails"),
-    (0xFF53_4D42, "cifs", "flushed data may still be lost if the network fails"),
-    (0x6573_5546, "fuse", "a FUSE file system may report a flush that it has not done"),
-    (0x794C_7630, "overlayfs", "the data is deleted with the container: use a volume"),
+/// The file systems that are unsuitable for a data directory: the name and the reason.
+const UNSUITABLE_FILE_SYSTEMS: &[(&str, &str)] = &[
+    ("tmpfs", "tmpfs is held in memory, so all data is lost on reboot"),
+    ("nfs", "flushed data may still be lost if the network fails"),
+    ("cifs", "flushed data may still be lost if the network fails"),
+    ("smbfs", "flushed data may still be lost if the network fails"),
+    ("fuse", "a FUSE file system may report a flush that it has not done"),
+    ("macfuse", "a FUSE file system may report a flush that it has not done"),
+    ("overlayfs", "the data is deleted with the container: use a volume"),
 ];
 
 /// Flags of `ottla doctor`.
@@ -125,9 +126,9 @@ fn nearest_existing_dir(dir: &Path) -> PathBuf {
 }
 
 fn check_kernel() -> Finding {
-    let Some(release) = kernel::release() else { return Finding::new("kernel", "unknown") };
-    let finding = Finding::new("kernel", format!("Linux {release}"));
-    match kernel::problem(&release) {
+    let running = process::kernel();
+    let finding = Finding::new("kernel", format!("{} {}", running.name, running.release));
+    match kernel::problem(&running) {
         Some(problem) => finding.with_advice(Level::Problem, problem),
         None => finding,
     }
@@ -135,7 +136,7 @@ fn check_kernel() -> Finding {
 
 fn check_open_files() -> Finding {
     // A node raises its soft limit to the hard limit at startup.
-    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let limit = process::open_files_max().unwrap_or(u64::MAX);
     if limit == u64::MAX {
         return Finding::new("open files", "no limit");
     }
@@ -148,9 +149,7 @@ fn check_open_files() -> Finding {
 }
 
 fn check_memory() -> Finding {
-    let host_available =
-        fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_available(&text));
-    let Some(free) = host_available.into_iter().chain(cgroup_available()).min() else {
+    let Some(free) = process::available_memory() else {
         return Finding::new("memory", "unknown");
     };
     let finding = Finding::new("memory", format!("{} free", Size(free)));
@@ -163,29 +162,13 @@ fn check_memory() -> Finding {
     )
 }
 
-/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2), if it has a limit.
-fn cgroup_available() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let read_bytes = |file: &str| -> Option<u64> {
-        let text = fs::read_to_string(Path::new("/sys/fs/cgroup").join(path).join(file)).ok()?;
-        text.trim().parse().ok()
-    };
-    Some(read_bytes("memory.max")?.saturating_sub(read_bytes("memory.current")?))
-}
-
-/// Parses `MemAvailable` from the contents of `/proc/meminfo`, and returns it in bytes.
-fn parse_mem_available(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find(|line| line.starts_with("MemAvailable:"))?;
-    let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-    Some(kilobytes << 10)
-}
-
 fn check_disk(dir: &Path) -> Vec<Finding> {
     let path = dir.display();
     let mut findings = Vec::new();
-    match statfs(dir) {
-        Ok(stat) => findings.extend([check_file_system(&stat), check_space(&stat)]),
+    match file_system_name(dir).and_then(|name| Ok((name, RealDisk.room(dir)?.free))) {
+        Ok((name, free)) => {
+            findings.extend([check_file_system(name.as_deref()), check_space(free)]);
+        }
         Err(error) => findings.push(
             Finding::new("disk", format!("{path}: {error}"))
                 .with_advice(Level::Problem, "specify another directory with --data"),
@@ -210,17 +193,16 @@ fn check_disk(dir: &Path) -> Vec<Finding> {
     findings
 }
 
-fn check_file_system(stat: &StatFs) -> Finding {
-    match UNSUITABLE_FILE_SYSTEMS.iter().find(|(magic, ..)| *magic == stat.f_type) {
-        Some((_, name, reason)) => {
+fn check_file_system(name: Option<&str>) -> Finding {
+    match UNSUITABLE_FILE_SYSTEMS.iter().find(|(unsuitable, _)| Some(*unsuitable) == name) {
+        Some((name, reason)) => {
             Finding::new("file system", *name).with_advice(Level::Note, *reason)
         }
         None => Finding::new("file system", "no known durability problems"),
     }
 }
 
-fn check_space(stat: &StatFs) -> Finding {
-    let free = stat.f_bavail.saturating_mul(u64::try_from(stat.f_bsize).unwrap_or(0));
+fn check_space(free: u64) -> Finding {
     let finding = Finding::new("space", format!("{} free", Size(free)));
     if free >= FREE_DISK_BYTES_MIN {
         return finding;
@@ -405,12 +387,6 @@ fn format_findings(findings: &[Finding]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn free_memory_is_in_bytes() {
-        assert_eq!(parse_mem_available("MemTotal: 9 kB\nMemAvailable:   12 kB\n"), Some(12 << 10));
-        assert_eq!(parse_mem_available("MemTotal: 9 kB"), None);
-    }
 
     #[test]
     fn a_certificate_that_expires_soon_is_flagged() {

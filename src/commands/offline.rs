@@ -4,15 +4,13 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use clap::Args;
-use rustix::fs::{SeekFrom, seek};
-use rustix::io::Errno;
 use server::config::Engine;
 use server::metadata::{Command, Image, METADATA_GROUP};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage::disk::RealDisk;
+use storage::disk::{RealDisk, next_data_range};
 use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
 use tempfile::TempDir;
 
@@ -155,21 +153,13 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
 
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let (mut from, mut to) = (File::open(from)?, File::create(to)?);
-    let len = from.metadata()?.len();
-    to.set_len(len)?;
+    to.set_len(from.metadata()?.len())?;
     let mut position = 0;
-    while position < len {
-        let data = match seek(&from, SeekFrom::Data(position)) {
-            Ok(data) => data,
-            // The rest of the file is a hole.
-            Err(Errno::NXIO) => break,
-            Err(error) => return Err(error.into()),
-        };
-        let hole = seek(&from, SeekFrom::Hole(data))?;
-        from.seek(io::SeekFrom::Start(data))?;
-        to.seek(io::SeekFrom::Start(data))?;
-        io::copy(&mut (&mut from).take(hole - data), &mut to)?;
-        position = hole;
+    while let Some(data) = next_data_range(&from, position)? {
+        from.seek(io::SeekFrom::Start(data.start))?;
+        to.seek(io::SeekFrom::Start(data.start))?;
+        io::copy(&mut (&mut from).take(data.end - data.start), &mut to)?;
+        position = data.end;
     }
     to.flush()
 }

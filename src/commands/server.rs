@@ -8,7 +8,6 @@ use crate::cli::output::{Colour, Format, Notes, Output};
 use crate::is_stderr_coloured;
 use clap::FromArgMatches;
 use clap::parser::ValueSource;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
 use server::{Cause, Failure, Server};
 use std::convert::Infallible;
@@ -60,10 +59,11 @@ pub(crate) async fn run(args: ServerArgs) -> ExitCode {
         Ok(filter) => filter,
         Err(reason) => return report_fatal(&reason, Exit::Usage),
     };
-    if let Some(problem) = kernel::release().as_deref().and_then(kernel::problem) {
+    if let Some(problem) = kernel::problem(&server::process::kernel()) {
         tracing::warn!("{problem}");
     }
-    raise_open_file_limit();
+    // Each partition needs at least one open file.
+    server::process::raise_open_file_limit();
     limit_core_dumps(&config);
     // Install the handlers first. Without one, a signal during startup kills the process.
     let (shutdown, hangups) = match shutdown_signal()
@@ -184,20 +184,9 @@ fn exit_immediately(exit: Exit) -> ! {
 /// Keeps the keys, passwords and records of a secured node out of core dumps, wherever the system sends them.
 fn limit_core_dumps(config: &Config) {
     if config.secure.is_some()
-        && let Err(error) = fs::write("/proc/self/coredump_filter", "0")
+        && let Err(error) = server::process::restrict_core_dumps()
     {
         tracing::warn!(%error, "cannot restrict core dumps, so a dump of this node would contain its keys");
-    }
-}
-
-/// Raises the open file limit to the hard limit, because each partition needs at least one file.
-fn raise_open_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if limit.current != limit.maximum
-        && let Err(error) = setrlimit(Resource::Nofile, raised)
-    {
-        tracing::warn!(limit = ?limit.current, %error, "cannot raise the open file limit");
     }
 }
 

@@ -8,11 +8,12 @@
 //!
 //! A failed flush is permanent. After `fsync` reports an error, the kernel may have dropped the dirty pages, and a
 //! retry would falsely succeed. sled cannot retry a write either, so [`PREALLOCATE_BYTES`] are always preallocated beyond the
-//! end of its file. As a result, sled does not fail immediately when other files fill the disk.
+//! end of its file. As a result, sled does not fail immediately when other files fill the disk. Only Linux supports this.
 
+use crate::disk::platform::{allocate_beyond_end, sync_all, sync_data};
 use crate::{MemoryPart, fault, planted};
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fdatasync, flock, fsync};
+use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -69,7 +70,7 @@ impl Drop for DataFile {
 impl Drop for Database {
     fn drop(&mut self) {
         let flushes = self.flushes.get_mut();
-        if flushes.failure.is_some() || fdatasync(&self.file.file).is_err() {
+        if flushes.failure.is_some() || sync_data(&self.file.file).is_err() {
             self.file.is_leaked = true;
             Box::leak(Box::new(self.sled.clone()));
         }
@@ -132,8 +133,7 @@ impl Database {
         if self.preallocated_at_len.swap(len, Ordering::Relaxed) == len {
             return;
         }
-        let result = fallocate(&self.file.file, FallocateFlags::KEEP_SIZE, len, PREALLOCATE_BYTES);
-        if let Err(error) = result {
+        if let Err(error) = allocate_beyond_end(&self.file.file, len, PREALLOCATE_BYTES) {
             // The disk is full, or the file system does not support preallocation.
             tracing::debug!(dir = %self.dir.display(), %error, "cannot preallocate space for the state database");
         }
@@ -180,7 +180,7 @@ impl Database {
     fn flush_now(&self) -> io::Result<()> {
         self.sled.flush().map_err(|error| self.with_path(&from_sled(error)))?;
         self.preallocate();
-        let synced = fdatasync(&self.file.file).map_err(|error| self.with_path(&error.into()));
+        let synced = sync_data(&self.file.file).map_err(|error| self.with_path(&error));
         if !planted!(IgnoreSyncError) {
             synced?;
         }
@@ -252,11 +252,11 @@ fn panic_to_error(panic: &(dyn std::any::Any + Send)) -> io::Error {
 /// Makes the files of a fresh database and their names durable.
 fn sync_tree(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
-        fsync(File::open(entry?.path())?)?;
+        sync_all(&File::open(entry?.path())?)?;
     }
-    fsync(File::open(dir)?)?;
+    sync_all(&File::open(dir)?)?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        fsync(File::open(parent)?)?;
+        sync_all(&File::open(parent)?)?;
     }
     Ok(())
 }

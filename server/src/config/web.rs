@@ -50,7 +50,7 @@ impl HostName {
 
     /// Returns the machine's host name, if the operating system reports one.
     pub fn of_machine() -> Option<Self> {
-        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+        let name = crate::process::host_name()?;
         name.trim().parse().ok().filter(|name: &Self| !name.0.starts_with('*'))
     }
 

@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn the_machine_hostname_is_an_allowed_host() {
         let Some(_name) = HostName::of_machine() else { return };
-        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+        let name = crate::process::host_name().unwrap();
         let host = name.trim().to_owned().leak();
         assert_eq!(check_host(Version::HTTP_11, "/x", &[host]), Ok(()), "{host}");
     }

@@ -29,7 +29,7 @@ impl Collector for ProcessMetrics {
         )?)?;
         let threads = i64::try_from(process::threads(pid)).unwrap_or(i64::MAX);
         let resident = i64::try_from(process::resident_bytes(pid)).unwrap_or(i64::MAX);
-        let open_fds = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+        let open_fds = process::open_files();
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         for (name, help, value) in [
             (

@@ -1,7 +1,7 @@
 //! The resource usage of a run: CPU, disk writes, flushes and memory. On a shared machine, these are more informative
 //! than throughput.
 //!
-//! The CPU, disk and memory usage of brokers is read from `/proc`, so it is available only for nodes that the run
+//! The CPU, disk and memory usage of brokers is read from the operating system, so it is available only for nodes that the run
 //! started. Flush counts come from each broker's metrics. One sample per second shows whether memory usage is stable.
 
 use super::counts::{FLUSHES, counters};

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | less than [`IDLE_PERCENT_LOW`] | grows by [`STEP`], up to [`DELAY_MAX`] |
 //! | more than [`IDLE_PERCENT_HIGH`] | is halved |
-//! | unknown | is zero |
+//! | unknown, as on systems without `/proc/stat` | is zero |
 //!
 //! The delay is measured from the start of a cycle, so a slow disk causes no additional pause. There is also no delay
 //! after a cycle with few operations or with large ones.

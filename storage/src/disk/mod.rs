@@ -3,7 +3,7 @@
 //! ```text
 //!   Disk ──── names: create, open, rename, remove, list; sync_dir and sync_filesystem
 //!     └── DiskFile ── bytes: pwritev, pread, fdatasync, ftruncate
-//!   RealDisk      the operating system
+//!   RealDisk      the operating system; `platform` has the calls that differ between Linux and macOS
 //!   FaultyDisk    in memory, seeded: power cuts, torn writes, EIO, ENOSPC, EMFILE (for tests)
 //! ```
 //!
@@ -11,9 +11,11 @@
 //! after [`Disk::sync_dir`]. Only a handle that was open during a write is guaranteed to report that the write failed.
 
 mod faulty;
+pub(crate) mod platform;
 mod real;
 
 pub use faulty::{FaultyDisk, SyncCounts};
+pub use platform::{file_system_name, next_data_range};
 pub use real::RealDisk;
 
 use std::io::{self, IoSlice};
@@ -47,7 +49,7 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Writes back everything on the directory's file system (`syncfs`).
+    /// Writes back everything under the directory. On Linux, this covers its whole file system (`syncfs`).
     ///
     /// Success does not prove that earlier writes are durable, because the call can miss their errors. Use
     /// [`DiskFile::sync_data`] before acknowledging a write.
@@ -71,7 +73,7 @@ pub trait DiskFile: Send + Sync {
         buffer.truncate(read);
         Ok(buffer)
     }
-    /// Flushes the data to the device, as `fdatasync` does.
+    /// Flushes the data to the device, with `fdatasync` on Linux and `F_FULLFSYNC` on macOS.
     fn sync_data(&self) -> io::Result<()>;
     /// Sets the length; new bytes are zero.
     fn set_len(&self, len: u64) -> io::Result<()>;

@@ -1,9 +1,9 @@
 //! The operating system's file system.
 
-use super::{Disk, DiskFile, FileSystemSize};
+use super::{Disk, DiskFile, FileSystemSize, platform};
 use crate::{fault, planted};
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fdatasync, seek, statvfs, syncfs};
+use rustix::fs::statvfs;
 use rustix::io::{Errno, pread, pwritev};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The maximum number of slices in one `pwritev` call (Linux's `UIO_MAXIOV`).
+/// The maximum number of slices in one `pwritev` call (`IOV_MAX` on Linux and macOS).
 const SLICES_MAX: usize = 1024;
 /// The unit of the block count in `stat`, regardless of the file system's block size.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -55,11 +55,11 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all().map_err(|error| with_path(dir, &error))
+        platform::sync_all(&File::open(dir)?).map_err(|error| with_path(dir, &error))
     }
 
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()> {
-        let synced = syncfs(File::open(dir)?).map_err(|error| with_path(dir, &error.into()));
+        let synced = platform::sync_filesystem(dir).map_err(|error| with_path(dir, &error));
         if planted!(IgnoreSyncError) { Ok(()) } else { synced }
     }
 
@@ -134,8 +134,8 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let synced = fdatasync(&self.0);
-        if planted!(IgnoreSyncError) { Ok(()) } else { Ok(synced?) }
+        let synced = platform::sync_data(&self.0);
+        if planted!(IgnoreSyncError) { Ok(()) } else { synced }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -143,7 +143,7 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        Ok(fallocate(&self.0, FallocateFlags::empty(), 0, len)?)
+        platform::allocate(&self.0, len)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -155,13 +155,7 @@ impl DiskFile for RealFile {
     }
 
     fn next_data(&self, offset: u64) -> io::Result<Option<u64>> {
-        match seek(&self.0, SeekFrom::Data(offset)) {
-            Ok(data) => Ok(Some(data)),
-            Err(Errno::NXIO) => Ok(None),
-            // The file system does not report holes, so any byte may be data.
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((offset < self.len()?).then_some(offset)),
-            Err(error) => Err(error.into()),
-        }
+        platform::next_data(&self.0, offset)
     }
 
     fn allocated(&self) -> io::Result<u64> {
@@ -194,6 +188,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "other file systems may fill small holes")]
     fn a_hole_has_no_data_and_takes_no_space() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.create(&dir.path().join("a")).unwrap();

@@ -210,15 +210,14 @@ impl Cluster {
 
     /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads have stopped.
     pub async fn pause(&self, index: usize) {
+        use rustix::process::{WaitId, WaitIdOptions, waitid};
         self.signal(index, rustix::process::Signal::STOP);
         let child = self.nodes[index].child.as_ref().expect("the node runs");
-        let threads = format!("/proc/{}/task", child.id());
+        // The kernel reports the stop to the parent once the whole process has stopped.
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let pid = rustix::process::Pid::from_child(child);
         eventually("every thread has stopped", async || {
-            let states = std::fs::read_dir(&threads).ok()?.map(|thread| {
-                let stat = std::fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
-                stat.rsplit_once(") ")?.1.chars().next()
-            });
-            states.into_iter().all(|state| state == Some('T')).then_some(())
+            waitid(WaitId::Pid(pid), options).unwrap().map(drop)
         })
         .await;
     }

@@ -300,6 +300,7 @@ async fn wait_for_in_flight(client: &Client, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a second loopback address")]
 async fn one_client_address_can_use_only_its_share_of_the_budget() {
     let cluster = Cluster::start(1).await;
     cluster.client(0).create_topic("t", json!({})).await;

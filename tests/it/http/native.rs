@@ -343,7 +343,12 @@ async fn metrics_count_what_the_logs_and_the_groups_do() {
     assert!(number("ottla_storage_entries_written_total") >= 4.0);
     assert!(number("ottla_storage_fsync_seconds_sum") > 0.0);
     assert_eq!(value("ottla_transport_sent_bytes_total"), "0", "there is no peer");
-    assert!(number("process_resident_memory_bytes") > 1e6 && number("process_threads") > 1.0);
+    assert!(number("process_resident_memory_bytes") > 1e6);
+    assert_eq!(
+        number("process_threads") > 1.0,
+        cfg!(target_os = "linux"),
+        "only Linux counts threads"
+    );
     assert!(number("process_cpu_seconds_total") > 0.0);
     cluster.stop().await;
 }

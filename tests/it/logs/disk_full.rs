@@ -308,6 +308,7 @@ fn fail_syncs(pid: u32) -> Option<std::process::Child> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs strace")]
 async fn a_node_exits_with_one_error_line_and_a_distinct_code_if_state_sync_fails() {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let mut cluster = Cluster::start(options).await;

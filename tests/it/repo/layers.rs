@@ -147,6 +147,22 @@ fn only_the_codec_uses_bincode() {
     assert_no_violations(&violations, "bincode outside storage/src/codec.rs");
 }
 
+/// Such code compiles everywhere, so the build for macOS cannot find it.
+#[test]
+fn only_the_platform_layers_use_proc_and_sys() {
+    // Without `/proc/stat`, the commit delay is zero.
+    let allowed = ["server/src/process/linux.rs", "storage/src/commit/delay.rs"].map(Path::new);
+    let violations: Vec<String> =
+        sources(&["src", "server/src", "client/src", "raft/src", "storage/src"])
+            .iter()
+            .filter(|source| !allowed.contains(&source.path.as_path()))
+            .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))
+            .filter(|(_, _, text)| text.contains("\"/proc") || text.contains("\"/sys/"))
+            .map(|(source, line, _)| format!("{}:{line}", source.path.display()))
+            .collect();
+    assert_no_violations(&violations, "a path that only Linux has belongs in server/src/process");
+}
+
 #[test]
 fn the_client_does_not_depend_on_the_server() {
     let tree = Command::new(env!("CARGO"))

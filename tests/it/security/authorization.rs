@@ -396,8 +396,10 @@ async fn denials_are_audited_and_no_secret_is_written_anywhere() {
             assert!(!text.contains(secret), "{secret} is in {text}");
         }
     }
-    let process = Path::new("/proc").join(node.cluster.process_id(0).to_string());
-    assert_eq!(std::fs::read_to_string(process.join("coredump_filter")).unwrap(), "00000000\n");
+    if cfg!(target_os = "linux") {
+        let process = Path::new("/proc").join(node.cluster.process_id(0).to_string());
+        assert_eq!(std::fs::read_to_string(process.join("coredump_filter")).unwrap(), "00000000\n");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -423,6 +425,7 @@ async fn a_node_with_possibly_stale_acls_allows_only_diagnostics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 async fn the_connection_limit_evicts_unauthenticated_clients_but_not_users() {
     let mut node = Node::start(&["--http-connections-max=16", "--kafka-connections-max=16"]).await;
     node.add_user("eve", Vec::new()).await;

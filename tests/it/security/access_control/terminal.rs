@@ -53,6 +53,7 @@ async fn tables_and_json_escape_client_supplied_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs `script` from util-linux")]
 async fn records_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
     let cluster = start().await;
     let record = json!({"key": HOSTILE, "value": HOSTILE, "headers": {"h": HOSTILE}});

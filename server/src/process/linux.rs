@@ -1,8 +1,11 @@
-//! Resource usage of a process, as the kernel reports it (proc(5)). All values are zero for a process that has exited.
+//! The process layer on Linux, which reads and writes `/proc` (proc(5)).
 
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
+/// The highest soft limit on open files that a process may request, apart from its hard limit.
+pub(super) const OPEN_FILES_CAP: Option<u64> = None;
 /// The clock ticks per second of the times in `/proc`, which the Linux ABI fixes.
 const USER_HZ: u64 = 100;
 
@@ -58,6 +61,47 @@ pub fn threads(pid: u32) -> usize {
     fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count)
 }
 
+/// Returns the number of file descriptors that this process has open.
+pub(crate) fn open_files() -> usize {
+    fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
+}
+
+/// Returns the memory that this process can still use, in bytes, if it is known.
+pub fn available_memory() -> Option<u64> {
+    let host = fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_available(&text));
+    host.into_iter().chain(cgroup_available()).min()
+}
+
+/// Keeps the memory of this process out of core dumps, wherever the system sends them.
+pub fn restrict_core_dumps() -> io::Result<()> {
+    fs::write("/proc/self/coredump_filter", "0")
+}
+
+/// Raises the nice value of the calling thread by `increment`.
+pub(crate) fn lower_thread_priority(increment: i32) -> io::Result<()> {
+    // On Linux, `nice` affects only the calling thread.
+    rustix::process::nice(increment)?;
+    Ok(())
+}
+
+/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2), if it has a limit.
+fn cgroup_available() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let read_bytes = |file: &str| -> Option<u64> {
+        let text = fs::read_to_string(Path::new("/sys/fs/cgroup").join(path).join(file)).ok()?;
+        text.trim().parse().ok()
+    };
+    Some(read_bytes("memory.max")?.saturating_sub(read_bytes("memory.current")?))
+}
+
+/// Parses `MemAvailable` from the contents of `/proc/meminfo`, and returns it in bytes.
+fn parse_mem_available(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find(|line| line.starts_with("MemAvailable:"))?;
+    let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
+    Some(kilobytes << 10)
+}
+
 fn io_counter(pid: u32, name: &str) -> u64 {
     let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     io.lines().find_map(|line| line.strip_prefix(name)).map_or(0, parse_or_zero)
@@ -84,5 +128,11 @@ mod tests {
         assert!(resident_bytes(pid) > 0 && resident_bytes_max(pid) > 0);
         assert!(threads(pid) > 0 && reads(pid) > 0 && writes(pid) + waits(pid) > 0);
         assert_eq!((cpu(u32::MAX), written_bytes(u32::MAX)), (Duration::ZERO, 0));
+    }
+
+    #[test]
+    fn free_memory_is_in_bytes() {
+        assert_eq!(parse_mem_available("MemTotal: 9 kB\nMemAvailable:   12 kB\n"), Some(12 << 10));
+        assert_eq!(parse_mem_available("MemTotal: 9 kB"), None);
     }
 }
