@@ -18,6 +18,8 @@
 //!   sabotage      planted bugs that the harness must detect
 //! ```
 //!
+//! Running clusters and injecting faults needs Linux. The checker, the model and the report are portable.
+//!
 //! The contract between the code that runs clusters and the checker:
 //!
 //! - A run writes one [`history::Event`] per line through [`history::Writer`], in real-time order. Events from all
@@ -44,6 +46,7 @@ pub mod environment;
 pub mod fault;
 pub mod history;
 pub mod index;
+mod linux;
 pub mod model;
 pub mod recorder;
 pub mod report;

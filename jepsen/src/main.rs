@@ -38,7 +38,13 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match Command::parse() {
+    let command = Command::parse();
+    if !cfg!(target_os = "linux") && !matches!(command, Command::Check(_) | Command::Imagine(_)) {
+        return command::report_failure(
+            "this command needs Linux; only `check` and `imagine` run here",
+        );
+    }
+    match command {
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Run(arguments) => run::run_command(*arguments),
         Command::Replay(arguments) => run::replay(*arguments),

@@ -43,6 +43,10 @@ impl Simulation {
                 true
             }
             _ if !options.is_selected() => true,
+            _ if !entropy::IS_SUPPORTED => {
+                println!("test simulation ... ignored, the simulator runs only on Linux");
+                true
+            }
             (Task::Hunt(bugs), _, runs) => {
                 let is_detected =
                     |bug: &&Bug| detect_bug(**bug, &case, runs.unwrap_or(SEEDS_PER_BUG), &options);

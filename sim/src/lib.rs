@@ -14,7 +14,7 @@
 //! ```
 //!
 //! The same seed produces the same sequence of events, because `entropy` replaces the operating system's random numbers
-//! and clocks.
+//! and clocks. That works only on Linux, so a simulation is skipped on other systems.
 
 #![allow(
     clippy::unwrap_used,

@@ -22,7 +22,7 @@ fn print_line(line: impl Display) {
 }
 
 /// Reports a failure of the harness and returns the exit code for it.
-fn report_failure(error: impl Display) -> ExitCode {
+pub(crate) fn report_failure(error: impl Display) -> ExitCode {
     drop(writeln!(io::stderr(), "jepsen: {error}"));
     ExitCode::from(EXIT_UNKNOWN)
 }

@@ -270,6 +270,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn process_is_killed_only_if_its_pid_was_not_reused() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let start = process_start_time(child.id()).unwrap();

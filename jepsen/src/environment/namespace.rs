@@ -3,14 +3,12 @@
 use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-
 use super::janitor::{Janitor, Resource};
 use super::tool;
+use crate::linux;
 
 /// The device's name, the same in every namespace.
 const DEVICE: &str = "tun0";
@@ -53,8 +51,7 @@ impl Namespace {
         let link = File::open(&self.path).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
         })?;
-        move_into_link_name_space(link.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Ok(())
+        linux::enter_network_namespace(&link)
     }
 
     /// Runs `work` on a temporary thread inside the namespace. Child processes that it starts stay in the namespace.

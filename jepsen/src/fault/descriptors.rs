@@ -6,10 +6,9 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
-
 use super::disk_full::check_self_heals;
 use super::{Effect, FaultInjection, InjectionError};
+use crate::linux::set_file_limit;
 
 /// The number of descriptors that remain available to the node.
 const SPARE_DESCRIPTORS: u64 = 2;
@@ -40,13 +39,4 @@ pub(super) async fn shortage(fault: &mut FaultInjection) -> Result<Effect, Injec
         InjectionError::Lasting(format!("{topic} cannot be deleted: {reason}"))
     })?;
     Ok(effect)
-}
-
-/// Sets a process's open file limit, and returns the previous limit.
-fn set_file_limit(pid: u32, files: u64) -> io::Result<u64> {
-    let pid = Pid::from_raw(pid.cast_signed());
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let new = Rlimit { current: Some(files), maximum };
-    let before = prlimit(pid, Resource::Nofile, new)?;
-    Ok(before.current.unwrap_or(u64::MAX))
 }

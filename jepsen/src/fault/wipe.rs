@@ -26,7 +26,7 @@ pub(super) async fn inject(fault: &mut FaultInjection) -> Result<Effect, Injecti
     fs::remove_dir_all(data)?;
     fs::rename(&backup, data)?;
     // Make the renames durable, or a later power cut would lose the node's data because of the harness.
-    rustix::fs::syncfs(fs::File::open(data)?).map_err(std::io::Error::from)?;
+    crate::linux::sync_filesystem(&fs::File::open(data)?)?;
     if !rejected {
         cluster.start(node).await?;
         let reason = "a node with a wiped disk was not rejected under its old id";

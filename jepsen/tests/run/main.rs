@@ -58,6 +58,11 @@ fn main() -> ExitCode {
     if arguments == ["server", "--exit-with-parent"] || arguments == ["log", "dump"] {
         return ottla::main();
     }
+    if !cfg!(target_os = "linux") {
+        let skipped = Trial::test("fault_injection", || Err("fault injection needs Linux".into()));
+        let skipped = skipped.with_kind("needs Linux").with_ignored_flag(true);
+        return libtest_mimic::run(&Arguments::from_args(), vec![skipped]).exit_code();
+    }
     let findings = probe_machine();
     let tests = tests![findings,
         switch_cuts_delays_drops_and_duplicates_packets [Packets Volumes]
