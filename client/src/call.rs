@@ -1,6 +1,6 @@
 //! An HTTP request that can be sent to any broker, and its response.
 
-use super::{Error, ErrorBody};
+use super::{CallKind, Error, ErrorBody};
 use bytes::Bytes;
 use protocol::WriteOutcome;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, IF_MATCH};
@@ -38,6 +38,7 @@ pub struct Call {
     /// The key that partitions use to deduplicate the records of this request.
     idempotency_key: Option<String>,
     timeout_forwarding: TimeoutForwarding,
+    kind: CallKind,
 }
 
 /// Whether the client passes its timeout to the broker.
@@ -68,6 +69,7 @@ impl Call {
             preferred_broker: None,
             idempotency_key: None,
             timeout_forwarding: TimeoutForwarding::Disabled,
+            kind: CallKind::Request,
         }
     }
 
@@ -120,6 +122,25 @@ impl Call {
     pub fn prefer_broker(mut self, broker: Option<String>) -> Self {
         self.preferred_broker = broker;
         self
+    }
+
+    /// Sets what the call waits for, as reported by [`PendingCalls`](crate::PendingCalls).
+    pub fn with_kind(mut self, kind: CallKind) -> Self {
+        self.kind = kind;
+        self
+    }
+
+    pub(super) fn kind(&self) -> CallKind {
+        self.kind
+    }
+
+    pub(super) fn method(&self) -> &Method {
+        &self.method
+    }
+
+    /// Returns the path without the query.
+    pub(super) fn path(&self) -> &str {
+        self.target.split_once('?').map_or(self.target.as_str(), |(path, _)| path)
     }
 
     pub(super) fn preferred_broker(&self) -> Option<&str> {

@@ -10,11 +10,14 @@
 //! | malformed response (`Unreadable`) | unknown | no |
 //! | invalid request (`Invalid`), or client already closed (`Closed`) | not appended | no |
 
+use crate::connect_error::{ConnectError, tls_error};
 use protocol::WriteOutcome;
 use serde::Deserialize;
-use std::fmt;
+use std::error::Error as StdError;
+use std::iter::successors;
 use std::ops::Range;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// The reason why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +64,8 @@ pub struct NoResponse {
 /// The likely cause of a connection failure. Most causes point to a mistake in the broker's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoResponseCause {
-    /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has expired.
+    /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has expired; or the
+    /// broker rejected the client's certificate. [`NoResponse::connect_error`] tells these apart.
     Certificate,
     /// The address uses `https://`, but the broker does not use TLS.
     NotEncrypted,
@@ -76,32 +80,47 @@ pub enum NoResponseCause {
 impl NoResponseCause {
     /// Determines the likely cause of a connection error.
     fn classify(error: &reqwest::Error) -> Option<Self> {
-        let mut source = std::error::Error::source(error);
-        while let Some(inner) = source {
+        let mut is_closed = error.is_request() && !error.is_connect() && !error.is_timeout();
+        for inner in source_chain(error) {
             match tls_error(inner) {
                 Some(rustls::Error::InvalidCertificate(_)) => return Some(Self::Certificate),
+                Some(rustls::Error::AlertReceived(_)) if ConnectError::of(inner).is_some() => {
+                    return Some(Self::Certificate);
+                }
                 Some(rustls::Error::InvalidMessage(_)) => return Some(Self::NotEncrypted),
-                Some(_) | None => source = inner.source(),
+                Some(_) | None => is_closed |= error.is_connect() && is_closed_by_peer(inner),
             }
         }
-        let is_closed = error.is_request() && !error.is_connect() && !error.is_timeout();
         is_closed.then_some(Self::NotHttp)
+    }
+
+    /// Returns whether the TLS handshake failed, in which case the broker has read no request.
+    pub(super) fn is_handshake_failure(self) -> bool {
+        matches!(self, Self::Certificate | Self::NotEncrypted)
     }
 }
 
-/// Finds the TLS error wrapped in `error`. An `io::Error` omits its payload from the `source` chain, so this function
-/// unwraps nested `io::Error` values explicitly.
-fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
-    let mut inner = error;
-    loop {
-        if let Some(tls) = inner.downcast_ref() {
-            return Some(tls);
-        }
-        inner = inner.downcast_ref::<std::io::Error>()?.get_ref()?;
-    }
+/// Returns `error` and its sources, outermost first.
+fn source_chain(error: &reqwest::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    let outermost: &(dyn StdError + 'static) = error;
+    successors(Some(outermost), |&error| error.source())
+}
+
+/// Returns whether `error`, or an I/O error nested in it, shows that the peer closed the connection.
+fn is_closed_by_peer(error: &(dyn StdError + 'static)) -> bool {
+    successors(error.downcast_ref::<io::Error>(), |outer| outer.get_ref()?.downcast_ref()).any(
+        |error| {
+            matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof)
+        },
+    )
 }
 
 impl NoResponse {
+    /// Returns the specific reason why the connection failed, if it is one that a user can correct.
+    pub fn connect_error(&self) -> Option<ConnectError> {
+        ConnectError::in_message(&self.why)
+    }
+
     /// Creates the error for a broker that was reached but did not respond in time.
     pub(super) fn timed_out(reason: String) -> Self {
         Self { why: reason, obstacle: Some(NoResponseCause::Silence), before: None }
@@ -145,16 +164,16 @@ impl Error {
     /// Converts a failure of the connection to `broker` into an error.
     pub(super) fn from_reqwest(broker: &str, error: &reqwest::Error) -> Self {
         // The outer messages only repeat the URL; the innermost one names the reason.
-        let mut root_cause = error.to_string();
-        let mut source = std::error::Error::source(error);
-        while let Some(inner) = source {
-            root_cause = inner.to_string();
-            source = inner.source();
-        }
-        let message = format!("{broker}: {root_cause}");
-        let no_response =
-            NoResponse { why: message, obstacle: NoResponseCause::classify(error), before: None };
-        if error.is_connect() || error.is_builder() {
+        let root_cause = source_chain(error).last().map(ToString::to_string).unwrap_or_default();
+        let message = match source_chain(error).find_map(ConnectError::of) {
+            Some(reason) => format!("{broker}: {}: {root_cause}", reason.description()),
+            None => format!("{broker}: {root_cause}"),
+        };
+        let obstacle = NoResponseCause::classify(error);
+        let no_response = NoResponse { why: message, obstacle, before: None };
+        // In TLS 1.3, a client learns that its certificate was rejected only after it has sent the request.
+        let is_rejected = obstacle == Some(NoResponseCause::Certificate);
+        if error.is_connect() || error.is_builder() || is_rejected {
             Self::NotSent(no_response)
         } else {
             Self::Lost(no_response)
@@ -362,6 +381,9 @@ impl fmt::Display for Error {
             } => write!(f, "{reason}"),
             Self::Unreachable { tried, why: reason } => match &reason.before {
                 Some(previous) => write!(f, "{previous} ({reason})"),
+                None if reason.obstacle.is_some_and(NoResponseCause::is_handshake_failure) => {
+                    write!(f, "the TLS handshake failed: {reason}")
+                }
                 None => write!(f, "no broker is reachable at {tried} ({reason})"),
             },
             Self::Lost(reason) => match &reason.before {
@@ -377,7 +399,7 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl StdError for Error {}
 
 #[cfg(test)]
 mod tests {
@@ -434,9 +456,9 @@ mod tests {
     #[test]
     fn tls_error_is_found_in_the_source_chain() {
         let tls = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
-        let inner = std::io::Error::new(std::io::ErrorKind::InvalidData, tls.clone());
-        assert_eq!(tls_error(&std::io::Error::other(inner)), Some(&tls));
-        assert_eq!(tls_error(&std::io::Error::other("closed")), None);
+        let inner = io::Error::new(io::ErrorKind::InvalidData, tls.clone());
+        assert_eq!(tls_error(&io::Error::other(inner)), Some(&tls));
+        assert_eq!(tls_error(&io::Error::other("closed")), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Low-level calls for consumer group membership and offset commits.
 
-use super::{Call, Client, Error};
+use super::{Call, CallKind, Client, Error};
 use protocol::TopicPartition;
 use protocol::path::segment;
 use reqwest::Method;
@@ -162,7 +162,8 @@ impl Client {
         let Heartbeat { group, member, generation, wait } = heartbeat;
         let request = HeartbeatRequest { generation, wait_ms: wait.as_millis() };
         let call = Call::new(Method::POST, member_path(group, member, "/heartbeat")).repeatable();
-        self.call_within(&call.json(&request), timeout).await?.json()
+        let kind = if wait.is_zero() { CallKind::Request } else { CallKind::LongPoll };
+        self.call_within(&call.json(&request).with_kind(kind), timeout).await?.json()
     }
 
     /// Leaves a group.

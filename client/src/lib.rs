@@ -37,6 +37,7 @@
 //!   Client     a method for each API call; uses any broker, and fails over when one is down
 //!     ├── call     one request, and whether it can be retried if its response is lost
 //!     ├── error    why a call failed, and the outcome of a write: not appended, or unknown
+//!     ├── pending  the calls that have not completed yet, for progress reports
 //!     └── leaders  a cache of each topic's partitions and their leaders
 //! ```
 //!
@@ -48,12 +49,14 @@ mod address;
 mod bootstrap;
 mod brokers;
 mod call;
+mod connect_error;
 pub mod consumer;
 mod copies;
 mod error;
 mod group_admin;
 mod groups;
 mod leaders;
+mod pending;
 pub mod producer;
 mod security;
 mod tasks;
@@ -63,10 +66,12 @@ mod users;
 pub use address::address;
 pub use brokers::{Handshake, MovePlan, MoveTo};
 pub use call::{Call, CallResponse};
+pub use connect_error::ConnectError;
 pub use consumer::Consumer;
 pub use error::{Error, ErrorBody, NoResponse, NoResponseCause};
 pub use group_admin::{Reset, ResetTo};
 pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, MemberAssignment, NewMember};
+pub use pending::{CallKind, PendingCall, PendingCalls};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
@@ -79,6 +84,7 @@ pub use users::{AccessDecision, AccessRule, QuotaEntry, UserUpdate};
 
 use bootstrap::Bootstrap;
 use parking_lot::RwLock;
+use pending::Attempt;
 use reqwest::Url;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,6 +122,8 @@ pub struct Client {
     root_certificate_error: Option<String>,
     /// How long a broker may take to show that it is up, before a slow call moves to another broker.
     probe_timeout: Duration,
+    /// The record of the calls in progress, if they are tracked.
+    pending: Option<PendingCalls>,
 }
 
 impl Client {
@@ -168,6 +176,7 @@ impl Client {
             allows_remote_hosts: is_encrypted || security.user.is_none() || has_scheme("http:"),
             root_certificate_error,
             probe_timeout: PROBE_TIMEOUT,
+            pending: None,
         })
     }
 
@@ -205,6 +214,12 @@ impl Client {
     /// transfers saturate, a short timeout would abandon transfers that are making progress.
     pub fn with_probe_timeout(&self, probe_timeout: Duration) -> Self {
         Self { probe_timeout, ..self.clone() }
+    }
+
+    /// Returns a client that records its calls in `pending` until they complete, as do the producers and consumers that
+    /// share it. `None` disables tracking, which is the default.
+    pub fn with_tracking(&self, pending: Option<PendingCalls>) -> Self {
+        Self { pending, ..self.clone() }
     }
 
     /// Returns the timeout of each call, including its retries.
@@ -245,6 +260,20 @@ impl Client {
     /// Tries each broker in turn while that is safe: either no broker can have received the request, or it is
     /// idempotent. Brokers that appear hung are tried again until `deadline`, because they may only be slow.
     pub async fn send(&self, call: &Call, deadline: Instant) -> Result<CallResponse, Error> {
+        let attempt = self.pending.as_ref().and_then(|pending| pending.begin(call));
+        let result = self.send_to_any(call, deadline, attempt.as_ref()).await;
+        if let Some(attempt) = attempt {
+            attempt.finish(result.as_ref().err());
+        }
+        result
+    }
+
+    async fn send_to_any(
+        &self,
+        call: &Call,
+        deadline: Instant,
+        attempt: Option<&Attempt<'_>>,
+    ) -> Result<CallResponse, Error> {
         loop {
             let mut last_reason = NoResponse::from("no address was given".to_owned());
             let mut any_hung = false;
@@ -252,6 +281,9 @@ impl Client {
             // Abandon a hung broker only if there is another broker and the request is safe to repeat.
             let may_abandon = brokers.len() > 1 && call.is_idempotent();
             for broker in brokers {
+                if let Some(attempt) = attempt {
+                    attempt.set_broker(&broker);
+                }
                 let request = self.send_to(&broker, call, deadline);
                 let result = tokio::select! {
                     result = request => result,
@@ -270,10 +302,11 @@ impl Client {
                 if error.is_broker_specific() {
                     self.demote(&broker);
                 }
-                last_reason = match error.into_skip_reason(call.is_idempotent()) {
-                    Ok(reason) => reason,
-                    Err(error) => return Err(error),
-                };
+                let reason = error.into_skip_reason(call.is_idempotent())?;
+                // A failed handshake affects every broker, so it explains more than one broker that is down.
+                if !last_reason.obstacle.is_some_and(NoResponseCause::is_handshake_failure) {
+                    last_reason = reason;
+                }
             }
             if !any_hung || Instant::now() >= deadline {
                 return Err(Error::Unreachable {

@@ -1,7 +1,7 @@
 //! Calls for the cluster, its topics and their records, with their request and response types.
 
 use super::call::server_timeout;
-use super::{Call, Client, Error};
+use super::{Call, CallKind, Client, Error};
 use bytes::Bytes;
 use protocol::api::{BrokerView, ClusterView, HealthView, SettingView, TopicSummary, TopicView};
 use protocol::{PartitionId, TopicName};
@@ -188,7 +188,8 @@ impl Client {
     ) -> Result<(bool, TopicSummary), Error> {
         let call =
             Call::new(Method::PUT, format!("/v1/topics/{topic}")).json(new_topic).forward_timeout();
-        let response = self.call(&call).await?;
+        let kind = CallKind::CreateTopic { replication_factor: new_topic.replication_factor };
+        let response = self.call(&call.with_kind(kind)).await?;
         Ok((response.is_created(), response.json()?))
     }
 
@@ -371,7 +372,9 @@ impl Client {
         let (offset, bytes_max, wait) =
             (request.offset, request.bytes_max, request.wait.as_millis());
         let query = format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}");
+        let kind = if request.wait.is_zero() { CallKind::Request } else { CallKind::LongPoll };
         let call = Call::get(partition_path(request.topic, request.partition, &query))
+            .with_kind(kind)
             .accept(RECORD_BATCH)
             .prefer_broker(request.leader);
         let response = self.send(&call, deadline).await?;
