@@ -127,6 +127,8 @@ struct StageRecording {
     /// The trace that the request belongs to, if any.
     trace: OnceLock<Trace>,
     parts: Mutex<Vec<StageInterval>>,
+    /// The most recent error that made the request wait, if any.
+    cause: Mutex<Option<String>>,
 }
 
 impl Stages {
@@ -139,7 +141,8 @@ impl Stages {
     /// recorded too.
     pub(crate) fn of_trace(started: Instant, trace: Option<Trace>) -> Self {
         let trace = trace.map_or_else(OnceLock::new, OnceLock::from);
-        Self(Arc::new(StageRecording { started, trace, parts: Mutex::default() }))
+        let (parts, cause) = (Mutex::default(), Mutex::default());
+        Self(Arc::new(StageRecording { started, trace, parts, cause }))
     }
 
     /// Returns the trace that the request belongs to.
@@ -170,6 +173,11 @@ impl Stages {
     /// Returns the parts recorded so far.
     pub(crate) fn parts(&self) -> Vec<StageInterval> {
         self.0.parts.lock().clone()
+    }
+
+    /// Returns the most recent error that made the request wait; see [`record_cause`].
+    pub(crate) fn cause(&self) -> Option<String> {
+        self.0.cause.lock().clone()
     }
 
     /// Records a completed part that involves no Raft group.
@@ -249,6 +257,11 @@ fn record_current(
 ) {
     // Other tasks, such as maintenance tasks, have no list.
     CURRENT.try_with(|stages| stages.record_part(stage, group, peer, time)).ok();
+}
+
+/// Records why the current task's request had to wait. The stages show only where it waited.
+pub(crate) fn record_cause(cause: &str) {
+    CURRENT.try_with(|stages| *stages.0.cause.lock() = Some(cause.to_owned())).ok();
 }
 
 /// Returns the trace id of the current task's request, if its trace is sampled.

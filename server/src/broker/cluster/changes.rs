@@ -16,7 +16,7 @@ use crate::metadata::command::CommandResult;
 use crate::metadata::{
     BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,
 };
-use crate::stages;
+use crate::stages::{self, Stage};
 use futures::future::join_all;
 use raft::{GroupId, NodeId, Proposal, Role};
 use std::time::Duration;
@@ -93,7 +93,20 @@ impl Cluster {
         Self: Serve<C>,
     {
         let target = Target::metadata(self.metadata_candidates());
-        self.router.route(self, &target, change, deadline).await
+        self.router.route(self, &target, change, deadline).await.map_err(|mut error| {
+            // Without a quorum, a change fails in several ways, most of which do not name that cause.
+            let image = self.image();
+            if error.kind == ErrorKind::NotReady
+                && self.controller().is_none()
+                && self.describe_unresponsive(&image).is_some()
+            {
+                error.message = self.describe_quorum_loss(&image);
+            }
+            if error.row().retriable {
+                stages::record_cause(&error.message);
+            }
+            error
+        })
     }
 
     /// Sends a change to the controller and waits until every reachable broker has applied it.
@@ -143,6 +156,7 @@ impl Cluster {
                     if error.kind == ErrorKind::BrokerUnavailable
                         && Instant::now() < retry_deadline =>
                 {
+                    stages::record_cause(&error.message);
                     sleep(BROKERS_POLL_INTERVAL).await;
                 }
                 result => return result,
@@ -202,6 +216,7 @@ impl Cluster {
     /// has changed.
     async fn confirm_leadership(&self, deadline: Instant) -> Result<(), NotServed> {
         let quorum_deadline = brokers_deadline(deadline);
+        let _stage = stages::begin(Stage::Confirm, Some(METADATA_GROUP));
         loop {
             if !matches!(self.metadata.role(), Role::Leading { .. }) {
                 return Err(self.router.not_leader(self.metadata.leader()));

@@ -232,16 +232,22 @@ impl Cluster {
 
     /// Explains that the metadata group has no quorum, and lists the brokers that do not respond.
     pub(super) fn describe_quorum_loss(&self, image: &Image) -> String {
+        let summary = "the metadata group has no leader with a quorum";
+        self.describe_unresponsive(image)
+            .map_or_else(|| summary.to_owned(), |brokers| format!("{summary}: {brokers}"))
+    }
+
+    /// Lists the brokers that do not respond, if there are any.
+    pub(in crate::broker) fn describe_unresponsive(&self, image: &Image) -> Option<String> {
         let unresponsive: Vec<String> = image
             .brokers()
             .filter(|broker| !self.is_alive(broker.id))
             .map(|broker| broker.id.to_string())
             .collect();
-        let summary = "the metadata group has no leader with a quorum";
         match unresponsive.as_slice() {
-            [] => summary.to_owned(),
-            [one] => format!("{summary}: node {one} does not respond"),
-            many => format!("{summary}: nodes {} do not respond", many.join(", ")),
+            [] => None,
+            [one] => Some(format!("node {one} does not respond")),
+            many => Some(format!("nodes {} do not respond", many.join(", "))),
         }
     }
 }

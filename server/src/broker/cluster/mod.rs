@@ -500,7 +500,11 @@ impl Cluster {
         if *self.membership.caught_up.borrow() {
             return Ok(());
         }
-        let message = "this node has not loaded the cluster metadata yet; retry";
+        let summary = "this node has not loaded the cluster metadata yet";
+        let message = match self.controller() {
+            Some(_) => format!("{summary}; retry"),
+            None => format!("{summary}, because {}", self.describe_quorum_loss(&self.image())),
+        };
         Err(Error::new(ErrorKind::NotReady, message))
     }
 

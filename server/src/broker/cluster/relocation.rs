@@ -189,6 +189,7 @@ fn plan_resize(
                     factor,
                     capacity,
                     image,
+                    &replicas,
                     &[],
                 ));
             };
@@ -269,7 +270,10 @@ fn plan_drain(
                         continue;
                     }
                     let name = image.name_of(placement.group);
-                    return Err(too_few_brokers(&name, replicas.len(), capacity, image, drained));
+                    let factor = replicas.len();
+                    return Err(too_few_brokers(
+                        &name, factor, capacity, image, &replicas, drained,
+                    ));
                 };
                 added.push(new);
                 // Keep the position in the list, so that preferred leaders stay evenly spread.
@@ -326,26 +330,34 @@ fn too_few_brokers(
     factor: usize,
     capacity: &PlacementCapacity,
     image: &Image,
+    replicas: &[NodeId],
     excluded: &[NodeId],
 ) -> Error {
-    let may_return = image.brokers().any(|broker| {
-        let is_active = image.state_of(broker.id) == BrokerState::Active;
-        is_active && !capacity.is_live(broker.id) && !excluded.contains(&broker.id)
-    });
-    let unavailable: Vec<String> = image
-        .brokers()
-        .filter(|broker| !capacity.is_live(broker.id))
-        .map(|broker| broker.id.to_string())
+    let eligible: Vec<NodeId> =
+        image.brokers().map(|broker| broker.id).filter(|id| !excluded.contains(id)).collect();
+    let summary = format!(
+        "{name}: no broker is available for one of its {factor} replicas: each needs a separate broker"
+    );
+    if eligible.len() < factor {
+        let message = format!(
+            "{summary}, but the cluster would have {}. Start another node first",
+            eligible.len()
+        );
+        return Error::new(ErrorKind::PolicyViolation, message);
+    }
+    // A broker that already has a replica cannot accept another, whether or not it responds.
+    let unavailable: Vec<NodeId> = eligible
+        .into_iter()
+        .filter(|id| !replicas.contains(id) && !capacity.is_live(*id))
         .collect();
+    let may_return = unavailable.iter().any(|id| image.state_of(*id) == BrokerState::Active);
     let unavailable = if unavailable.is_empty() {
         String::new()
     } else {
-        format!("; broker {} does not respond or accepts no new replicas", unavailable.join(", "))
+        let ids: Vec<String> = unavailable.iter().map(ToString::to_string).collect();
+        format!("; broker {} does not respond or accepts no new replicas", ids.join(", "))
     };
-    let message = format!(
-        "{name}: no broker is available for one of its {factor} replicas: each needs a separate broker{unavailable}. Start another \
-        node first"
-    );
+    let message = format!("{summary}{unavailable}. Start another node first");
     let kind = if may_return { ErrorKind::BrokerUnavailable } else { ErrorKind::PolicyViolation };
     Error::new(kind, message)
 }
@@ -438,6 +450,20 @@ mod tests {
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Repair };
         assert_eq!(plan(&image, &capacity, &request), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_move_is_not_retriable_if_the_unresponsive_brokers_would_not_help() {
+        let (image, capacity) = (image(3), PlacementCapacity::with_live(&[1, 2]));
+        let cause = MoveCause::Decommission;
+        for request in [
+            MoveRequest::Away { brokers: nodes(&[2]), to: None, cause },
+            MoveRequest::ReplicationFactor { topic: topic(), factor: 5 },
+        ] {
+            let error = plan(&image, &capacity, &request).unwrap_err();
+            assert_eq!(error.kind, ErrorKind::PolicyViolation, "{error}");
+            assert!(!error.message.contains("does not respond"), "{error}");
+        }
     }
 
     #[test]

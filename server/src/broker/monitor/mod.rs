@@ -128,7 +128,8 @@ impl Monitor {
     /// event, and the spans of a traced request are exported.
     pub(crate) fn record_request(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
-        self.slow.record(stages, |group| self.router.name_of(group), describe);
+        let outage = || self.cluster.describe_unresponsive(&self.router.image());
+        self.slow.record(stages, |group| self.router.name_of(group), describe, outage);
     }
 
     /// Returns the number of requests whose traces were exported, and the number whose traces were dropped.

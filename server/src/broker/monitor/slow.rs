@@ -118,12 +118,13 @@ impl SlowRequests {
         Self { live, state: Mutex::default() }
     }
 
-    /// Counts and logs a completed request if it was slow.
+    /// Counts and logs a completed request if it was slow. `outage` describes the brokers that do not respond.
     pub(super) fn record(
         &self,
         stages: &Stages,
         name_of: impl FnOnce(GroupId) -> String,
         describe: impl FnOnce() -> RequestView,
+        outage: impl FnOnce() -> Option<String>,
     ) {
         let (took, threshold) = (stages.started().elapsed(), self.live.now().slow_request);
         if took < threshold || threshold.is_zero() {
@@ -133,18 +134,16 @@ impl SlowRequests {
             return;
         };
         let (view, dominant) = (describe(), breakdown.dominant_stage());
+        // A wait for another broker has no stage of its own, or shows only that there was no leader or no quorum.
+        let may_await_broker = dominant.0 == OTHER
+            || [Stage::Serve, Stage::Leader, Stage::Confirm].map(Stage::name).contains(&dominant.0);
+        let cause = stages.cause().or_else(|| may_await_broker.then(outage).flatten());
         let should_log = {
             let mut inner = self.state.lock();
             inner.count += 1;
             *inner.totals.entry(dominant.0).or_default() += 1;
             if inner.slowest.as_ref().is_none_or(|(slowest, _)| *slowest < took) {
-                let (request, (stage, stage_time)) = (&view.request, dominant);
-                let (took, stage_time) = (took.as_millis(), stage_time.as_millis());
-                let cause = match stage {
-                    OTHER => "using or waiting for the CPU".to_owned(),
-                    stage => format!("in the {stage} stage"),
-                };
-                let text = format!("{request} took {took} ms, {stage_time} ms of that {cause}");
+                let text = summarize(&view.request, took, dominant, cause.as_deref());
                 inner.slowest = Some((breakdown.elapsed, text));
             }
             let should_log = inner.lines < LINES_PER_SECOND_MAX;
@@ -153,7 +152,8 @@ impl SlowRequests {
             should_log
         };
         if should_log {
-            log_slow_request(&view, &breakdown, breakdown.group.map(name_of).as_deref());
+            let partition = breakdown.group.map(name_of);
+            log_slow_request(&view, &breakdown, partition.as_deref(), cause.as_deref());
         }
     }
 
@@ -184,8 +184,30 @@ impl SlowRequests {
     }
 }
 
+/// Describes a slow request for an event, given the stage that took the most time.
+fn summarize(
+    request: &str,
+    took: Duration,
+    (stage, stage_time): (&str, Duration),
+    cause: Option<&str>,
+) -> String {
+    let summary = format!("{request} took {} ms", took.as_millis());
+    let share = format!("{} ms of that", stage_time.as_millis());
+    match (stage, cause) {
+        (OTHER, None) => format!("{summary}, {share} using or waiting for the CPU"),
+        (OTHER, Some(cause)) => format!("{summary}; {cause}"),
+        (_, None) => format!("{summary}, {share} in the {stage} stage"),
+        (_, Some(cause)) => format!("{summary}, {share} in the {stage} stage; {cause}"),
+    }
+}
+
 /// Logs one slow request. Stages that took no time are omitted.
-fn log_slow_request(view: &RequestView, breakdown: &LatencyBreakdown, partition: Option<&str>) {
+fn log_slow_request(
+    view: &RequestView,
+    breakdown: &LatencyBreakdown,
+    partition: Option<&str>,
+    cause: Option<&str>,
+) {
     let ms = |took: &Duration| u64::try_from(took.as_millis()).ok().filter(|ms| *ms > 0);
     let stage_ms = |stage: Stage| breakdown.stages.get(&stage).and_then(ms);
     let address = view.address.map(|address| address.to_string());
@@ -210,6 +232,7 @@ fn log_slow_request(view: &RequestView, breakdown: &LatencyBreakdown, partition:
         answer_ms = stage_ms(Stage::Answer),
         other_ms = ms(&breakdown.other()),
         by_node = breakdown.node,
+        cause,
         client = Some(view.client.as_str()).filter(|client| !client.is_empty()),
         address,
         user = Some(view.user.as_str()).filter(|user| !user.is_empty()),
@@ -274,6 +297,13 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_with_a_known_cause_is_not_attributed_to_the_cpu() {
+        let took = Duration::from_secs(5);
+        let text = summarize("PUT /t", took, (OTHER, took), Some("node 3 does not respond"));
+        assert_eq!(text, "PUT /t took 5000 ms; node 3 does not respond");
+    }
+
+    #[test]
     fn slow_requests_are_counted_and_summarized_in_one_event() {
         let slow_request = Duration::from_millis(5);
         let requests =
@@ -290,7 +320,7 @@ mod tests {
                 address: None,
                 user: String::new(),
             };
-            requests.record(&stages, |group| group.to_string(), view);
+            requests.record(&stages, |group| group.to_string(), view, || None);
         };
         assert_eq!(requests.tick(now), None);
         (0..LINES_PER_SECOND_MAX).for_each(|_| send_request(60_000));

@@ -4,6 +4,7 @@ use super::Target;
 use super::call::RetrySafety;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::METADATA_GROUP;
+use crate::stages;
 use raft::NodeId;
 use std::time::Duration;
 
@@ -119,6 +120,7 @@ impl LeaderSearch {
                 (ErrorKind::ReadTimedOut, format!("{name}: {reason}"))
             }
         };
+        stages::record_cause(&reason);
         Error::new(kind, reason).with_retry_after(BACKOFF_MAX * 2)
     }
 }
