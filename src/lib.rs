@@ -287,13 +287,17 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
 }
 
 impl GlobalArgs {
-    async fn run(&self, command: Command, output: &mut Output) -> Result<Exit, Failure> {
+    async fn run(&self, mut command: Command, output: &mut Output) -> Result<Exit, Failure> {
         if let Command::Context(command) = command {
             return commands::context::run(command, &self.connection.explicit_context(), output);
         }
+        if let Command::Doctor(args) = &mut command {
+            args.is_cluster_optional = self.connection.is_default()?;
+        }
         let connection = self.connection.resolved()?;
-        let client = connection.client(self.timeout)?;
-        Box::pin(run(command, &client, output)).await
+        let client = connection.start(self.timeout, output)?;
+        let result = Box::pin(run(command, &client, output)).await;
+        ConnectionArgs::finish(&client, result).await
     }
 
     fn output(&self) -> Output {

@@ -1,6 +1,7 @@
 //! The error type of commands: a message for text output, an object for JSON output, and an exit code.
 
 use super::exit::Exit;
+use super::hint;
 use client::producer::SendError;
 use client::{Error, NoResponseCause};
 use serde::Serialize;
@@ -51,6 +52,14 @@ impl Failure {
         self
     }
 
+    /// Returns whether a request timed out without a response, so that no broker could explain why.
+    pub(super) fn is_timeout(&self) -> bool {
+        let is_explained = self.message.contains("; on retry");
+        self.exit == Exit::Unavailable
+            && self.message.contains("did not respond in time")
+            && !is_explained
+    }
+
     /// Returns the failure for Ctrl-C, which prints no message.
     pub fn interrupted() -> Self {
         Self::new(Exit::Interrupted, "")
@@ -79,46 +88,23 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         // A server's message may quote what a client sent, line breaks included.
         let message = escape_line(&error.to_string()).into_owned();
-        let mut failure = match &error {
-            Error::NotSent(_) | Error::Lost(_) => Self::new(Exit::Unavailable, message),
-            Error::Unreachable { why: cause, .. } => {
-                let is_usage_error = cause.obstacle == Some(NoResponseCause::ReadablePassword);
-                let exit = if is_usage_error { Exit::Usage } else { Exit::Unavailable };
-                Self::new(exit, message).hint(unreachable_hint(cause.obstacle))
+        let exit = match &error {
+            Error::Unreachable { why: cause, .. }
+                if cause.obstacle == Some(NoResponseCause::ReadablePassword) =>
+            {
+                Exit::Usage
             }
-            Error::Refused { status, .. } => Self::new(Exit::of_status(*status), message),
-            Error::Unreadable(_) => Self::new(Exit::Failed, message)
-                .hint("check that this address is the HTTP port of a broker of the same version"),
-            Error::Invalid(_) | Error::Closed => Self::new(Exit::Failed, message),
+            Error::NotSent(_) | Error::Lost(_) | Error::Unreachable { .. } => Exit::Unavailable,
+            Error::Refused { status, .. } => Exit::of_status(*status),
+            Error::Unreadable(_) | Error::Invalid(_) | Error::Closed => Exit::Failed,
         };
-        failure.error_code = error.code();
         // Report only an unknown outcome: an error otherwise implies that nothing was written.
-        let outcome = error.outcome();
-        failure.outcome = (outcome == WriteOutcome::Unknown).then_some(outcome);
-        failure
-    }
-}
-
-/// Returns the hint for a failure to reach any broker.
-fn unreachable_hint(obstacle: Option<NoResponseCause>) -> &'static str {
-    match obstacle {
-        None => "start a cluster with `ottla demo`, or specify a broker with --server",
-        Some(NoResponseCause::Certificate) => {
-            "pass the cluster's CA certificate with --ca (`ottla security init` writes it to ca.crt), and \
-             address the broker by a name that its certificate lists"
-        }
-        Some(NoResponseCause::NotEncrypted) => {
-            "this broker does not use TLS: use http:// instead of https://, and omit --ca and OTTLA_CA"
-        }
-        Some(NoResponseCause::NotHttp) => {
-            "check that this is the broker's HTTP port (8080 by default); 9092 is for Kafka clients, and 7001 for peers"
-        }
-        Some(NoResponseCause::Silence) => {
-            "run `ottla cluster health` to diagnose the cluster, or increase --timeout"
-        }
-        Some(NoResponseCause::ReadablePassword) => {
-            "prefix the broker address with https://, or with http:// to send the password unencrypted"
-        }
+        let was_not_read =
+            matches!(&error, Error::Refused { error, .. } if hint::requires_tls(error));
+        let outcome =
+            Some(error.outcome()).filter(|it| *it == WriteOutcome::Unknown && !was_not_read);
+        let hint = hint::for_error(&error).map(str::to_owned);
+        Self { exit, message, hint, error_code: error.code(), outcome }
     }
 }
 

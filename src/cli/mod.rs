@@ -7,12 +7,15 @@ pub(crate) mod duration;
 pub(crate) mod escapes;
 pub mod exit;
 pub mod failure;
+pub(crate) mod hint;
 pub mod output;
 pub(crate) mod position;
+pub(crate) mod probe;
 pub(crate) mod program;
 pub(crate) mod record;
 pub(crate) mod size;
 pub(crate) mod stop;
 pub(crate) mod table;
+pub(crate) mod wait;
 
 pub use crate::Cli;

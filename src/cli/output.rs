@@ -3,6 +3,7 @@
 //! Clients choose much of the text that commands print, so everything except [`Output::bytes`] is escaped on its way out.
 
 pub(crate) mod log;
+pub(crate) mod stderr;
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -93,6 +94,7 @@ impl Output {
             .with_style(style.expect("the template is valid"))
             .with_message(escape_line(message).into_owned());
         bar.enable_steady_tick(TICK_INTERVAL);
+        stderr::set_spinner(&bar);
         bar
     }
 
@@ -171,14 +173,14 @@ impl Output {
     /// Writes an informational message to standard error, unless `--quiet` is set.
     pub fn note(&self, note: impl AsRef<str>) {
         if self.notes == Notes::Shown {
-            Self::stderr(&escape_text(note.as_ref()));
+            stderr::print(&escape_text(note.as_ref()));
         }
     }
 
     /// Prints a warning to standard error. `--quiet` does not suppress it, because it concerns the user's data.
     pub fn warn(&self, warning: impl AsRef<str>) {
         let label = self.paint(&io::stderr(), YELLOW, "warning:");
-        Self::stderr(&format!("{label} {}", escape_text(warning.as_ref())));
+        stderr::print(&format!("{label} {}", escape_text(warning.as_ref())));
     }
 
     /// Returns whether [`Output::done`] prints text output.
@@ -230,7 +232,7 @@ impl Output {
             Err(failure) => failure,
         };
         if !failure.message.is_empty() {
-            Self::stderr(&self.format_failure(&failure));
+            stderr::print(&self.format_failure(&failure));
         }
         failure.exit
     }
@@ -248,11 +250,6 @@ impl Output {
             text.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));
         }
         text
-    }
-
-    /// Writes a line to standard error. Write errors are ignored, because there is nowhere to report them.
-    fn stderr(line: &str) {
-        drop(writeln!(io::stderr(), "{line}"));
     }
 }
 
@@ -273,6 +270,14 @@ impl Output {
     pub fn can_ask(&self) -> bool {
         self.can_prompt()
     }
+}
+
+/// Joins as many names as fit on a line.
+pub(crate) fn first_names(names: &[String]) -> String {
+    const SHOWN_MAX: usize = 8;
+    let shown: Vec<&str> = names.iter().take(SHOWN_MAX).map(String::as_str).collect();
+    let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
+    format!("{}{more}", shown.join(", "))
 }
 
 /// The ANSI code of red.

@@ -8,6 +8,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::table::Table;
+use crate::cli::wait::{Wait, no_controller};
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan};
 use protocol::api::{BrokerView, PartitionView};
@@ -174,10 +175,18 @@ async fn decommission(
     }
     output.flush()?;
     let mut ticker = interval(POLL_INTERVAL);
-    while client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
+    let wait = Wait::begin(format!("broker {broker} to be removed"));
+    loop {
+        let cluster = client.cluster().await?;
+        if cluster.brokers.iter().all(|view| view.id != broker) {
+            break;
+        }
+        let cause = no_controller(&cluster);
+        wait.set_cause(cause.as_deref().unwrap_or("all of its replicas must move first"));
         await_moves(client, output, |moving| moving.from.contains(&broker)).await?;
         ticker.tick().await;
     }
+    drop(wait);
     output.note(format!("broker {broker} was removed"));
     Ok(())
 }

@@ -4,8 +4,9 @@ use super::declaration::{self, ApplyArgs, ExportArgs};
 use super::moves::{WaitFlag, await_moves, format_planned_moves};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, GREEN, Output, RED};
+use crate::cli::output::{Format, GREEN, Output, RED, first_names};
 use crate::cli::table::Table;
+use crate::cli::wait::Wait;
 use clap::{Args, Subcommand};
 use client::Client;
 use protocol::api::{ClusterView, HealthView, StopView};
@@ -118,13 +119,18 @@ async fn safe_to_stop(
     let bar = output.spinner("waiting until the broker can be stopped");
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut ticker = tokio::time::interval(WATCH_INTERVAL);
+    let wait = Wait::begin(format!("broker {} to be safe to stop", args.broker));
     let view = loop {
         ticker.tick().await;
         let view = client.safe_to_stop(args.broker).await?;
         if view.safe || !args.wait || tokio::time::Instant::now() >= deadline {
             break view;
         }
+        if let Some(reason) = view.in_the_way.first() {
+            wait.set_cause(reason);
+        }
     };
+    drop(wait);
     bar.finish_and_clear();
     output.result(&view, format_stop_check)?;
     Ok(if view.safe { Exit::Done } else { Exit::Unhealthy })
@@ -177,6 +183,7 @@ async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
 async fn wait_until_healthy(client: &Client) -> Result<HealthView, Failure> {
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut ticker = tokio::time::interval(WATCH_INTERVAL / 4);
+    let wait = Wait::begin("the cluster to become healthy");
     loop {
         ticker.tick().await;
         let health = client.health().await;
@@ -184,7 +191,8 @@ async fn wait_until_healthy(client: &Client) -> Result<HealthView, Failure> {
         match health {
             Ok(health) if health.healthy || timed_out => return Ok(health),
             Err(error) if timed_out => return Err(error.into()),
-            Ok(_) | Err(_) => {}
+            Ok(health) => wait.set_cause(health.reasons.join("; ")),
+            Err(_) => {}
         }
     }
 }
@@ -207,17 +215,44 @@ fn print_health(health: &HealthView, output: &mut Output) -> io::Result<()> {
 fn format_health(health: &HealthView) -> String {
     let controller = health.controller.map_or("none".to_owned(), |id| id.to_string());
     let down: Vec<String> = health.nodes_down.iter().map(u64::to_string).collect();
-    [
-        ("controller", controller),
-        ("brokers down", count_and_names(&down)),
-        ("leaderless partitions", count_and_names(&health.leaderless)),
-        ("partitions without a quorum", count_and_names(&health.without_quorum)),
-        ("under-replicated partitions", count_and_names(&health.under_replicated)),
-        ("stopped or damaged replicas", count_and_names(&health.broken)),
-        ("replicas with lost entries", count_and_names(&health.lost)),
-    ]
-    .map(|(title, value)| format!("{title:<28} {value}"))
-    .join("\n")
+    // Without a majority, the responding broker sees only part of the cluster, so it cannot rule out a problem.
+    let count = |names: &[String]| match (names, health.controller) {
+        ([], None) => "unknown".to_owned(),
+        _ => count_and_names(names),
+    };
+    let mut rows = vec![("controller", controller), ("brokers down", count_and_names(&down))];
+    let mut coordinator_rows = Vec::new();
+    for (names, of_partitions, of_coordinators) in [
+        (&health.leaderless, "leaderless partitions", "leaderless coordinators"),
+        (&health.without_quorum, "partitions without a quorum", "coordinators without a quorum"),
+        (&health.under_replicated, "under-replicated partitions", "under-replicated coordinators"),
+    ] {
+        let (partitions, coordinators) = split_coordinators(names);
+        rows.push((of_partitions, count(&partitions)));
+        if !coordinators.is_empty() {
+            coordinator_rows.push((of_coordinators, count(&coordinators)));
+        }
+    }
+    rows.extend(coordinator_rows);
+    rows.push(("stopped or damaged replicas", count(&health.broken)));
+    rows.push(("replicas with lost entries", count(&health.lost)));
+    let width = rows.iter().map(|(title, _)| title.len()).max().unwrap_or_default();
+    let lines: Vec<String> =
+        rows.iter().map(|(title, value)| format!("{title:<width$}  {value}")).collect();
+    lines.join("\n")
+}
+
+/// Splits a list of a health report into the names of topic partitions and the numbers of group coordinators.
+pub(super) fn split_coordinators(names: &[String]) -> (Vec<String>, Vec<String>) {
+    let (mut partitions, mut coordinators) = (Vec::new(), Vec::new());
+    for name in names {
+        // A topic name cannot contain a space.
+        match name.strip_prefix("coordinator ") {
+            Some(number) => coordinators.push(number.to_owned()),
+            None => partitions.push(name.clone()),
+        }
+    }
+    (partitions, coordinators)
 }
 
 /// Formats the number of names, followed by the first few of them.
@@ -226,14 +261,6 @@ fn count_and_names(names: &[String]) -> String {
         0 => "0".to_owned(),
         count => format!("{count} ({})", first_names(names)),
     }
-}
-
-/// Joins as many names as fit on a line.
-fn first_names(names: &[String]) -> String {
-    const SHOWN_MAX: usize = 8;
-    let shown: Vec<&str> = names.iter().take(SHOWN_MAX).map(String::as_str).collect();
-    let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
-    format!("{}{more}", shown.join(", "))
 }
 
 fn format_finalized(cluster: &ClusterView) -> String {
@@ -272,6 +299,32 @@ mod tests {
         let names: Vec<String> = (0..10).map(|p| format!("t-{p}")).collect();
         assert_eq!(count_and_names(&names), "10 (t-0, t-1, t-2, t-3, t-4, t-5, t-6, t-7, …)");
     }
+
+    fn health(controller: Option<u64>, under_replicated: &[&str]) -> String {
+        let health = serde_json::json!({
+            "healthy": false, "reasons": [], "controller": controller, "nodes_down": [3],
+            "leaderless": ["t-1"], "under_replicated": under_replicated, "broken": [],
+        });
+        let text = format_health(&serde_json::from_value(health).unwrap());
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn partitions_and_coordinators_are_counted_separately() {
+        let text = health(Some(1), &["coordinator-0", "coordinator 0", "coordinator 1"]);
+        assert!(text.contains("under-replicated partitions 1 (coordinator-0)"), "{text}");
+        assert!(text.contains("under-replicated coordinators 2 (0, 1)"), "{text}");
+        assert!(text.ends_with("replicas with lost entries 0"), "{text}");
+    }
+
+    #[test]
+    fn without_a_majority_no_problem_is_ruled_out() {
+        let text = health(None, &[]);
+        assert!(text.contains("leaderless partitions 1 (t-1)"), "{text}");
+        assert!(text.contains("under-replicated partitions unknown"), "{text}");
+        assert!(!text.contains(" 0"), "{text}");
+    }
+
     #[test]
     fn the_stop_check_lists_partitions_whose_only_replica_is_on_the_broker() {
         let view = StopView {

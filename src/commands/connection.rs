@@ -4,6 +4,8 @@
 use super::context::{Context, Contexts};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::{probe, wait};
 use clap::Args;
 use client::{Client, Security, address};
 use std::path::{Path, PathBuf};
@@ -109,6 +111,31 @@ impl ConnectionArgs {
             credentials: self.credentials.clone().or(saved.credentials),
             context: self.context.clone(),
         })
+    }
+
+    /// Returns whether no flag, variable or context selects a cluster, so that the default address applies.
+    pub(crate) fn is_default(&self) -> Result<bool, Failure> {
+        Ok(self.server.is_empty()
+            && self.context.is_none()
+            && Contexts::read()?.current().is_none())
+    }
+
+    /// Creates the client for a command, and starts reporting what the command waits for.
+    pub(crate) fn start(&self, timeout: Duration, output: &Output) -> Result<Client, Failure> {
+        let client = self.client(timeout)?;
+        wait::start(output.shows_done_as_text());
+        Ok(wait::track(&client, "the cluster"))
+    }
+
+    /// Stops reporting waits, and adds the cause to an error that lacks it.
+    pub(crate) async fn finish(
+        client: &Client,
+        result: Result<Exit, Failure>,
+    ) -> Result<Exit, Failure> {
+        match wait::finish(result) {
+            Ok(exit) => Ok(exit),
+            Err(failure) => Err(probe::explain(failure, client, "--server").await),
+        }
     }
 
     /// Returns the values of the flags and their environment variables, ignoring any context.

@@ -6,11 +6,12 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::Size;
 use crate::cli::table::Table;
+use crate::cli::{hint, probe};
 use clap::Args;
 use client::Client;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
-use protocol::api::ClusterView;
+use protocol::api::{ClusterView, HealthView};
 use serde::Serialize;
 use server::process;
 use server::security::certificate;
@@ -62,6 +63,9 @@ pub(crate) struct DoctorArgs {
     /// Also write the findings and each broker's state and metrics to a new JSON file, without records or secrets
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
+    /// Whether the user selected no cluster, as when checking a machine before its node first starts.
+    #[arg(skip)]
+    pub(crate) is_cluster_optional: bool,
 }
 
 /// The severity of a finding.
@@ -70,6 +74,8 @@ pub(crate) struct DoctorArgs {
 enum Level {
     Ok,
     Note,
+    /// The check could not be made.
+    Unknown,
     Problem,
 }
 
@@ -90,6 +96,12 @@ impl Finding {
         Self { what: description, level: Level::Ok, found: found.into(), advice: None }
     }
 
+    /// Creates the finding for a check that could not be made.
+    fn not_checked(what: &'static str, failure: Failure) -> Self {
+        let found = format!("not checked: {}", failure.message);
+        Self { what, level: Level::Unknown, found, advice: failure.hint }
+    }
+
     /// Sets the severity and the suggested fix.
     fn with_advice(mut self, level: Level, advice: impl Into<String>) -> Self {
         (self.level, self.advice) = (level, Some(advice.into()));
@@ -106,7 +118,7 @@ pub(crate) async fn run(
     let dir = nearest_existing_dir(&args.data);
     let mut findings = vec![check_kernel(), check_open_files(), check_memory()];
     findings.extend(check_disk(&dir));
-    findings.extend(check_cluster(client).await);
+    findings.extend(check_cluster(client, args.is_cluster_optional).await);
     if let Some(path) = &args.bundle {
         let write_bundle = bundle::write(path, serde_json::json!(findings), client);
         let written = output.with_spinner("querying the brokers", write_bundle).await;
@@ -115,8 +127,12 @@ pub(crate) async fn run(
         output.note(format!("wrote {}; it does not include the node logs", path.display()));
     }
     output.result(&findings, |findings| format_findings(findings))?;
-    let is_healthy = findings.iter().all(|finding| finding.level != Level::Problem);
-    Ok(if is_healthy { Exit::Done } else { Exit::Unhealthy })
+    let has = |level| findings.iter().any(|finding| finding.level == level);
+    Ok(match (has(Level::Problem), has(Level::Unknown)) {
+        (true, _) => Exit::Unhealthy,
+        (false, true) => Exit::Failed,
+        (false, false) => Exit::Done,
+    })
 }
 
 /// Returns `dir` or its nearest existing ancestor.
@@ -150,7 +166,10 @@ fn check_open_files() -> Finding {
 
 fn check_memory() -> Finding {
     let Some(free) = process::available_memory() else {
-        return Finding::new("memory", "unknown");
+        return Finding::new("memory", "not checked: the free memory cannot be read").with_advice(
+            Level::Note,
+            format!("make sure that {} are free", Size(FREE_MEMORY_BYTES_MIN)),
+        );
     };
     let finding = Finding::new("memory", format!("{} free", Size(free)));
     if free >= FREE_MEMORY_BYTES_MIN {
@@ -227,14 +246,34 @@ fn flush_latency(dir: &Path) -> io::Result<Duration> {
     Ok(latencies.get(FLUSH_SAMPLES / 2).copied().unwrap_or_default())
 }
 
-async fn check_cluster(client: &Client) -> Vec<Finding> {
-    let (view, health) = match futures::future::join(client.cluster(), client.health()).await {
-        (Ok(view), Ok(health)) => (view, health),
-        (Err(error), _) | (_, Err(error)) => {
-            let found = format!("not checked: {error}");
-            return vec![Finding::new("cluster", found)];
+/// Checks the cluster. With `is_optional`, it is not an error if no broker is running.
+async fn check_cluster(client: &Client, is_optional: bool) -> Vec<Finding> {
+    let view = match client.cluster().await.map_err(Failure::from) {
+        Ok(view) => view,
+        Err(failure) if is_optional && failure.hint.as_deref() == Some(hint::NO_BROKER) => {
+            let finding = Finding::new("cluster", format!("not checked: {}", failure.message));
+            return vec![finding.with_advice(
+                Level::Note,
+                "to check a cluster too, specify a broker with --server",
+            )];
+        }
+        Err(failure) => {
+            let failure = probe::explain(failure, client, "--server").await;
+            return vec![Finding::not_checked("cluster", failure)];
         }
     };
+    let mut findings = match client.health().await {
+        Ok(health) => check_health(health, &view),
+        Err(error) => vec![Finding::not_checked("cluster", error.into())],
+    };
+    findings.push(check_versions(&view));
+    findings.extend(check_events(client).await);
+    findings.extend(check_addresses(&view).await);
+    findings.extend(check_handshakes(&view, client).await);
+    findings
+}
+
+fn check_health(health: HealthView, view: &ClusterView) -> Vec<Finding> {
     let mut findings = Vec::new();
     if health.healthy {
         findings.push(Finding::new("cluster", format!("{} brokers, healthy", view.brokers.len())));
@@ -247,17 +286,16 @@ async fn check_cluster(client: &Client) -> Vec<Finding> {
         let advice = "fix this before it causes an outage";
         findings.push(Finding::new("cluster", warning).with_advice(Level::Note, advice));
     }
-    findings.push(check_versions(&view));
-    findings.extend(check_events(client).await);
-    findings.extend(check_addresses(&view).await);
-    findings.extend(check_handshakes(&view, client).await);
     findings
 }
 
 /// Returns findings for recent events that are worth noting but raise no alert.
 async fn check_events(client: &Client) -> Vec<Finding> {
     let since_ms = Timestamp::now().as_millisecond() - EVENT_WINDOW_MS;
-    let Ok(events) = client.events(since_ms, EVENTS_MAX).await else { return Vec::new() };
+    let events = match client.events(since_ms, EVENTS_MAX).await {
+        Ok(events) => events,
+        Err(error) => return vec![Finding::not_checked("events", error.into())],
+    };
     let last = |kind: &str| events.iter().rfind(|event| event.kind == kind).map(|it| &it.text);
     let slow = last("slow-requests").map(|text| {
         let advice = "the node logs show what each slow request waited for";
@@ -313,7 +351,7 @@ async fn check_addresses(view: &ClusterView) -> Vec<Finding> {
     if findings.is_empty() {
         findings.push(Finding::new(
             "addresses",
-            "all advertised addresses are reachable from this machine",
+            "the advertised addresses of all live brokers are reachable from this machine",
         ));
     }
     findings
@@ -324,7 +362,17 @@ async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut earliest_expiry = None;
     for broker in view.brokers.iter().filter(|broker| broker.alive) {
-        let Ok(handshake) = client.handshake(&broker.http).await else { continue };
+        // Another broker must not respond in its place.
+        let client = client.with_brokers(std::slice::from_ref(&broker.http), CONNECT_TIMEOUT);
+        let handshake = match client.handshake(&broker.http).await {
+            Ok(handshake) => handshake,
+            Err(error) => {
+                let found = format!("not checked for broker {}: {error}", broker.id);
+                let advice = "the broker must be reachable at its advertised address";
+                findings.push(Finding::new("clock", found).with_advice(Level::Unknown, advice));
+                continue;
+            }
+        };
         let now = Timestamp::now().as_second();
         let certificate = handshake.certificate.and_then(|der| certificate::read(&der).ok());
         let expiry =
@@ -345,7 +393,7 @@ async fn check_handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
     }
     if findings.is_empty() {
         let found = format!(
-            "the clocks of all brokers agree with this machine's, within {CLOCK_SKEW_SECS_MAX} s"
+            "the clocks of all live brokers agree with this machine's, within {CLOCK_SKEW_SECS_MAX} s"
         );
         findings.push(Finding::new("clock", found));
     }
@@ -372,6 +420,7 @@ fn format_findings(findings: &[Finding]) -> String {
         let status = match finding.level {
             Level::Ok => "ok",
             Level::Note => "note",
+            Level::Unknown => "UNKNOWN",
             Level::Problem => "PROBLEM",
         };
         table.row([status.to_owned(), finding.what.to_owned(), finding.found.clone()]);

@@ -52,6 +52,15 @@ pub(crate) async fn run(
             }
         }
         if !args.follow {
+            if output.shows_done_as_text() {
+                output.flush()?;
+                for broker in client.cluster().await?.brokers.iter().filter(|it| !it.alive) {
+                    output.note(format!(
+                        "the events of broker {} are missing: it does not respond",
+                        broker.id
+                    ));
+                }
+            }
             if events.is_empty() {
                 output.note("no events in this period");
             }

@@ -4,6 +4,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, pluralize, whole_rate};
 use crate::cli::table::Table;
+use crate::cli::wait::Wait;
 use clap::Args;
 use client::{Client, MovePlan};
 use protocol::TopicName;
@@ -87,7 +88,7 @@ pub(crate) async fn await_moves(
     output: &Output,
     filter: impl Fn(&MoveView) -> bool,
 ) -> Result<(), Failure> {
-    let bar = output.spinner("moving");
+    let (bar, wait) = (output.spinner("moving"), Wait::begin("the replicas to move"));
     let mut ticker = interval(POLL_INTERVAL);
     let mut previous: Option<(Instant, u64)> = None;
     loop {
@@ -107,6 +108,10 @@ pub(crate) async fn await_moves(
         previous = Some((now, copied));
         let blocker =
             moves.iter().find_map(|moving| Some((&moving.name, moving.waits_for.first()?)));
+        wait.set_cause(match blocker {
+            Some((name, reason)) => format!("{name} is blocked: {reason}"),
+            None => "they are being copied; `ottla partition moves` shows the progress".to_owned(),
+        });
         let blocker = blocker
             .map_or_else(String::new, |(name, reason)| format!("; {name} is waiting: {reason}"));
         bar.set_message(format!(
@@ -151,10 +156,18 @@ pub(crate) async fn await_leader_changes(
     expected_leader: &impl Fn(&PartitionView) -> Option<u64>,
 ) -> Result<(), Failure> {
     output.flush()?;
-    let bar = output.spinner("changing leaders");
+    let (bar, wait) = (output.spinner("changing leaders"), Wait::begin("the leaders to change"));
     loop {
         let remaining = leader_changes(client, topic, expected_leader).await?;
         let Some(PlannedMove { name, to, .. }) = remaining.first() else { break };
+        let brokers = client.cluster().await?.brokers;
+        wait.set_cause(match brokers.iter().find(|broker| to.contains(&broker.id)) {
+            Some(broker) if !broker.alive => format!("broker {} does not respond", broker.id),
+            Some(broker) if broker.state != "active" => {
+                format!("broker {} is {}", broker.id, broker.state)
+            }
+            Some(_) | None => format!("broker {} must be in sync to lead {name}", format_ids(to)),
+        });
         let (count, to) = (pluralize(remaining.len(), "leader"), format_ids(to));
         bar.set_message(format!(
             "{count} to change; {name} is waiting for broker {to} to be active and in sync"

@@ -3,7 +3,7 @@
 //! | what lost its quorum | procedure |
 //! |---|---|
 //! | partitions, while the cluster has a controller | `recover plan`, then `recover apply` |
-//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `format_plan` and `apply` |
+//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `recover plan` and `recover apply` |
 
 use super::moves::format_ids;
 use super::offline::{DataArgs, load_image};
@@ -11,8 +11,9 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::table::Table;
+use crate::cli::wait::{Wait, no_controller};
 use clap::{Args, Subcommand};
-use client::Client;
+use client::{Call, Client};
 use protocol::api::RecoveryView;
 use raft::{Member, NodeId, read_membership, take_over};
 use serde::Serialize;
@@ -21,7 +22,14 @@ use server::broker::record_recovery;
 use server::metadata::{Command, Identity, METADATA_GROUP};
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
+
+/// How long a cluster without a controller gets to elect one.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+/// The polling interval while waiting for a controller.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The subcommands of `ottla recover`.
 #[derive(Debug, Subcommand)]
@@ -88,9 +96,12 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         RecoverCommand::Plan(LostArgs { lost }) => {
-            output.result(&client.recover(&lost, None).await?, |view| format_plan(view, false))?;
+            output.result(&plan(&lost, client, output).await?, |view| format_plan(view, false))?;
         }
         RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster }) => {
+            if let Some(failure) = await_controller(&lost, client).await? {
+                return Err(failure);
+            }
             let view = client.recover(&lost, Some(&cluster.to_string())).await?;
             output.result(&view, |view| format_plan(view, true))?;
         }
@@ -100,6 +111,42 @@ pub(crate) async fn run(
         }
     }
     Ok(Exit::Done)
+}
+
+/// Requests the plan. A broker that has lost its controller can still make one, unless it has restarted since.
+async fn plan(lost: &[u64], client: &Client, output: &Output) -> Result<RecoveryView, Failure> {
+    let Some(failure) = await_controller(lost, client).await? else {
+        return Ok(client.recover(lost, None).await?);
+    };
+    // Listing the topics also fails until the broker has loaded the metadata, and `send` does not retry.
+    let has_metadata = client.send(&Call::get("/v1/topics"), Instant::now() + ELECTION_WAIT).await;
+    if has_metadata.is_err_and(|error| error.is_transient()) {
+        return Err(failure);
+    }
+    let view = client.recover(lost, None).await?;
+    let hint = failure.hint.unwrap_or_default();
+    output.warn(format!("this plan cannot be applied yet: {}; {hint}", failure.message));
+    Ok(view)
+}
+
+/// Waits briefly for a controller. If there is still none, returns the failure that explains how to get one.
+async fn await_controller(lost: &[u64], client: &Client) -> Result<Option<Failure>, Failure> {
+    let deadline = Instant::now() + ELECTION_WAIT.min(client.timeout());
+    let wait = Wait::begin("an election");
+    loop {
+        let cluster = client.cluster().await?;
+        let Some(cause) = no_controller(&cluster) else { return Ok(None) };
+        if Instant::now() >= deadline {
+            let lost = if lost.is_empty() { "BROKERS".to_owned() } else { format_ids(lost) };
+            return Ok(Some(Failure::new(Exit::Unavailable, cause).hint(format!(
+                "start a majority of the brokers; if they are permanently lost, stop broker {} and run `ottla recover \
+                 metadata --data DIR --lost {lost}` on its data directory first",
+                cluster.node
+            ))));
+        }
+        wait.set_cause(cause);
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn format_plan(view: &RecoveryView, is_applied: bool) -> String {

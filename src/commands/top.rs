@@ -1,10 +1,11 @@
 //! `ottla top`: shows the activity of brokers, topics and consumer groups, refreshed every few seconds.
 
+use super::cluster::split_coordinators;
 use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output};
-use crate::cli::size::{Size, whole_rate};
+use crate::cli::output::{Format, Output, first_names};
+use crate::cli::size::{Size, pluralize, whole_rate};
 use crate::cli::table::Table;
 use clap::Args;
 use client::Client;
@@ -37,6 +38,10 @@ struct Rates {
     brokers: Vec<BrokerRates>,
     /// The brokers that did not respond.
     silent: Vec<u64>,
+    /// The topic partitions that have no leader, or whose leader has no quorum.
+    leaderless: Vec<String>,
+    /// Whether the coordinators of some consumer groups are unavailable, so that `groups` is incomplete.
+    groups_incomplete: bool,
     topics: Vec<TopicRates>,
     groups: Vec<GroupLagView>,
 }
@@ -77,7 +82,12 @@ pub(crate) async fn run(
         let elapsed = current.1.duration_since(previous.1);
         let mut rates = compute_rates(&previous.0, &current.0, elapsed, args.rows);
         let has_responded = |id: u64| current.0.iter().any(|node| node.node == id);
-        let broker_ids = client.cluster().await?.brokers.into_iter().map(|broker| broker.id);
+        let (cluster, health) = tokio::try_join!(client.cluster(), client.health())?;
+        let (mut leaderless, coordinators) =
+            split_coordinators(&[health.leaderless, health.without_quorum].concat());
+        leaderless.sort();
+        (rates.leaderless, rates.groups_incomplete) = (leaderless, !coordinators.is_empty());
+        let broker_ids = cluster.brokers.into_iter().map(|broker| broker.id);
         rates.silent = broker_ids.filter(|id| !has_responded(*id)).collect();
         if !args.once && output.format() == Format::Text {
             output.bytes(CLEAR_SCREEN.as_bytes())?;
@@ -139,7 +149,14 @@ fn compute_rates(
         current.iter().flat_map(|node| node.groups.clone()).collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.lag_records));
     groups.truncate(rows);
-    Rates { brokers, silent: Vec::new(), topics, groups }
+    Rates {
+        brokers,
+        silent: Vec::new(),
+        leaderless: Vec::new(),
+        groups_incomplete: false,
+        topics,
+        groups,
+    }
 }
 
 fn broker_rates(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerRates {
@@ -207,7 +224,15 @@ fn format_tables(rates: &Rates) -> String {
     }
     let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not respond"));
     let brokers = brokers.render() + &silent.collect::<String>();
-    [brokers, topics.render(), groups.render()].join("\n\n")
+    let (mut topics, mut groups) = (topics.render(), groups.render());
+    if !rates.leaderless.is_empty() {
+        let count = pluralize(rates.leaderless.len(), "partition");
+        topics = format!("{topics}\n{count} without a leader: {}", first_names(&rates.leaderless));
+    }
+    if rates.groups_incomplete {
+        groups.push_str("\nthe lag of some groups is unknown: their coordinators have no leader");
+    }
+    [brokers, topics, groups].join("\n\n")
 }
 
 #[cfg(test)]

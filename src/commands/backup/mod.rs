@@ -22,6 +22,7 @@ mod prune;
 mod reader;
 mod restore;
 mod s3;
+mod s3_wait;
 mod snapshot;
 mod storage;
 mod verify;

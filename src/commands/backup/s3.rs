@@ -1,6 +1,7 @@
 //! Configures the S3 client from the `AWS_…` environment variables and the AWS profile.
 
 use super::profile::{CredentialProcess, Environment, Profile};
+use super::s3_wait::ReportingConnector;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use object_store::ClientConfigKey;
@@ -21,7 +22,7 @@ pub(super) fn open(bucket: &str) -> Result<AmazonS3, Failure> {
     let variables =
         variables.filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
     let builder = configure(&variables.filter(|(_, value)| !value.is_empty()).collect())?;
-    let builder = builder.with_bucket_name(bucket);
+    let builder = builder.with_bucket_name(bucket).with_http_connector(ReportingConnector);
     client::prepare_tls();
     let mut store = builder.clone().build();
     if store.is_err()

@@ -24,6 +24,28 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(4);
 /// transfer that fails after that long.
 const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
 
+/// The next step for each symptom in the error of an S3 request.
+const HINTS: &[(&str, &str)] = &[
+    (
+        "InvalidContentType",
+        "the endpoint does not use TLS: use http:// in AWS_ENDPOINT_URL, and set AWS_ALLOW_HTTP=true",
+    ),
+    (
+        "invalid peer certificate",
+        "check the endpoint's host name, or set SSL_CERT_FILE to the certificate of its CA",
+    ),
+    (
+        "Connection refused",
+        "check that the service is running at the address in AWS_ENDPOINT_URL or in the profile",
+    ),
+    (
+        "failed to lookup address",
+        "check the host name in AWS_ENDPOINT_URL, and the region in AWS_REGION",
+    ),
+    ("InvalidAccessKeyId", s3::CREDENTIALS_HINT),
+    ("SignatureDoesNotMatch", s3::CREDENTIALS_HINT),
+];
+
 /// The backup location argument of a command.
 #[derive(Debug, Args)]
 pub(super) struct Location {
@@ -202,6 +224,9 @@ fn store_failure(location: &str, error: &Error) -> Failure {
         (None, None) => text.clone(),
     };
     let failure = Failure::new(exit, format!("{location}: {reason}"));
+    if let Some((_, hint)) = HINTS.iter().find(|(symptom, _)| reason.contains(symptom)) {
+        return failure.hint(*hint);
+    }
     if !reason.contains("timed out") {
         return failure;
     }

@@ -8,6 +8,7 @@ use super::snapshot::{Fingerprint, SavedFile, SavedPartition};
 use super::storage::{Listing, Storage};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::wait::Wait;
 use crate::commands::copy::batch::{self, is_dense, span};
 use crate::commands::copy::lineage::{self, Lineage};
 use crate::commands::copy::log::{Log, RemoteLog, TombstoneHorizon, read_with_history};
@@ -120,6 +121,8 @@ impl<'a> BackupWriter<'a> {
                 result => return result,
             }
             let deadline = Instant::now() + COMPACTION_WAIT_MAX;
+            let wait = Wait::begin(job.log.name());
+            wait.set_cause("a compaction is in progress");
             while TombstoneHorizon::of(
                 &job.log.history().await.map_err(PartitionSaveError::Source)?,
             )

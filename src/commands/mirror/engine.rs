@@ -5,6 +5,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
+use crate::cli::{probe, wait};
 use crate::commands::connection::client_for;
 use crate::commands::copy::cluster_state::ClusterStateKind;
 use crate::commands::copy::log::{Log, RemoteLog};
@@ -66,21 +67,31 @@ pub(super) struct Mirror<'a> {
     retry_permits: Semaphore,
 }
 
+/// Attributes a connection failure to the source, for which `--from` takes the place of the connection flags.
+async fn source_failure(failure: Failure, client: &client::Client) -> Failure {
+    let mut failure = probe::explain(failure, client, "--from").await;
+    failure.message = format!("the source: {}", failure.message);
+    match failure.hint.clone() {
+        Some(hint) if hint.contains("--server") => {
+            failure.hint("--from accepts a comma-separated list of brokers")
+        }
+        Some(hint) if hint.contains("--ca") || hint.contains("--credentials") => failure.hint(format!(
+            "{hint}. For the source, save these flags with `ottla context add`, and pass the context's name to --from"
+        )),
+        Some(_) | None => failure,
+    }
+}
+
 /// Connects to the source cluster given by `--from`.
 pub(super) async fn connect_source(
     from: &str,
     target: &RemoteCluster,
 ) -> Result<RemoteCluster, Failure> {
-    let connected = RemoteCluster::connect(&client_for(from, target.client().timeout())?).await;
-    let source = connected.map_err(|failure| {
-        let is_unreachable = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
-        let failure = Failure { message: format!("the source: {}", failure.message), ..failure };
-        if is_unreachable {
-            failure.hint("--from accepts a comma-separated list of brokers")
-        } else {
-            failure
-        }
-    })?;
+    let client = wait::track(&client_for(from, target.client().timeout())?, "the source cluster");
+    let source = match RemoteCluster::connect(&client).await {
+        Ok(source) => source,
+        Err(failure) => return Err(source_failure(failure, &client).await),
+    };
     if source.cluster_id() == target.cluster_id() {
         let message =
             format!("--from {from} is the target cluster itself; specify the target with --server");

@@ -7,6 +7,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
+use crate::cli::wait::Wait;
 use crate::commands::copy::remote::RemoteCluster;
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{TopicPattern, parse_topic_name};
@@ -121,6 +122,7 @@ async fn await_mirror(
 ) -> Result<Vec<MirrorView>, Failure> {
     let deadline = Instant::now() + QUIET_PERIOD + target.client().timeout();
     let (mut previous, mut changed_at, mut changes) = (HighWatermarks::new(), Instant::now(), 0);
+    let wait = Wait::begin("the mirror to catch up");
     loop {
         let polled_at = Instant::now();
         let views = status::read(target.client(), args.topics.as_ref()).await?;
@@ -152,6 +154,12 @@ async fn await_mirror(
         let Some(behind) = pending.into_iter().find(|view| !is_caught_up(view)) else {
             return Ok(views);
         };
+        wait.set_cause(behind.error.clone().unwrap_or_else(|| {
+            format!(
+                "the source must receive no records for {} s, and all earlier ones must be copied",
+                QUIET_PERIOD.as_secs()
+            )
+        }));
         if Instant::now() >= deadline {
             return Err(match &behind.error {
                 Some(error) => {
@@ -184,7 +192,10 @@ async fn catch_up(
         return Err(Failure::new(Exit::Conflict, format!("the source has no topic {missing}"))
             .hint("exclude it with --topics, or pass --force to promote it as it is"));
     }
+    let wait = Wait::begin("the source");
+    wait.set_cause(format!("it must receive no records for {} s", QUIET_PERIOD.as_secs()));
     sleep(QUIET_PERIOD).await;
+    drop(wait);
     let session_args = SessionArgs::default();
     let session = Session::new(target, CopyKind::Mirror, &session_args);
     let is_selected = &|name: &str| names.contains(name);

@@ -2,6 +2,7 @@
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::wait::Wait;
 use client::Client;
 use protocol::TopicName;
 use std::time::Duration;
@@ -14,6 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<Exit, Failure> {
     let deadline = Instant::now() + client.timeout();
     let mut ticker = interval(POLL_INTERVAL);
+    let wait = Wait::begin(format!("topic {name}"));
+    wait.set_cause("its new partitions have not all elected a leader yet");
     loop {
         ticker.tick().await;
         let topic = client.describe(name).await?;

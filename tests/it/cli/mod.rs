@@ -3,9 +3,11 @@
 pub mod bench;
 pub mod cluster;
 pub mod config;
+pub mod connection_errors;
 pub mod delivery;
 pub mod groups;
 pub mod log;
 pub mod records;
 pub mod tour;
 pub mod usage;
+pub mod waits;
