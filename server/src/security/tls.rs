@@ -27,7 +27,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -435,16 +435,20 @@ fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
     Ok([authority?, certificate?, key?, revoked?, public?, public_key?])
 }
 
-/// Rejects a secret file that is accessible to users other than its owner.
+/// Rejects a secret file that is accessible to users other than its owner. A file that root owns may also be readable by
+/// its group, which is how Kubernetes gives a mounted Secret to an unprivileged process.
 fn check_private(path: &Path) -> io::Result<()> {
     let Ok(file) = fs::metadata(path) else { return Ok(()) };
     let mode = file.permissions().mode() & 0o777;
-    if mode % 0o100 == 0 {
+    let forbidden = if file.uid() == 0 { 0o037 } else { 0o077 };
+    if mode & forbidden == 0 {
         return Ok(());
     }
     let path = path.display();
-    let message =
-        format!("{path} is accessible to other users (mode {mode:o}): run chmod 600 {path}");
+    let message = format!(
+        "{path} is accessible to other users (mode {mode:o}): run chmod 600 {path}, or for a Kubernetes Secret, set \
+         defaultMode: 0440 and an fsGroup"
+    );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
