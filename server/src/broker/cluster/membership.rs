@@ -102,6 +102,12 @@ impl Cluster {
         }
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
             let reason = self.router.node().rejection_reason(peer)?;
+            // A replacement may have taken over the address of a former member, which says nothing about this node. Before
+            // this node has joined, the same response means that `--initial` is wrong.
+            let has_joined = !self.router.peers().cluster().is_nil();
+            if has_joined && reason.ends_with(&format!("is not node {peer}")) {
+                return None;
+            }
             Some(match peer {
                 NodeId::WHOEVER => format!("the cluster to join rejects this node: {reason}"),
                 peer => format!("node {peer} rejects this node: {reason}"),
