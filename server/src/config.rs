@@ -203,6 +203,10 @@ pub struct Config {
     #[arg(long = "drain-ms", env = "OTTLA_DRAIN_MS", value_name = "MS", default_value = "0")]
     #[arg(value_parser = milliseconds, hide_short_help = true)]
     pub drain: Duration,
+    /// Maximum time to wait after SIGTERM until every partition has a quorum without this node, in milliseconds
+    #[arg(long = "safe-stop-wait-ms", env = "OTTLA_SAFE_STOP_WAIT_MS", value_name = "MS")]
+    #[arg(value_parser = milliseconds, default_value = "0", hide_short_help = true)]
+    pub safe_stop_wait: Duration,
     /// Rack of this node; the replicas of a partition are spread across racks
     #[arg(long, env = "OTTLA_RACK")]
     pub rack: Option<String>,
@@ -353,6 +357,8 @@ pub const COORDINATORS_MAX: u32 = 256;
 const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(1);
 /// The maximum time that a node keeps serving after it is asked to stop.
 const DRAIN_MAX: Duration = Duration::from_mins(10);
+/// The maximum time that a node waits until it is safe to stop.
+const SAFE_STOP_WAIT_MAX: Duration = Duration::from_hours(1);
 /// The minimum interval between retention checks, each of which examines every segment of the node.
 const RETENTION_CHECK_MIN: Duration = Duration::from_millis(10);
 /// The minimum offset retention. Zero is rejected because it means "never" in other settings.
@@ -439,6 +445,10 @@ impl Config {
     }
 
     fn check_limits(&self) -> Result<(), ConfigError> {
+        if self.safe_stop_wait > SAFE_STOP_WAIT_MAX {
+            let (wait, max) = (self.safe_stop_wait.as_millis(), SAFE_STOP_WAIT_MAX.as_millis());
+            return Err(ConfigError(format!("safe-stop-wait-ms {wait} is above {max}")));
+        }
         for (name, limit) in [
             ("replicas-max", self.replicas_max),
             ("fetches-max", self.fetches_max),

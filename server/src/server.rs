@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   start  listeners → store → broker (peers, metadata, tasks) → HTTP, Kafka
-//!   stop   report not ready, transfer leaderships, keep serving for the drain time → finish HTTP requests
-//!          → finish requests from other nodes → flush and close the store
+//!   stop   report not ready → optionally wait until stopping is safe → transfer leaderships, keep serving for the drain
+//!          time → finish HTTP requests → finish requests from other nodes → flush and close the store
 //! ```
 
 mod addresses;
@@ -255,6 +255,10 @@ impl Server {
 
     /// Shuts the node down without losing requests, in the order described in the module documentation.
     pub async fn shutdown(self) -> io::Result<()> {
+        let safe_stop_wait = self.live.now().safe_stop_wait;
+        if !safe_stop_wait.is_zero() {
+            Box::pin(self.broker.cluster().await_safe_stop(safe_stop_wait)).await;
+        }
         self.broker.drain(self.live.now().drain).await;
         let grace = Limits::DEFAULT.shutdown_grace + HTTP_CLOSE_TIMEOUT;
         self.tasks.close(grace).await;

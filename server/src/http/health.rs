@@ -21,6 +21,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(livez))
         .routes(routes!(readyz))
+        .routes(routes!(readyz_caught_up))
         .routes(routes!(healthz))
         .routes(routes!(status_ready))
         .routes(routes!(healthy))
@@ -57,7 +58,26 @@ async fn livez() -> &'static str {
     )
 )]
 async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>) {
-    match state.broker.cluster().ready() {
+    readiness(state.broker.cluster().ready())
+}
+
+/// Reports whether this node is ready, and its replicas have caught up since it started.
+///
+/// Use this as the readiness probe if an orchestrator restarts the next node as soon as this one is ready. Once the replicas
+/// have been in sync, the response is that of `/readyz` until the node restarts.
+#[utoipa::path(
+    get, path = "/readyz/caught-up", tag = "health",
+    responses(
+        (status = 200, description = "The node is ready and has caught up", body = Readiness),
+        (status = 503, description = "The node is not ready or has not caught up; the body lists the reasons", body = Readiness),
+    )
+)]
+async fn readyz_caught_up(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>) {
+    readiness(state.broker.cluster().ready_and_caught_up().await)
+}
+
+fn readiness(check: Result<(), Vec<String>>) -> (StatusCode, Json<Readiness>) {
+    match check {
         Ok(()) => (StatusCode::OK, Json(Readiness { ready: true, reasons: Vec::new() })),
         Err(reasons) => {
             (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { ready: false, reasons }))

@@ -100,6 +100,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET POST", "/", RequiredPermission::Public),
     ("GET", "/livez", RequiredPermission::Public),
     ("GET", "/readyz", RequiredPermission::Public),
+    ("GET", "/readyz/caught-up", RequiredPermission::Public),
     ("GET", "/healthz", RequiredPermission::Public),
     ("GET", "/status/ready", RequiredPermission::Public),
     ("GET", "/healthy", RequiredPermission::Public),

@@ -14,6 +14,7 @@
 //!     ├── rebuild ── replaces replicas whose logs are damaged
 //!     ├── redundancy ── coordinators get three replicas once there are three brokers
 //!     ├── safety ── whether a broker can be stopped
+//!     ├── restart ── whether this node has caught up after a start, and when it may stop
 //!     ├── probe ── fresh evidence of which brokers are up
 //!     ├── recovery ── groups that lost their quorum permanently
 //!     ├── liveness ── which brokers respond, and whether the controller has a quorum
@@ -50,6 +51,7 @@ mod redundancy;
 mod relocation;
 mod repair;
 mod request;
+mod restart;
 mod safety;
 mod status;
 mod topic_plans;
@@ -157,6 +159,8 @@ struct NodeMembershipState {
     /// Whether this node has applied all metadata that was committed before it started. Until then, an object that it
     /// does not know may still exist.
     caught_up: watch::Sender<bool>,
+    /// Whether the replicas on this node have caught up with their leaders since it started.
+    replica_catch_up: restart::CatchUp,
     /// The reason why the cluster rejects this node, if it does.
     rejection: watch::Sender<Option<String>>,
     /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not ready.
@@ -179,6 +183,7 @@ impl Cluster {
     ) -> Self {
         let membership = NodeMembershipState {
             caught_up: watch::Sender::new(false),
+            replica_catch_up: restart::CatchUp::new(),
             rejection: watch::Sender::new(None),
             stopping: CancellationToken::new(),
         };

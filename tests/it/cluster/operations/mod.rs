@@ -1,4 +1,5 @@
 //! Recovery, health and `safe-to-stop` report the true state of the cluster.
 
 mod redundancy;
+mod rolling_restart;
 mod safe_to_stop;
