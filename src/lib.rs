@@ -3,6 +3,7 @@
 //! ```text
 //!   tour         a self-checking demonstration on this machine
 //!   demo         a local cluster of child processes
+//!   dev          one temporary node for the tests of applications
 //!   server       runs one broker
 //!   topic        create, list, describe, alter, delete, add-partitions, trim
 //!   produce      sends input lines as records, in order within each partition
@@ -28,7 +29,7 @@
 //!   version
 //! ```
 //!
-//! All commands except `server`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
+//! All commands except `server`, `dev`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
 //! through its HTTP API ([`client`]), print through [`output`], and return an [`Exit`] or a [`Failure`].
 //!
 //! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs written for the first
@@ -120,6 +121,8 @@ enum Command {
     Tour,
     /// Run a local cluster until Ctrl-C
     Demo(commands::demo::DemoArgs),
+    /// Run one temporary node for integration tests
+    Dev(Box<commands::dev::DevArgs>),
     /// Run one broker
     Server(Box<commands::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
@@ -224,6 +227,11 @@ impl Cli {
         if let Command::Server(args) = command {
             return commands::server::run(*args).await;
         }
+        if let Command::Dev(args) = command {
+            let mut output = global.output();
+            let result = Box::pin(commands::dev::run(*args, global.timeout, &mut output)).await;
+            return output.finish(result).into();
+        }
         init_client_logging();
         let mut output = global.output();
         let result = global.run(command, &mut output).await;
@@ -235,7 +243,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
     match command {
         Command::Tour => Box::pin(commands::tour::run(output)).await,
         Command::Demo(args) => commands::demo::run(args, client, output).await,
-        Command::Server(_) | Command::Context(_) => {
+        Command::Server(_) | Command::Dev(_) | Command::Context(_) => {
             unreachable!("these commands need no client and were handled earlier")
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,

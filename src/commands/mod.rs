@@ -12,6 +12,7 @@ pub(crate) mod context;
 pub(crate) mod copy;
 pub(crate) mod declaration;
 pub(crate) mod demo;
+pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod generate;

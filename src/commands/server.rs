@@ -278,7 +278,7 @@ fn reload_config(live: &LiveConfig, file: Option<&Path>) {
 }
 
 /// Sets up logging to standard error.
-fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
+pub(super) fn init_logging(config: &Config) -> Result<LogFilterHandle, String> {
     let (filter, handle) = reload::Layer::new(parse_targets(&config.log_level)?);
     let layer = fmt::layer().with_writer(io::stderr).with_ansi(is_stderr_coloured());
     let layer = match config.log_format {
@@ -304,7 +304,7 @@ fn shutdown_signal() -> io::Result<impl Future<Output = &'static str>> {
 }
 
 /// Waits until standard input is closed.
-async fn stdin_closed() {
+pub(super) async fn stdin_closed() {
     let mut stdin = tokio::io::stdin();
     let mut buffer = [0; 256];
     while stdin.read(&mut buffer).await.is_ok_and(|read| read > 0) {}

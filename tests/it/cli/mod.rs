@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod config;
 pub mod connection_errors;
 pub mod delivery;
+pub mod dev;
 pub mod groups;
 pub mod log;
 pub mod records;

@@ -1,0 +1,310 @@
+//! `ottla dev`: runs one node in this process, for the integration tests of applications.
+//!
+//! Standard output carries exactly one line, which is printed once produce requests and consumer groups succeed without a
+//! retry. The node's settings come only from the flags of this command, so a variable that is meant for `ottla server`
+//! cannot make it join a cluster or open that server's data.
+
+use super::server::{init_logging, stdin_closed};
+use super::topic::parse_name;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::stop::ShutdownSignals;
+use clap::Args;
+use protocol::{PARTITIONS_MAX, TopicName};
+use serde::Serialize;
+use server::Server;
+use server::broker::{Cluster, NewTopic};
+use server::config::{Config, HostName, KafkaListener};
+use server::coordinator::GroupName;
+use server::process::raise_open_file_limit;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+use tempfile::NamedTempFile;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// The address of a listener that takes a free port.
+const ANY_PORT: &str = "127.0.0.1:0";
+/// The subdirectory of `--data` that the node uses. It keeps this command from opening the data of a cluster's node.
+const NODE_DIR: &str = "dev-node";
+/// The interval between checks at startup.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Flags of `ottla dev`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+When the node is ready, it prints one line of JSON with its addresses to standard output.
+Topics that a Kafka client uses are created automatically. SIGTERM or Ctrl-C stops the node.
+
+Examples:
+  ottla dev
+  ottla dev --any-port --topic orders:6 --topic payments")]
+pub(crate) struct DevArgs {
+    /// Create this topic before reporting that the node is ready; repeatable
+    #[arg(long = "topic", short, value_name = "NAME[:PARTITIONS]", value_delimiter = ',')]
+    #[arg(value_parser = parse_topic)]
+    topics: Vec<InitialTopic>,
+    /// Default number of partitions for new topics
+    #[arg(long, short, value_name = "N", default_value = "1", value_parser = parse_partitions)]
+    partitions: u32,
+    /// Keep the data in this directory [default: a temporary directory that is deleted on exit]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Use free ports instead of the default ones
+    #[arg(long)]
+    any_port: bool,
+    /// Address of the Kafka listener; for several listeners, use NAME=HOST:PORT [default: 127.0.0.1:9092]
+    #[arg(long, env = "OTTLA_KAFKA", value_name = "HOST:PORT", value_delimiter = ',')]
+    kafka: Vec<KafkaListener>,
+    /// Address to advertise to Kafka clients, per listener name [default: the bound address, with 127.0.0.1 for 0.0.0.0]
+    #[arg(long, env = "OTTLA_ADVERTISE_KAFKA", value_name = "HOST:PORT", value_delimiter = ',')]
+    advertise_kafka: Vec<KafkaListener>,
+    /// Address of the HTTP listener [default: 127.0.0.1:8080]
+    #[arg(long, env = "OTTLA_HTTP", value_name = "HOST:PORT")]
+    http: Option<String>,
+    /// HTTP address to advertise to clients [default: the bound address, with 127.0.0.1 for 0.0.0.0]
+    #[arg(long, env = "OTTLA_ADVERTISE_HTTP", value_name = "HOST:PORT")]
+    advertise_http: Option<String>,
+    /// Additional host name to accept in HTTP requests, or *.NAME for all subdomains; repeatable
+    #[arg(long = "http-host", env = "OTTLA_HTTP_HOST", value_name = "NAME", value_delimiter = ',')]
+    http_hosts: Vec<HostName>,
+    /// Allow access from other machines or containers; every client is an administrator
+    #[arg(long, env = "OTTLA_INSECURE")]
+    insecure: bool,
+    /// Stop when standard input is closed, which happens when the process that holds the pipe exits
+    #[arg(long)]
+    exit_with_parent: bool,
+    /// Log level: error, warn, info, debug, or a filter such as raft=debug,info
+    #[arg(long, env = "OTTLA_LOG_LEVEL", value_name = "FILTER", default_value = "warn")]
+    log_level: String,
+}
+
+/// A topic that is created at startup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct InitialTopic {
+    name: TopicName,
+    partitions: Option<u32>,
+}
+
+/// The line that reports that the node is ready.
+#[derive(Serialize)]
+struct Ready {
+    /// The advertised address of the first Kafka listener, if there is one.
+    kafka: Option<String>,
+    /// The advertised HTTP address.
+    http: String,
+    data: String,
+    pid: u32,
+}
+
+/// Runs the node until a signal arrives. `timeout` limits how long it may take to become ready.
+pub(crate) async fn run(
+    args: DevArgs,
+    timeout: Duration,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut signals = ShutdownSignals::listen()?;
+    let temporary;
+    let data = if let Some(data) = &args.data {
+        fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
+        data.as_path()
+    } else {
+        temporary = tempfile::Builder::new().prefix("ottla-dev-").tempdir().map_err(|error| {
+            Failure::file(&std::env::temp_dir(), &error)
+                .hint("set TMPDIR to a writable directory, or pass --data DIR")
+        })?;
+        temporary.path()
+    };
+    let server = Box::pin(start(&args, data)).await?;
+    let serving = async {
+        Box::pin(prepare(&server, &args.topics, timeout)).await?;
+        announce(server.broker().cluster(), data, output)?;
+        tokio::select! {
+            reason = server.failed() => Err(Failure::new(Exit::Failed, reason)),
+            () = stdin_closed(), if args.exit_with_parent => Ok(()),
+        }
+    };
+    let outcome = signals.run_cancellable(serving).await;
+    let stopped = Box::pin(server.shutdown()).await;
+    match (outcome, stopped) {
+        // A signal is the normal way to stop the node.
+        (Err(failure), _) if failure.exit != Exit::Interrupted => Err(failure),
+        (_, Err(error)) => Err(Failure::new(Exit::Failed, format!("shutdown failed: {error}"))),
+        (_, Ok(())) => Ok(Exit::Done),
+    }
+}
+
+async fn start(args: &DevArgs, data: &Path) -> Result<Server, Failure> {
+    // The node has no peers, so any secret will do. The default one would be written to the home directory.
+    let secret = NamedTempFile::new_in(data)
+        .and_then(|file| fs::write(&file, Uuid::new_v4().to_string()).map(|()| file))
+        .map_err(|error| Failure::file(data, &error))?;
+    let config =
+        Config { cluster_secret_file: Some(secret.path().into()), ..configure(args, data) };
+    config.check().map_err(|error| Failure::new(Exit::Usage, error.0))?;
+    init_logging(&config).map_err(|reason| Failure::new(Exit::Usage, reason))?;
+    raise_open_file_limit();
+    Box::pin(Server::start(config)).await.map_err(|error| start_failure(&error))
+}
+
+fn start_failure(error: &io::Error) -> Failure {
+    let failure = |exit| Failure::new(exit, error.to_string());
+    if error.kind() == io::ErrorKind::AddrInUse {
+        failure(Exit::Conflict).hint("pass --any-port to use free ports")
+    } else if error.kind() == io::ErrorKind::ResourceBusy {
+        failure(Exit::Conflict).hint("give each node its own --data directory")
+    } else if error.kind() == io::ErrorKind::InvalidInput {
+        failure(Exit::Configuration)
+    } else {
+        failure(Exit::Failed)
+    }
+}
+
+/// Returns the node's settings.
+fn configure(args: &DevArgs, data: &Path) -> Config {
+    let mut defaults = Config::default();
+    if args.any_port {
+        (defaults.http, defaults.kafka) = (ANY_PORT.into(), vec![KafkaListener::new(ANY_PORT)]);
+    }
+    let http = args.http.as_ref().unwrap_or(&defaults.http).clone();
+    let kafka = if args.kafka.is_empty() { &defaults.kafka } else { &args.kafka }.clone();
+    let mut advertise_kafka = args.advertise_kafka.clone();
+    for KafkaListener { name, address } in &kafka {
+        if let Some(address) = loopback_for_wildcard(address)
+            && advertise_kafka.iter().all(|advertised| advertised.name != *name)
+        {
+            advertise_kafka.push(KafkaListener { name: name.clone(), address });
+        }
+    }
+    Config {
+        data: data.join(NODE_DIR),
+        advertise_http: args.advertise_http.clone().or_else(|| loopback_for_wildcard(&http)),
+        http,
+        http_hosts: args.http_hosts.clone(),
+        kafka,
+        advertise_kafka,
+        peer: ANY_PORT.into(),
+        insecure: args.insecure,
+        log_level: args.log_level.clone(),
+        auto_create_topics: true,
+        new_topic_partitions: args.partitions,
+        // One coordinator serves all groups, so a single request at startup shows that every group is ready.
+        coordinators: 1,
+        rebalance_delay: Duration::ZERO,
+        ..defaults
+    }
+}
+
+/// Returns the loopback address of a listener that is bound to all interfaces on a fixed port. A container's host reaches
+/// the listener there if the port is published under the same number.
+fn loopback_for_wildcard(address: &str) -> Option<String> {
+    let bound: SocketAddr = address.parse().ok()?;
+    (bound.ip().is_unspecified() && bound.port() != 0)
+        .then(|| format!("127.0.0.1:{}", bound.port()))
+}
+
+/// Creates the topics and the group coordinator, and waits until all of them serve requests.
+async fn prepare(
+    server: &Server,
+    topics: &[InitialTopic],
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let (cluster, deadline) = (server.broker().cluster(), Instant::now() + timeout);
+    wait_until_healthy(cluster, deadline).await?;
+    for topic in topics {
+        create_topic(cluster, topic, deadline).await?;
+    }
+    // Reading the offsets of any group creates the coordinator, but not the group.
+    let group = GroupName::new("ottla-dev").expect("the group name is valid");
+    while let Err(error) = server.broker().groups().committed_offsets(&group, None).await {
+        pause_or_fail(deadline, &error.message).await?;
+    }
+    wait_until_healthy(cluster, deadline).await
+}
+
+async fn wait_until_healthy(cluster: &Cluster, deadline: Instant) -> Result<(), Failure> {
+    loop {
+        let reasons = match cluster.ready() {
+            Err(reasons) => reasons,
+            Ok(()) if cluster.view().cluster_id.is_nil() => vec!["the cluster has no id".into()],
+            Ok(()) => cluster.health().await.reasons,
+        };
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        pause_or_fail(deadline, &reasons.join("; ")).await?;
+    }
+}
+
+/// Waits before the next check at startup, or fails with `reason` if the deadline has passed.
+async fn pause_or_fail(deadline: Instant, reason: &str) -> Result<(), Failure> {
+    if Instant::now() >= deadline {
+        let message = format!("the node is not ready within --timeout: {reason}");
+        return Err(Failure::new(Exit::Unhealthy, message));
+    }
+    sleep(POLL_INTERVAL).await;
+    Ok(())
+}
+
+/// Creates a topic, unless `--data` already has it.
+async fn create_topic(
+    cluster: &Cluster,
+    InitialTopic { name, partitions }: &InitialTopic,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    if let Ok(existing) = cluster.topic(name) {
+        let actual = existing.partitions;
+        let Some(requested) = partitions.filter(|count| *count != actual) else { return Ok(()) };
+        let message =
+            format!("topic {name} exists with a partition count of {actual}, not {requested}");
+        let hint = format!("pass --topic {name}:{actual}, or use another --data directory");
+        return Err(Failure::new(Exit::Conflict, message).hint(hint));
+    }
+    let topic = NewTopic {
+        name: name.clone(),
+        partitions: *partitions,
+        replication_factor: None,
+        config: BTreeMap::new(),
+        validate_only: false,
+    };
+    let created = Box::pin(cluster.create_topic(topic, deadline)).await;
+    created.map(drop).map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot create topic {name}: {}", error.message))
+    })
+}
+
+fn announce(cluster: &Cluster, data: &Path, output: &mut Output) -> Result<(), Failure> {
+    let broker = cluster.view().brokers.pop().expect("a node that is ready has registered");
+    let config = cluster.config();
+    let kafka = config.kafka.iter().find_map(|listener| broker.kafka.get(&listener.name)).cloned();
+    let (data, pid) = (data.display().to_string(), std::process::id());
+    let ready = Ready { kafka, http: broker.http, data, pid };
+    output.json(&ready)?;
+    output.flush()?;
+    if output.shows_progress() {
+        output.note(format!(
+            "ready; the console is at http://{}/, and Ctrl-C stops the node",
+            ready.http
+        ));
+    }
+    Ok(())
+}
+
+/// Parses `NAME` or `NAME:PARTITIONS`.
+fn parse_topic(text: &str) -> Result<InitialTopic, String> {
+    let (name, partitions) = match text.split_once(':') {
+        Some((name, partitions)) => (name, Some(parse_partitions(partitions)?)),
+        None => (text, None),
+    };
+    Ok(InitialTopic { name: parse_name(name)?, partitions })
+}
+
+fn parse_partitions(text: &str) -> Result<u32, String> {
+    let count = text.parse().ok().filter(|count| (1..=PARTITIONS_MAX).contains(count));
+    count
+        .ok_or_else(|| format!("{text:?} is not a number of partitions from 1 to {PARTITIONS_MAX}"))
+}
