@@ -1,7 +1,14 @@
+#if insecure
 # Three brokers, each with its own volume. Create the cluster secret before you apply this file:
 #   head -c 32 /dev/urandom | base64 > cluster.secret
 #   kubectl create secret generic ottla --from-file=cluster.secret
-# Any client inside the Kubernetes cluster can use the brokers. To require TLS and a login, see docs/operate/security.md.
+# Any client inside the Kubernetes cluster can use the brokers. `ottla generate kubernetes --secure` requires TLS and a login.
+#end
+#if secure
+# Three brokers, each with its own volume, that require TLS and a login. Create the Secret ottla-tls before you apply this
+# file. It holds ca.crt, admin.json, and node-ID.crt and node-ID.key for each node id.
+#end
+# docs/operate/kubernetes.md describes the setup, scaling, and how to replace a lost volume.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,6 +23,18 @@ spec:
     - { name: http, port: 8080 }
     - { name: kafka, port: 9092 }
     - { name: peer, port: 7001 }
+---
+# The address for clients. It leads only to brokers that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: ottla-client
+  labels: { app: ottla }
+spec:
+  selector: { app: ottla }
+  ports:
+    - { name: http, port: 8080 }
+    - { name: kafka, port: 9092 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -33,6 +52,7 @@ metadata:
 spec:
   serviceName: ottla
   replicas: 3
+  # A broker becomes ready only together with a majority, so all pods must start at once.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: ottla }
@@ -42,9 +62,20 @@ spec:
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
+#if secure
+        prometheus.io/scheme: https
+#end
     spec:
-      terminationGracePeriodSeconds: 60
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      # Covers --safe-stop-wait-ms, --drain-ms and the shutdown itself.
+      terminationGracePeriodSeconds: 180
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -55,37 +86,75 @@ spec:
                   matchLabels: { app: ottla }
       containers:
         - name: ottla
-          image: ottla
+          image: "{image}"
           command: ["/bin/sh", "-c"]
-          # Node ids start at 1. The id of a lost volume cannot be reused: start its replacement with a new --node-id and --join.
           args:
-            - >-
-              exec ottla server
-              --node-id $((${HOSTNAME##*-} + 1))
-              --advertise-http $HOSTNAME.ottla:8080
-              --advertise-kafka $HOSTNAME.ottla:9092
-              --advertise-peer $HOSTNAME.ottla:7001
-              --initial 1=ottla-0.ottla:7001,2=ottla-1.ottla:7001,3=ottla-2.ottla:7001
-              --cluster-secret-file /etc/ottla/cluster.secret
-              --http-host '*.ottla'
-              --drain-ms 5000
-              --insecure
+            - |
+              set -eu
+              # The name of the headless Service, such as ottla.default.svc.cluster.local.
+              domain=$(hostname -d)
+              # The node id is the pod's ordinal plus one, unless the ConfigMap assigns the pod a new id.
+              id=$((${HOSTNAME##*-} + 1))
+              if [ -e "/etc/ottla-state/$HOSTNAME" ]; then id=$(cat "/etc/ottla-state/$HOSTNAME"); fi
+
+              # Nodes 1 to 3 bootstrap the cluster. Every other node joins it through their pods.
+              initial= join=
+              for ordinal in 0 1 2; do
+                peer=ottla-$ordinal.$domain:7001
+                initial=$initial,$((ordinal + 1))=$peer
+                if [ "ottla-$ordinal" != "$HOSTNAME" ]; then join=$join,$peer; fi
+              done
+              cluster=--initial=${initial#,}
+              if [ "$id" -gt 3 ] || [ -e /etc/ottla-state/bootstrapped ]; then cluster=--join=${join#,}; fi
+
+              # Accept the names of the Services and pods, from ottla to ottla.default.svc.cluster.local.
+              hosts= name=$domain
+              while :; do
+                hosts="$hosts,$name,*.$name,ottla-client${name#ottla}"
+                case $name in *.*) name=${name%.*} ;; *) break ;; esac
+              done
+#if secure
+
+              if [ ! -e "/etc/ottla/node-$id.key" ]; then
+                echo "the Secret ottla-tls has no node-$id.key; add it from ottla security issue --node $id=NAMES" >&2
+                exit 78
+              fi
+              # Links, unlike copies, let the node load renewed certificates and revocation lists.
+              for file in ca.crt ca.crl admin.json public.crt public.key; do ln -sf "/etc/ottla/$file" /run/ottla; done
+              ln -sf "/etc/ottla/node-$id.crt" /run/ottla/node.crt
+              ln -sf "/etc/ottla/node-$id.key" /run/ottla/node.key
+#end
+
+              exec ottla server --node-id "$id" "$cluster" \
+                --advertise-http "$HOSTNAME.$domain:8080" \
+                --advertise-kafka "$HOSTNAME.$domain:9092" \
+                --advertise-peer "$HOSTNAME.$domain:7001" \
+                --http-host "${hosts#,}" \
+                --safe-stop-wait-ms 120000 --drain-ms 5000 \
+#if insecure
+                --cluster-secret-file /etc/ottla/cluster.secret --insecure
+#end
+#if secure
+                --secure /run/ottla
+#end
           ports:
             - { name: http, containerPort: 8080 }
             - { name: kafka, containerPort: 9092 }
             - { name: peer, containerPort: 7001 }
           startupProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: http, scheme: {scheme} }
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: http, scheme: {scheme} }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A rolling update stops the next pod as soon as this probe passes.
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz/caught-up, port: http, scheme: {scheme} }
             periodSeconds: 2
+            timeoutSeconds: 5
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -95,9 +164,24 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secret, mountPath: /etc/ottla, readOnly: true }
+            - { name: state, mountPath: /etc/ottla-state, readOnly: true }
+#if secure
+            - { name: links, mountPath: /run/ottla }
+#end
       volumes:
+#if insecure
         - name: secret
           secret: { secretName: ottla, defaultMode: 0440 }
+#end
+#if secure
+        - name: secret
+          secret: { secretName: ottla-tls, defaultMode: 0440 }
+        - name: links
+          emptyDir: {}
+#end
+        # The operator creates this ConfigMap, so applying this file again does not reset it.
+        - name: state
+          configMap: { name: ottla-state, optional: true }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

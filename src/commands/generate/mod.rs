@@ -1,5 +1,6 @@
 //! `ottla generate`: prints monitoring, deployment and configuration files that match this version.
 
+mod containers;
 mod dashboard;
 
 use crate::cli::args;
@@ -21,7 +22,9 @@ pub(crate) enum GenerateCommand {
     /// Print a systemd unit
     Systemd,
     /// Print Kubernetes manifests for three brokers
-    Kubernetes,
+    Kubernetes(containers::KubernetesArgs),
+    /// Print a Compose file for three brokers on one machine
+    Compose(containers::ImageArgs),
     /// Print a Containerfile for building an image with Podman or Docker
     Containerfile,
     /// Print a config file for `ottla server --config` with every setting, its description and its default
@@ -39,7 +42,8 @@ pub(crate) fn run(command: &GenerateCommand, output: &mut Output) -> Result<Exit
         GenerateCommand::Alerts => include_str!("alerts.yaml").to_owned(),
         GenerateCommand::Dashboard => format!("{:#}", dashboard::dashboard()),
         GenerateCommand::Systemd => include_str!("ottla.service").to_owned(),
-        GenerateCommand::Kubernetes => include_str!("kubernetes.yaml").to_owned(),
+        GenerateCommand::Kubernetes(args) => containers::kubernetes(args),
+        GenerateCommand::Compose(image) => containers::compose(image),
         GenerateCommand::Containerfile => include_str!("Containerfile").to_owned(),
         GenerateCommand::Config => sample(),
         GenerateCommand::Man { folder } => {
