@@ -1,1 +1,29 @@
 //! Decodes records whose schemas are stored in a Confluent-compatible schema registry.
+//!
+//! ```text
+//!   frame      the wire format: a schema id in front of the payload, or in a header
+//!   registry   the registry's client and the cache of compiled schemas
+//!   compile    a schema of any format, compiled from its text
+//!   avro       Avro schemas and data
+//!   protobuf   Protobuf schemas and messages
+//!   input      bounds-checked reading of binary data
+//!   output     JSON output within the size and depth limits
+//!   limits     the limits on schemas and records
+//! ```
+//!
+//! Neither records nor schemas are trusted. Input that exceeds the [`limits`] produces an [`Error`].
+
+mod avro;
+mod compile;
+mod error;
+mod frame;
+mod input;
+pub mod limits;
+mod output;
+mod protobuf;
+mod registry;
+
+pub use compile::{Format, Reference, Schema};
+pub use error::Error;
+pub use frame::{Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
+pub use registry::{Lookup, Registry, check_url};

@@ -1,0 +1,47 @@
+//! Avro schemas and data.
+//!
+//! `apache-avro` parses and validates the schema. Its datum reader is not used, because its limits are global to the
+//! process and are fixed by whichever code uses them first. `datum` writes JSON directly from the bytes instead.
+
+mod datum;
+mod prune;
+mod types;
+
+use crate::compile::Reference;
+use crate::error::Error;
+use apache_avro::Schema;
+use serde_json::json;
+use types::{TypeId, Types};
+
+/// The name of the record that wraps a schema and its references.
+const WRAPPER: &str = "__SchemaWithReferences";
+
+/// A compiled Avro schema.
+#[derive(Debug)]
+pub(crate) struct AvroSchema {
+    types: Types,
+    root: TypeId,
+}
+
+impl AvroSchema {
+    pub(crate) fn compile(text: &str, references: &[Reference]) -> Result<Self, Error> {
+        // As fields of one record, the schemas are parsed in order. Given a list, the parser would recurse from one
+        // schema into the next, and their depths would add up.
+        let mut pruner = prune::Pruner::default();
+        let mut fields = Vec::new();
+        for text in references.iter().map(|reference| reference.text.as_str()).chain([text]) {
+            let schema = pruner.prune(serde_json::from_str(text).map_err(Error::new)?, 1)?;
+            fields.push(json!({ "name": format!("schema{}", fields.len()), "type": schema }));
+        }
+        let wrapper = json!({ "type": "record", "name": WRAPPER, "fields": fields });
+        let Schema::Record(wrapper) = Schema::parse(wrapper).map_err(Error::new)? else {
+            unreachable!("the wrapper is a record");
+        };
+        let (types, root) = Types::build(wrapper.fields.iter().map(|field| &field.schema))?;
+        Ok(Self { types, root })
+    }
+
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
+        datum::to_json(&self.types, self.root, payload)
+    }
+}

@@ -1,0 +1,81 @@
+//! Reduces an Avro schema to the attributes that determine how its data is read, and checks its limits.
+//!
+//! The parser copies a type for each of its aliases and expands defaults recursively, so a short schema could exhaust
+//! memory. It also rejects invalid defaults, which registries and writers accept.
+
+use crate::error::Error;
+use crate::limits::{DEFINITIONS_MAX, DEPTH_MAX, NAME_BYTES_MAX};
+use serde_json::{Map, Value};
+
+/// The maximum sum of the depths of all definitions. The parser copies a definition once for each enclosing record.
+const TOTAL_DEPTH_MAX: usize = 10 * DEFINITIONS_MAX;
+
+/// The running totals of a schema and its references.
+#[derive(Debug, Default)]
+pub(super) struct Pruner {
+    definitions: usize,
+    total_depth: usize,
+}
+
+impl Pruner {
+    /// Prunes a type that is nested `depth` levels deep. Invalid syntax is left for the parser to report.
+    pub(super) fn prune(&mut self, schema: Value, depth: usize) -> Result<Value, Error> {
+        self.definitions += 1;
+        self.total_depth += depth;
+        if depth > DEPTH_MAX {
+            return Err(Error::too_deep());
+        }
+        if self.definitions > DEFINITIONS_MAX {
+            return Err(Error::too_many_definitions());
+        }
+        if self.total_depth > TOTAL_DEPTH_MAX {
+            return Err(Error::new(format_args!(
+                "the depths of its definitions add up to more than the limit of {TOTAL_DEPTH_MAX}"
+            )));
+        }
+        match schema {
+            Value::Array(items) => items.into_iter().map(|it| self.prune(it, depth + 1)).collect(),
+            Value::Object(attributes) => self.prune_object(attributes, depth),
+            Value::String(_) | Value::Null | Value::Bool(_) | Value::Number(_) => scalar(schema),
+        }
+    }
+
+    fn prune_object(&mut self, object: Map<String, Value>, depth: usize) -> Result<Value, Error> {
+        let kind = object.get("type").and_then(Value::as_str);
+        let has_logical_types = matches!(kind, Some("int" | "long" | "bytes" | "fixed"));
+        let mut kept = Map::new();
+        for (key, value) in object {
+            let value = match (key.as_str(), value) {
+                ("fields", Value::Array(fields)) => {
+                    let fields = fields.into_iter().map(|field| self.prune_field(field, depth));
+                    fields.collect::<Result<_, _>>()?
+                }
+                ("type", name @ Value::String(_)) => scalar(name)?,
+                ("type" | "items" | "values", nested) => self.prune(nested, depth + 1)?,
+                ("symbols", symbols) => self.prune(symbols, depth)?,
+                ("name" | "namespace" | "size" | "precision" | "scale", value) => scalar(value)?,
+                ("logicalType", name @ Value::String(_)) if has_logical_types => scalar(name)?,
+                _ => continue,
+            };
+            kept.insert(key, value);
+        }
+        Ok(Value::Object(kept))
+    }
+
+    fn prune_field(&mut self, mut field: Value, depth: usize) -> Result<Value, Error> {
+        let mut take = |key: &str| field.get_mut(key).map(Value::take).unwrap_or_default();
+        let (name, schema) = (scalar(take("name"))?, self.prune(take("type"), depth + 1)?);
+        Ok([("name", name), ("type", schema)].into_iter().collect())
+    }
+}
+
+/// Checks an attribute that must be a name or a number.
+fn scalar(value: Value) -> Result<Value, Error> {
+    if value.is_array() || value.is_object() {
+        Err(Error::new("an array or object appears in place of a name or a number"))
+    } else if value.as_str().is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+        Err(Error::name_too_long())
+    } else {
+        Ok(value)
+    }
+}

@@ -1,0 +1,20 @@
+//! The limits on schemas and records. `docs/develop/schemas.md` lists them for users.
+
+/// The maximum size of a schema's text, including the schemas that it references.
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of schemas that one schema references, directly or indirectly.
+pub const REFERENCES_MAX: usize = 100;
+/// The maximum number of types, fields and enum symbols in a schema and its references.
+pub const DEFINITIONS_MAX: usize = 20_000;
+/// The maximum length of a name or a namespace in a schema.
+pub const NAME_BYTES_MAX: usize = 512;
+/// The maximum nesting depth of a schema and of a record.
+pub const DEPTH_MAX: usize = 64;
+/// The maximum size of a key or value, both before and after decoding.
+pub const RECORD_BYTES_MAX: usize = 8 << 20;
+/// The maximum estimated memory for the parsed form of one Protobuf record.
+pub const MESSAGE_MEMORY_MAX: usize = 64 << 20;
+/// The maximum size of a decimal's unscaled value, in bytes.
+pub const DECIMAL_BYTES_MAX: usize = 512;
+/// The maximum absolute scale of a decimal.
+pub const DECIMAL_SCALE_MAX: usize = 1000;

@@ -1,0 +1,101 @@
+//! Reduces a Protobuf file to the definitions that determine how its messages are read, and checks its limits.
+//!
+//! Options, defaults, extensions and reserved ranges are removed. The linker parses option values recursively without a
+//! limit, and compares every field with every range.
+
+use crate::error::Error;
+use crate::limits::{DEFINITIONS_MAX, NAME_BYTES_MAX};
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, EnumOptions, FileDescriptorProto, MessageOptions,
+    UninterpretedOption,
+};
+
+/// The running total of a schema and its references.
+#[derive(Debug, Default)]
+pub(super) struct Pruner {
+    definitions: usize,
+}
+
+impl Pruner {
+    pub(super) fn prune(&mut self, file: &mut FileDescriptorProto) -> Result<(), Error> {
+        file.options = None;
+        file.source_code_info = None;
+        file.service.clear();
+        file.extension.clear();
+        file.public_dependency.clear();
+        file.weak_dependency.clear();
+        let scope = self.count(0, file.package())?;
+        file.enum_type.iter_mut().try_for_each(|it| self.prune_enum(it, scope))?;
+        file.message_type.iter_mut().try_for_each(|it| self.prune_message(it, scope))
+    }
+
+    /// Counts a definition, and returns the length of its full name, given that of the enclosing scope.
+    fn count(&mut self, scope: usize, name: &str) -> Result<usize, Error> {
+        self.definitions += 1;
+        if self.definitions > DEFINITIONS_MAX {
+            return Err(Error::too_many_definitions());
+        }
+        let length = scope + 1 + name.len();
+        if length > NAME_BYTES_MAX { Err(Error::name_too_long()) } else { Ok(length) }
+    }
+
+    fn prune_message(&mut self, message: &mut DescriptorProto, scope: usize) -> Result<(), Error> {
+        let scope = self.count(scope, message.name())?;
+        let map_entry = MessageOptions { map_entry: Some(true), ..MessageOptions::default() };
+        message.options = is_map_entry(message).then_some(map_entry);
+        message.extension.clear();
+        message.extension_range.clear();
+        message.reserved_range.clear();
+        message.reserved_name.clear();
+        for field in &mut message.field {
+            self.count(scope, field.name())?;
+            if field.type_name().len() > NAME_BYTES_MAX {
+                return Err(Error::name_too_long());
+            }
+            (field.options, field.default_value, field.json_name) = (None, None, None);
+        }
+        for oneof in &mut message.oneof_decl {
+            self.count(scope, oneof.name())?;
+            oneof.options = None;
+        }
+        message.enum_type.iter_mut().try_for_each(|it| self.prune_enum(it, scope))?;
+        message.nested_type.iter_mut().try_for_each(|it| self.prune_message(it, scope))
+    }
+
+    fn prune_enum(&mut self, item: &mut EnumDescriptorProto, scope: usize) -> Result<(), Error> {
+        self.count(scope, item.name())?;
+        item.options = Some(EnumOptions { allow_alias: Some(true), ..EnumOptions::default() });
+        item.reserved_range.clear();
+        item.reserved_name.clear();
+        for value in &mut item.value {
+            self.count(scope, value.name())?;
+            value.options = None;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a message is marked as the entry of a map and has the shape of one. The message parser panics on an
+/// entry of any other shape.
+fn is_map_entry(message: &DescriptorProto) -> bool {
+    // Some registries print the entry as an ordinary message with this option.
+    let sets_map_entry = |option: &UninterpretedOption| {
+        matches!(option.name.as_slice(), [name] if name.name_part == "map_entry")
+            && option.identifier_value() == "true"
+    };
+    let is_marked = message.options.as_ref().is_some_and(|options| {
+        options.map_entry() || options.uninterpreted_option.iter().any(sets_map_entry)
+    });
+    let [key, value] = message.field.as_slice() else { return false };
+    let is_valid_key = key.type_name.is_none()
+        && !matches!(
+            key.r#type(),
+            Type::Double | Type::Float | Type::Bytes | Type::Message | Type::Group | Type::Enum
+        );
+    is_marked
+        && is_valid_key
+        && (key.number(), value.number()) == (1, 2)
+        && key.label() != Label::Repeated
+        && value.label() != Label::Repeated
+}
