@@ -240,6 +240,16 @@ pub struct Config {
     #[arg(long, env = "OTTLA_TRACE_EVERY", value_name = "N", default_value = "1000")]
     #[arg(hide_short_help = true)]
     pub trace_every: u32,
+    /// URL of a Confluent-compatible schema registry, to show Avro, Protobuf and JSON Schema records as JSON
+    #[arg(long, env = "OTTLA_SCHEMA_REGISTRY", value_name = "URL", hide_env_values = true)]
+    pub schema_registry: Option<String>,
+    /// File with USER:PASSWORD for the schema registry
+    #[arg(long, env = "OTTLA_SCHEMA_REGISTRY_CREDENTIALS", value_name = "PATH")]
+    #[arg(hide_short_help = true)]
+    pub schema_registry_credentials: Option<PathBuf>,
+    /// PEM file with the CA certificates of the schema registry [default: the system's]
+    #[arg(long, env = "OTTLA_SCHEMA_REGISTRY_CA", value_name = "PATH", hide_short_help = true)]
+    pub schema_registry_ca: Option<PathBuf>,
     /// Size at which a segment is sealed, in bytes
     #[arg(long, env = "OTTLA_SEGMENT_BYTES", value_name = "BYTES", default_value = "67108864")]
     #[arg(hide_short_help = true)]
@@ -441,6 +451,7 @@ impl Config {
         self.check_limits()?;
         listener::check(&self.kafka, &self.advertise_kafka)?;
         self.check_log_level()?;
+        self.check_schema_registry()?;
         self.check_bootstrap()
     }
 
@@ -462,6 +473,19 @@ impl Config {
             if limit == 0 || limit > LIMIT_MAX {
                 return Err(ConfigError(format!("{name} is {limit}: 1 to {LIMIT_MAX} is allowed")));
             }
+        }
+        Ok(())
+    }
+
+    fn check_schema_registry(&self) -> Result<(), ConfigError> {
+        if let Some(url) = &self.schema_registry {
+            return schema::check_url(url)
+                .map_err(|error| ConfigError(format!("schema-registry: {error}")));
+        }
+        if self.schema_registry_credentials.is_some() || self.schema_registry_ca.is_some() {
+            let message =
+                "schema-registry-credentials and schema-registry-ca require schema-registry";
+            return Err(ConfigError(message.into()));
         }
         Ok(())
     }

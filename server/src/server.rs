@@ -19,7 +19,7 @@ use crate::http::{self, Console, HostPolicy, HttpOptions, Limits, OtherMetrics};
 use crate::kafka::{self, KafkaMetrics, KafkaOptions};
 use crate::metadata::Listeners;
 use crate::metadata::identity::{self, Identity};
-use crate::security::Tls;
+use crate::security::{Tls, tls};
 use crate::tasks::{Tasks, blocking};
 pub use addresses::{Endpoints, free_port};
 use addresses::{
@@ -109,6 +109,7 @@ impl Server {
         let listening =
             [("http", http_address), ("peer", peer_address)].into_iter().chain(listening);
         let security = NodeSecurity::read(&config)?;
+        let registry = schema_registry(&config)?;
         let is_unsecured = security.login_policy() != LoginPolicy::Required;
         check_exposure(is_unsecured, config.insecure, listening)?;
         warn_if_unreachable(http_address, &kafka);
@@ -149,7 +150,8 @@ impl Server {
         let options = broker_options(&live, store.clone(), advertised, secret, &security);
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
-        let tasks = serve_clients(&config, &broker, http, listeners, security.tls.as_ref());
+        let tasks =
+            serve_clients(&config, &broker, http, listeners, security.tls.as_ref(), registry);
         let reload = Arc::default();
         if let Some(tls) = security.tls {
             tasks.spawn("certificate", node_security::reload_loop(tls, Arc::clone(&reload)));
@@ -370,6 +372,7 @@ fn serve_clients(
     http: Endpoint,
     listeners: Vec<(String, Endpoint)>,
     tls: Option<&Arc<Tls>>,
+    registry: Option<schema::Registry>,
 ) -> Tasks {
     let tasks = Tasks::new();
     let stopping = tasks.stopping().clone();
@@ -387,7 +390,7 @@ fn serve_clients(
         }),
         tls: tls.cloned(),
     };
-    let serving = http::serve(http, broker.clone(), options, stopping);
+    let serving = http::serve_with_registry(http, broker.clone(), options, registry, stopping);
     tasks.spawn_to_end("http", async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the HTTP server failed");
@@ -403,6 +406,18 @@ fn serve_clients(
     let serving = kafka::serve(listeners, broker.clone(), options, kafka_metrics, stopping);
     tasks.spawn_to_end("kafka", serving);
     tasks
+}
+
+/// Creates the client of the configured schema registry, which does not have to be running yet.
+fn schema_registry(config: &Config) -> io::Result<Option<schema::Registry>> {
+    let Some(url) = &config.schema_registry else { return Ok(None) };
+    // Another part of the program may have installed a provider already, which works equally well.
+    drop(Arc::unwrap_or_clone(tls::provider()).install_default());
+    let credentials = config.schema_registry_credentials.as_deref();
+    let registry = schema::Registry::new(url, credentials, config.schema_registry_ca.as_deref());
+    registry.map(Some).map_err(|error| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("schema-registry: {error}"))
+    })
 }
 
 fn http_limits(config: &Config) -> Limits {

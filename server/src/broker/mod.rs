@@ -55,8 +55,8 @@ pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub(crate) use read::{
-    PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep, TopicFetch,
-    TopicSearch,
+    DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
+    TopicFetch, TopicSearch,
 };
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,

@@ -14,6 +14,7 @@
 //!   host, origin, cors   the `Host` check, the client's base URL, and cross-origin requests
 //!   extract              path and query parameters, and request bodies
 //!   codec                media types, offsets, records as JSON, and decompression
+//!   decoding             the `decode` parameter, and the client of the schema registry
 //!   records              produce, fetch and poll, shared by the three APIs
 //!   streaming            sharing and pacing of record streams
 //!   metrics              the request, connection and traffic counters
@@ -34,6 +35,7 @@ mod codec;
 mod connection;
 mod console;
 mod cors;
+mod decoding;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -81,9 +83,20 @@ pub async fn serve(
     options: HttpOptions,
     shutdown: CancellationToken,
 ) -> io::Result<()> {
+    serve_with_registry(listener, broker, options, None, shutdown).await
+}
+
+/// Serves HTTP as [`serve`] does, and decodes records with the schemas of `registry` on request.
+pub(crate) async fn serve_with_registry(
+    listener: impl Into<Endpoint>,
+    broker: Broker,
+    options: HttpOptions,
+    registry: Option<schema::Registry>,
+    shutdown: CancellationToken,
+) -> io::Result<()> {
     let (api, description) = all_routes();
     let openapi_json = serde_json::to_vec(&description).map_err(io::Error::other)?;
-    let state = HttpState::new(broker, options, shutdown, openapi_json.into());
+    let state = HttpState::new(broker, options, registry, shutdown, openapi_json.into());
     let router = api
         .merge(console::routes())
         .method_not_allowed_fallback(middleware::guard::method_not_allowed)

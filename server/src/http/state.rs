@@ -1,6 +1,7 @@
 //! The state that all handlers share: the broker, the limits, and the counters that enforce them.
 
 use super::console::Console;
+use super::decoding::SchemaDecoder;
 use super::host::HostPolicy;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
@@ -61,6 +62,8 @@ pub(super) struct Inner {
     /// The rate limiter for the chunks of follow streams.
     pub(super) stream_pace: StreamPace,
     pub(super) shared_chunks: SharedChunks,
+    /// The schema registry, if one is configured.
+    pub(super) schema_decoder: Option<SchemaDecoder>,
     request_limit: ConcurrencyLimit,
     read_limit: ConcurrencyLimit,
     request_budget: Budget,
@@ -82,6 +85,7 @@ impl HttpState {
     pub(super) fn new(
         broker: Broker,
         HttpOptions { limits, access, console, other_metrics, tls }: HttpOptions,
+        registry: Option<schema::Registry>,
         stopping: CancellationToken,
         openapi: bytes::Bytes,
     ) -> Self {
@@ -107,6 +111,7 @@ impl HttpState {
             response_budget: response_budget.with_stream_limit(&follows),
             stream_pace: StreamPace::new(),
             shared_chunks: SharedChunks::default(),
+            schema_decoder: registry.map(SchemaDecoder::new),
             callers: Arc::new(Callers::new(limits.caller_limits())),
             host_policy: access,
             console,

@@ -81,6 +81,17 @@ impl ConsumerGroups {
         poll: Poll,
         mut render: impl FnMut(&Polled) -> Result<(T, Vec<u64>), Error>,
     ) -> Result<Delivered<T>, Error> {
+        self.poll_prepared(poll, |_| std::future::ready(Ok(())), |polled, ()| render(polled)).await
+    }
+
+    /// Polls as [`Self::poll`] does. `prepare` does the work on the records that may wait, such as looking up schemas,
+    /// and `render` receives its result.
+    pub(crate) async fn poll_prepared<P, F: Future<Output = Result<P, Error>>, T>(
+        &self,
+        poll: Poll,
+        mut prepare: impl FnMut(&Polled) -> F,
+        mut render: impl FnMut(&Polled, P) -> Result<(T, Vec<u64>), Error>,
+    ) -> Result<Delivered<T>, Error> {
         let wait_deadline = Instant::now() + poll.wait;
         loop {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
@@ -120,7 +131,10 @@ impl ConsumerGroups {
                 found: read.found.clone(),
             };
             polled.partitions.extend(read.reads.iter().map(to_polled));
-            let (response, next_offsets) = render(&polled)?;
+            let preparing = Instant::now();
+            let prepared = prepare(&polled).await?;
+            let deadline = deadline + preparing.elapsed();
+            let (response, next_offsets) = render(&polled, prepared)?;
             let steps = read.reads.iter().zip(next_offsets);
             let advances: Vec<Advance> =
                 steps.filter_map(|(read, next)| read.advance_to(next)).collect();
@@ -136,7 +150,8 @@ impl ConsumerGroups {
                 Err(Denied::Revoked) => {}
                 Err(Denied::Overtaken) => {
                     polled.partitions.clear();
-                    return Ok(empty_delivery(render(&polled)?.0));
+                    let prepared = prepare(&polled).await?;
+                    return Ok(empty_delivery(render(&polled, prepared)?.0));
                 }
             }
         }

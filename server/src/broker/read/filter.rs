@@ -36,6 +36,15 @@ pub(crate) struct RecordFilter {
     pub(super) until: Option<i64>,
 }
 
+/// The JSON of a record's key and value, where they were decoded with a schema.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DecodedText<'a> {
+    pub(crate) key: Option<&'a str>,
+    pub(crate) value: Option<&'a str>,
+    /// Whether the key or the value names a schema but could not be decoded.
+    pub(crate) has_failed: bool,
+}
+
 impl RecordFilter {
     /// Parses and validates the conditions.
     pub(crate) fn new(conditions: &SearchConditions) -> Result<Self, Error> {
@@ -69,13 +78,21 @@ impl RecordFilter {
         })
     }
 
-    /// Returns whether a record matches. The cheapest conditions are checked first.
-    pub(super) fn matches(&self, record: &RecordRef<'_>) -> bool {
+    /// Returns whether a record matches, using its decoded key and value in place of their bytes. The cheapest
+    /// conditions are checked first.
+    pub(super) fn matches(&self, record: &RecordRef<'_>, decoded: DecodedText<'_>) -> bool {
+        let key = decoded.key.map(str::as_bytes).or(record.key);
+        let value = decoded.value.map(str::as_bytes).or(record.value);
+        // A key that decodes to a string also matches without the quotes.
+        let is_key = |expected: &String| {
+            let string = || serde_json::from_str::<String>(decoded.key?).ok();
+            key == Some(expected.as_bytes()) || string().as_ref() == Some(expected)
+        };
         let contains = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
             bytes.is_some_and(|bytes| finder.find(bytes).is_some())
         };
         self.since.is_none_or(|since| record.timestamp >= since)
-            && self.key.as_ref().is_none_or(|key| record.key == Some(key.as_bytes()))
+            && self.key.as_ref().is_none_or(is_key)
             && self.header.as_ref().is_none_or(|(name, value)| {
                 record.headers().any(|(header_name, header_value)| {
                     *header_name == **name
@@ -85,9 +102,9 @@ impl RecordFilter {
             && self
                 .contains
                 .as_ref()
-                .is_none_or(|text| contains(text, record.value) || contains(text, record.key))
+                .is_none_or(|text| contains(text, value) || contains(text, key))
             && self.json.as_ref().is_none_or(|(pointer, expected)| {
-                let document = record.value.and_then(|value| serde_json::from_slice(value).ok());
+                let document = value.and_then(|value| serde_json::from_slice(value).ok());
                 let found = document.as_ref().and_then(|value: &Value| value.pointer(pointer));
                 let text = |found: &Value| match found.as_str() {
                     Some(text) => text.to_owned(),
@@ -110,7 +127,7 @@ mod tests {
         let header = ("source", Some(b"web".as_slice()));
         builder.push(1000, Some(b"k"), Some(value.as_bytes()), [header]);
         let records = builder.finish(Compression::None).decode(1 << 20).unwrap();
-        records.iter().any(|record| filter.matches(&record.unwrap()))
+        records.iter().any(|record| filter.matches(&record.unwrap(), DecodedText::default()))
     }
 
     #[test]

@@ -10,6 +10,6 @@ mod filter;
 mod search;
 mod topic_fetch;
 
-pub(crate) use filter::{RecordFilter, SearchConditions};
+pub(crate) use filter::{DecodedText, RecordFilter, SearchConditions};
 pub(crate) use search::{PageMatcher, SearchStep, TopicSearch};
 pub(crate) use topic_fetch::{PartitionReadResult, TopicFetch};

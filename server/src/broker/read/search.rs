@@ -3,7 +3,7 @@
 //! The partitions are read one page at a time, in round-robin order, up to the end that each had when the search began.
 //! After each page the search sleeps for as long as the page took, so that it does not delay producers.
 
-use super::filter::RecordFilter;
+use super::filter::{DecodedText, RecordFilter};
 use crate::broker::replicas::{Fetch, Fetched, Replicas};
 use crate::error::{Error, ErrorKind};
 use crate::partition::{FetchFrom, Freshness};
@@ -30,6 +30,8 @@ pub(crate) struct TopicSearch {
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct SearchTotals {
     pub(crate) scanned_records: u64,
+    /// The scanned records whose key or value names a schema but could not be decoded.
+    pub(crate) undecoded_records: u64,
     /// The stored size of the scanned batches.
     pub(crate) scanned_bytes: u64,
     pub(crate) matches: u64,
@@ -63,6 +65,7 @@ pub(crate) struct PageMatcher<'a> {
     /// The number of matches that the search may still return.
     matches_left: u64,
     scanned_records: u64,
+    undecoded_records: u64,
     /// The offset of the first match beyond the limit. A follow-up search resumes there.
     first_omitted: Option<u64>,
 }
@@ -94,13 +97,15 @@ impl TopicSearch {
 
     /// Fetches and scans the next page. After an error, the next step retries the same page.
     ///
-    /// `decode` passes the page's records to the matcher in order, and returns the offset after the last one that it
-    /// consumed. It may stop early, for example when its response is full.
-    pub(crate) async fn step(
+    /// `prepare` does the work on a page that may wait, such as looking up schemas. `decode` receives its result, passes
+    /// the page's records to the matcher in order, and returns the offset after the last one that it consumed. It may
+    /// stop early, for example when its response is full.
+    pub(crate) async fn step<P, F: Future<Output = Result<P, Error>>>(
         &mut self,
         replicas: &Replicas,
         cancel: &CancellationToken,
-        decode: impl FnOnce(&Fetched, &mut PageMatcher<'_>) -> Result<u64, Error>,
+        prepare: impl FnOnce(&Fetched) -> F,
+        decode: impl FnOnce(&Fetched, P, &mut PageMatcher<'_>) -> Result<u64, Error>,
     ) -> Result<SearchStep, Error> {
         let started = Instant::now();
         let mut scans = self.partitions.iter_mut().enumerate();
@@ -111,7 +116,11 @@ impl TopicSearch {
         let step = match cancel.run_until_cancelled(replicas.fetch(fetch)).await {
             None => return Ok(SearchStep::Cancelled),
             Some(Ok(fetched)) => {
-                self.scan_page(index, &fetched, decode).map(|()| SearchStep::Scanned)
+                let prepared = prepare(&fetched).await?;
+                self.scan_page(index, &fetched, |fetched, matcher| {
+                    decode(fetched, prepared, matcher)
+                })
+                .map(|()| SearchStep::Scanned)
             }
             Some(Err(Error {
                 kind: ErrorKind::OffsetOutOfRange, range: Some((start, _)), ..
@@ -138,6 +147,7 @@ impl TopicSearch {
             end: scan.end,
             matches_left: self.matches_max - self.totals.matches,
             scanned_records: 0,
+            undecoded_records: 0,
             first_omitted: None,
         };
         let next = decode(fetched, &mut matcher)?;
@@ -145,6 +155,7 @@ impl TopicSearch {
         scan.next = matcher.first_omitted.unwrap_or(if next > scan.next { next } else { scan.end });
         self.totals.matches = self.matches_max - matcher.matches_left;
         self.totals.scanned_records += matcher.scanned_records;
+        self.totals.undecoded_records += matcher.undecoded_records;
         let bytes = fetched.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         self.totals.scanned_bytes += u64::try_from(bytes).unwrap_or(0);
         self.partitions.rotate_left(index + 1);
@@ -193,17 +204,18 @@ impl PageMatcher<'_> {
     }
 
     /// Counts the next record of the page, and returns whether it belongs in the result.
-    pub(crate) fn accept(&mut self, record: &RecordRef<'_>) -> bool {
+    pub(crate) fn accept(&mut self, record: &RecordRef<'_>, decoded: DecodedText<'_>) -> bool {
         let offset = u64::try_from(record.offset).unwrap_or(u64::MAX);
         if self.first_omitted.is_some() || offset >= self.end {
             return false;
         }
-        let is_match = self.filter.matches(record);
+        let is_match = self.filter.matches(record, decoded);
         if is_match && self.matches_left == 0 {
             self.first_omitted = Some(offset);
             return false;
         }
         self.scanned_records += 1;
+        self.undecoded_records += u64::from(decoded.has_failed);
         self.matches_left -= u64::from(is_match);
         is_match
     }

@@ -13,10 +13,11 @@ use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
+use crate::http::decoding::Decode;
 use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::{
-    PageBounds, PageEnd, PartitionRecords, fetch_until_shutdown, fill_page, v2_page,
-    write_separator,
+    DecodedPage, PageBounds, PageDecoder, PageEnd, PartitionRecords, fetch_until_shutdown,
+    fill_page, v2_page, write_separator,
 };
 use crate::http::response::with_content_type;
 use crate::http::state::HttpState;
@@ -80,6 +81,10 @@ pub(super) struct FetchParams {
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41")]
     pub(super) last_event_id: Option<String>,
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
+    /// wire format of the node's schema registry.
+    #[param(inline)]
+    pub(super) decode: Option<Decode>,
 }
 
 impl FetchParams {
@@ -178,6 +183,8 @@ pub(super) async fn fetch(
 ) -> Result<Response, Error> {
     let (Parts { headers, .. }, budget) = (&parts, state.response_budget(&parts.extensions));
     let media = MediaType::negotiate(headers, OFFERED)?;
+    Decode::check(query.decode, media)?;
+    let page_decoder = PageDecoder::new(query.decode, &state);
     let fetch = query.to_fetch(&state, topic, partition)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
     if let Some(redirection) = redirect::to_leader(&state, &parts, &topic, partition).await? {
@@ -193,6 +200,7 @@ pub(super) async fn fetch(
             all_partitions: false,
             resume_from,
             records_max,
+            page_decoder,
             budget,
         };
         return options.start(state).await;
@@ -200,21 +208,28 @@ pub(super) async fn fetch(
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
     let fetched = fetch_until_shutdown(&state, fetch).await?;
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
-    let (end, mut response) = render(media, source, query.page_bounds(&state), &budget)?;
+    let bounds = query.page_bounds(&state);
+    let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
+    let (end, mut response) = render(media, source, decoded.page(0), bounds, &budget)?;
     state.metrics.record_fetch(end.records, response_bytes(&fetched));
     let response_headers = response.headers_mut();
     response_headers.insert(NEXT_OFFSET, end.next.into());
     state.add_partition_headers(response_headers, &fetched.tail);
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
-    // Pages of a compacted topic are not cacheable, because compaction changes them.
-    if end.records == 0 || topic_metadata.settings.cleaning().is_some() {
+    // Pages of a compacted topic are not cacheable, because compaction changes them. Decoded records depend on the
+    // state of the schema registry.
+    let can_change =
+        topic_metadata.settings.cleaning().is_some() || query.decode == Some(Decode::Schema);
+    if end.records == 0 || can_change {
         response_headers.insert(header::CACHE_CONTROL, NO_STORE);
         return Ok(response);
     }
     let is_full = end.next < fetched.tail.high_watermark && matches!(from, FetchFrom::Offset(_));
     response_headers.insert(header::CACHE_CONTROL, if is_full { REVALIDATE } else { NO_STORE });
     let (id, digest) = (topic_metadata.id, digest(&fetched, end.next));
-    let etag = format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}\"", fetched.from, end.next);
+    let variant = if query.decode.is_some() { ".decoded" } else { "" };
+    let etag =
+        format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}{variant}\"", fetched.from, end.next);
     let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let etag_matches =
         etag_matches.is_some_and(|tags| tags.split(',').any(|candidate| candidate.trim() == etag));
@@ -257,6 +272,7 @@ fn response_bytes(fetched: &Fetched) -> usize {
 fn render(
     media: MediaType,
     source: PartitionRecords<'_>,
+    decoded: DecodedPage<'_>,
     bounds: PageBounds,
     budget: &Budget,
 ) -> Result<(PageEnd, Response), Error> {
@@ -265,10 +281,11 @@ fn render(
     let end = match media {
         MediaType::Json | MediaType::V2 => {
             buf.put_slice(b"{\"records\":[");
-            let end = fill_page(&mut buf, fetched, bounds, |buf, record, index| {
-                write_separator(buf, index);
-                native(buf, partition, record);
-            })?;
+            let end =
+                decoded.fill(&mut buf, fetched, bounds, |buf, record, decodings, index| {
+                    write_separator(buf, index);
+                    native(buf, partition, record, decodings);
+                })?;
             write!(
                 (&mut *buf).writer(),
                 "],\"next_offset\":{},\"high_watermark\":{},\"log_start_offset\":{}}}",
@@ -280,8 +297,8 @@ fn render(
             end
         }
         MediaType::Ndjson | MediaType::EventStream => {
-            fill_page(&mut buf, fetched, bounds, |buf, record, _| {
-                native(buf, partition, record);
+            decoded.fill(&mut buf, fetched, bounds, |buf, record, decodings, _| {
+                native(buf, partition, record, decodings);
                 buf.put_u8(b'\n');
             })?
         }

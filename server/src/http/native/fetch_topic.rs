@@ -4,14 +4,15 @@ use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
 use super::stream_position::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, PartitionReadResult, TopicFetch};
-use crate::client_limits::{Budget, ResponseBuffer};
+use crate::client_limits::ResponseBuffer;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{TopicPage, V2Fetched};
 use crate::http::codec::record::{JsonRecordFormat, native, v2};
+use crate::http::decoding::Decode;
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::records::{PageBounds, fill_page, write_separator};
+use crate::http::records::{Decoded, DecodedPage, PageBounds, PageDecoder, write_separator};
 use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
@@ -65,6 +66,10 @@ pub(super) struct TopicParams {
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41,1:7")]
     last_event_id: Option<String>,
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
+    /// wire format of the node's schema registry.
+    #[param(inline)]
+    decode: Option<Decode>,
 }
 
 /// Reads records from several partitions of a topic.
@@ -99,6 +104,8 @@ pub(super) async fn fetch(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let media = MediaType::negotiate(&headers, OFFERED)?;
+    Decode::check(query.decode, media)?;
+    let page_decoder = PageDecoder::new(query.decode, &state);
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
     let starts =
         start_positions(query.offsets.as_deref(), query.offset.as_deref(), &topic, partitions)?;
@@ -111,6 +118,7 @@ pub(super) async fn fetch(
         read: query.read,
         follow: None,
         last_event_id: None,
+        decode: None,
     };
     let records_max_each = query.max_records_each.unwrap_or(u64::MAX);
     if records_max_each == 0 {
@@ -131,6 +139,7 @@ pub(super) async fn fetch(
             all_partitions,
             resume_from,
             records_max,
+            page_decoder,
             budget,
         };
         return options.start(state).await;
@@ -141,20 +150,25 @@ pub(super) async fn fetch(
         reads = available.finish() => reads?,
         () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
-    Ok(build_response(&state, media, &budget, &topic, &reads, &per_partition, records_max_each))
+    let bounds = per_partition.page_bounds(&state);
+    let pages = reads.iter().flat_map(|read| &read.result);
+    let decoding = page_decoder.decode(pages, bounds, records_max_each, &budget);
+    let decoded = decoding.await?;
+    let buf = ResponseBuffer::new(&budget);
+    let page =
+        TopicResponseBuilder { topic: &topic, media, buf, partitions: Vec::new(), records: 0 };
+    Ok(build_response(&state, page, &reads, &decoded, bounds, records_max_each))
 }
 
 fn build_response(
     state: &HttpState,
-    media: MediaType,
-    budget: &Budget,
-    topic: &TopicName,
+    mut page: TopicResponseBuilder<'_>,
     reads: &[PartitionReadResult],
-    params: &FetchParams,
+    decoded: &Decoded,
+    bounds: PageBounds,
     records_max_each: u64,
 ) -> Response {
-    let buf = ResponseBuffer::new(budget);
-    let mut page = TopicResponseBuilder { topic, media, buf, partitions: Vec::new(), records: 0 };
+    let media = page.media;
     page.buf.put_slice(match media {
         MediaType::Ndjson | MediaType::EventStream => b"".as_slice(),
         MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => b"[",
@@ -162,13 +176,16 @@ fn build_response(
             b"{\"records\":["
         }
     });
+    // Only the partitions that were read successfully have a decoded page.
+    let mut index = 0;
     for PartitionReadResult { partition, result } in reads {
-        let mut bounds = params.page_bounds(state);
+        let mut bounds = bounds;
         bounds.records_max = bounds.records_max.saturating_sub(page.records).min(records_max_each);
         if page.buf.len() >= bounds.page_bytes_max {
             bounds.records_max = 0;
         }
-        page.add(*partition, result, bounds);
+        page.add(*partition, result, decoded.page(index), bounds);
+        index += usize::from(result.is_ok());
     }
     let TopicResponseBuilder { mut buf, partitions, records, .. } = page;
     match media {
@@ -202,24 +219,41 @@ struct TopicResponseBuilder<'a> {
 }
 
 impl TopicResponseBuilder<'_> {
-    fn add(&mut self, partition: PartitionId, result: &Result<Fetched, Error>, bounds: PageBounds) {
+    fn add(
+        &mut self,
+        partition: PartitionId,
+        result: &Result<Fetched, Error>,
+        decoded: DecodedPage<'_>,
+        bounds: PageBounds,
+    ) {
         let PartitionId(partition) = partition;
         let (media, topic, preceding) = (self.media, self.topic.as_str(), self.records);
         let start_len = self.buf.len();
         let filled = result.as_ref().map_err(Clone::clone).and_then(|fetched| {
             let end =
-                fill_page(&mut self.buf, fetched, bounds, |buf, record, index| match media {
-                    MediaType::Ndjson | MediaType::EventStream => {
-                        native(buf, partition, record);
-                        buf.put_u8(b'\n');
-                    }
-                    MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
-                        write_separator(buf, preceding + index);
-                        v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
-                    }
-                    MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
-                        write_separator(buf, preceding + index);
-                        native(buf, partition, record);
+                decoded.fill(&mut self.buf, fetched, bounds, |buf, record, decodings, index| {
+                    match media {
+                        MediaType::Ndjson | MediaType::EventStream => {
+                            native(buf, partition, record, decodings);
+                            buf.put_u8(b'\n');
+                        }
+                        MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+                            write_separator(buf, preceding + index);
+                            v2(
+                                buf,
+                                JsonRecordFormat::from_media_type(media),
+                                topic,
+                                partition,
+                                record,
+                            );
+                        }
+                        MediaType::Json
+                        | MediaType::V2
+                        | MediaType::Octets
+                        | MediaType::Batches => {
+                            write_separator(buf, preceding + index);
+                            native(buf, partition, record, decodings);
+                        }
                     }
                 })?;
             Ok((end, fetched.tail))

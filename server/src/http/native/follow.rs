@@ -17,7 +17,7 @@ use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
 use crate::http::codec::record::native;
-use crate::http::records::{PageBounds, fill_page};
+use crate::http::records::{PageBounds, PageDecoder};
 use crate::http::state::HttpState;
 use crate::http::streaming::shared_chunks::{Chunk, ChunkKey};
 use axum::response::Response;
@@ -49,6 +49,8 @@ pub(super) struct FollowStreamOptions {
     pub(super) resume_from: Option<StreamPosition<u32>>,
     /// The number of records after which the stream ends.
     pub(super) records_max: u64,
+    /// The decoding that the request asks for.
+    pub(super) page_decoder: PageDecoder,
     /// The memory budget that the stream's pages are charged to.
     pub(super) budget: Budget,
 }
@@ -66,6 +68,7 @@ pub(super) struct FollowStream {
     /// The number of records that the stream may still send.
     records_left: u64,
     retry: StreamRetry,
+    page_decoder: PageDecoder,
     budget: Budget,
     _permit: ConcurrencyPermit,
 }
@@ -78,6 +81,18 @@ struct FollowedPartition {
     next: u64,
     /// The last known high watermark.
     high_watermark: u64,
+}
+
+/// Everything needed to render one chunk. It does not borrow the stream, because other streams may share the chunk.
+struct ChunkRenderer {
+    partition: u32,
+    /// The parts of an event id before and after the record's offset.
+    id_prefix: String,
+    id_suffix: String,
+    bounds: PageBounds,
+    framing: Framing,
+    page_decoder: PageDecoder,
+    budget: Budget,
 }
 
 /// Returns the stream format that a request asks for, or `None` if it asks for a single page.
@@ -99,7 +114,15 @@ pub(super) fn requested_framing(
 impl FollowStreamOptions {
     /// Starts the stream. A failure at this point is returned as a normal error response with its status code.
     pub(super) async fn start(self, state: HttpState) -> Result<Response, Error> {
-        let Self { framing, mut fetches, all_partitions, resume_from, records_max, budget } = self;
+        let Self {
+            framing,
+            mut fetches,
+            all_partitions,
+            resume_from,
+            records_max,
+            page_decoder,
+            budget,
+        } = self;
         let permit = budget.try_acquire_stream()?;
         if fetches.len() > PARTITIONS_MAX {
             let message = format!(
@@ -126,6 +149,7 @@ impl FollowStreamOptions {
             pages_since_refresh: 0,
             records_left: records_max,
             retry: StreamRetry::Healthy,
+            page_decoder,
             budget,
             _permit: permit,
         };
@@ -178,7 +202,11 @@ impl FollowStream {
             Err(error) => Some(Err(error)),
         };
         let Some(read) = read else { return self.end(StreamEndReason::ShuttingDown) };
-        let chunk = match read.and_then(|(index, fetched)| self.render_chunk(index, fetched)) {
+        let rendered = match read {
+            Ok((index, fetched)) => self.render_chunk(index, fetched).await,
+            Err(error) => Err(error),
+        };
+        let chunk = match rendered {
             Ok(chunk) => chunk,
             Err(error) if self.retry.back_off(&error).await => self.framing.heartbeat(),
             Err(error) => self.framing.error_chunk(&error),
@@ -298,14 +326,16 @@ impl FollowStream {
             from: followed.next,
             bytes_max: followed.fetch.bytes_max,
             is_events: self.framing == Framing::Events,
+            decode: self.page_decoder.mode,
         };
         let pause = self.state.stream_pace.next_chunk();
         let shared = self.state.shared_chunks.get_or_start(key, || {
-            let (state, render) = (self.state.clone(), self.renderer(followed, u64::MAX));
+            let (state, renderer) = (self.state.clone(), self.renderer(followed, u64::MAX));
             let fetch = followed.long_poll_fetch(state.limits.heartbeat);
             let building = async move {
                 pause.await;
-                state.broker.replicas().fetch(fetch).await.and_then(render).ok().map(Arc::new)
+                let fetched = state.broker.replicas().fetch(fetch).await.ok()?;
+                renderer.render(fetched).await.ok().map(Arc::new)
             };
             building.boxed()
         });
@@ -323,18 +353,14 @@ impl FollowStream {
         Some(self.advance(0, &chunk, buf.finish()))
     }
 
-    fn render_chunk(&mut self, index: usize, fetched: Fetched) -> Result<Bytes, Error> {
+    async fn render_chunk(&mut self, index: usize, fetched: Fetched) -> Result<Bytes, Error> {
         let Some(followed) = self.partitions.get(index) else { return Ok(Bytes::new()) };
-        let chunk = self.renderer(followed, self.records_left)(fetched)?;
+        let chunk = self.renderer(followed, self.records_left).render(fetched).await?;
         Ok(self.advance(index, &chunk, chunk.bytes.clone()))
     }
 
-    /// Returns a function that renders a partition's fetched batches as its next chunk.
-    fn renderer(
-        &self,
-        followed: &FollowedPartition,
-        records_max: u64,
-    ) -> impl FnOnce(Fetched) -> Result<Chunk, Error> + use<> {
+    /// Returns the renderer of a partition's next chunk.
+    fn renderer(&self, followed: &FollowedPartition, records_max: u64) -> ChunkRenderer {
         let bounds = PageBounds {
             records_max,
             page_bytes_max: followed.fetch.bytes_max,
@@ -342,16 +368,9 @@ impl FollowStream {
         };
         let PartitionId(partition) = followed.fetch.partition;
         let (id_prefix, id_suffix) = self.position().id_affixes(&partition);
-        let (framing, budget) = (self.framing, self.budget.clone());
-        move |fetched| {
-            let mut buf = ResponseBuffer::new(&budget);
-            let end = fill_page(&mut buf, &fetched, bounds, |buf, record, _| {
-                let id = format_args!("{id_prefix}{}{id_suffix}", record.offset);
-                framing.write_record(buf, id, |buf| native(buf, partition, record));
-            })?;
-            let (bytes, is_sent) = (buf.finish(), false.into());
-            Ok(Chunk { bytes, records: end.records, next: end.next, fetched, is_sent })
-        }
+        let (framing, page_decoder, budget) =
+            (self.framing, self.page_decoder.clone(), self.budget.clone());
+        ChunkRenderer { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget }
     }
 
     /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no records.
@@ -376,6 +395,21 @@ impl FollowStream {
                 .map(|followed| (followed.fetch.partition.0, followed.next))
                 .collect(),
         )
+    }
+}
+
+impl ChunkRenderer {
+    async fn render(self, fetched: Fetched) -> Result<Chunk, Error> {
+        let Self { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget } = self;
+        let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
+        let mut buf = ResponseBuffer::new(&budget);
+        let end =
+            decoded.page(0).fill(&mut buf, &fetched, bounds, |buf, record, decodings, _| {
+                let id = format_args!("{id_prefix}{}{id_suffix}", record.offset);
+                framing.write_record(buf, id, |buf| native(buf, partition, record, decodings));
+            })?;
+        let (bytes, is_sent) = (buf.finish(), false.into());
+        Ok(Chunk { bytes, records: end.records, next: end.next, fetched, is_sent })
     }
 }
 

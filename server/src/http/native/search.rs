@@ -7,13 +7,14 @@ use super::fetch_topic::start_positions;
 use super::framing::Framing;
 use super::stream_retry::StreamRetry;
 use crate::broker::{
-    Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
+    DecodedText, Fetched, PageMatcher, RecordFilter, SearchConditions, SearchStep, TopicSearch,
 };
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::record::native;
+use crate::http::decoding::Decode;
 use crate::http::extract::{QueryParams, TopicPath};
-use crate::http::records::{PageBounds, fill_page};
+use crate::http::records::{DecodedPage, PageBounds, PageDecoder};
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::response::Response;
@@ -57,6 +58,10 @@ pub(super) struct SearchParams {
     /// The number of matches after which the search ends. Defaults to 500.
     #[param(minimum = 1, maximum = 100_000)]
     max_found: Option<u64>,
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
+    /// wire format of the node's schema registry, and applies `contains`, `key` and `json` to the decoded JSON.
+    #[param(inline)]
+    decode: Option<Decode>,
 }
 
 /// The progress of a search.
@@ -68,6 +73,9 @@ struct Progress {
     scanned_bytes: u64,
     /// The number of matching records.
     found: u64,
+    /// The number of scanned records that `decode=schema` could not decode, and that were matched as bytes. Omitted if 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undecoded_records: Option<u64>,
     /// The approximate number of records left to scan.
     left_records: u64,
     /// The position to resume from, in the syntax of the `offsets` parameter.
@@ -83,6 +91,7 @@ struct SearchStream {
     state: HttpState,
     search: TopicSearch,
     retry: StreamRetry,
+    page_decoder: PageDecoder,
     budget: Budget,
     _permit: ConcurrencyPermit,
 }
@@ -106,7 +115,8 @@ pub(super) async fn search(
     QueryParams(params): QueryParams<SearchParams>,
     ResponseBudget(budget): ResponseBudget,
 ) -> Result<Response, Error> {
-    let SearchParams { contains, key, header, json, since, until, offsets, max_found } = params;
+    let SearchParams { contains, key, header, json, since, until, offsets, max_found, decode } =
+        params;
     let filter =
         RecordFilter::new(&SearchConditions { contains, key, header, json, since, until })?;
     let found_max = max_found.unwrap_or(DEFAULT_MATCHES);
@@ -120,8 +130,15 @@ pub(super) async fn search(
     let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
     let search =
         TopicSearch::open(state.broker.replicas(), &topic, starts, filter, found_max).await?;
-    let response =
-        SearchStream { state, search, retry: StreamRetry::Healthy, budget, _permit: permit };
+    let page_decoder = PageDecoder::new(decode, &state);
+    let response = SearchStream {
+        state,
+        search,
+        retry: StreamRetry::Healthy,
+        page_decoder,
+        budget,
+        _permit: permit,
+    };
     Ok(Framing::Lines.response(stream::unfold(response, SearchStream::next_chunk)))
 }
 
@@ -140,7 +157,17 @@ impl SearchStream {
         let step = self.search.step(
             self.state.broker.replicas(),
             &self.state.stopping,
-            |fetched, matcher| write_matches(&mut page, fetched, bounds, matcher),
+            |fetched| self.page_decoder.decode([fetched], bounds, u64::MAX, &self.budget),
+            |fetched, decoded, matcher| {
+                write_matches(
+                    &mut page,
+                    fetched,
+                    &self.page_decoder,
+                    decoded.page(0),
+                    bounds,
+                    matcher,
+                )
+            },
         );
         let chunk = match step.await {
             Ok(SearchStep::Scanned) => {
@@ -182,6 +209,7 @@ impl SearchStream {
             scanned_records: totals.scanned_records,
             scanned_bytes: totals.scanned_bytes,
             found: totals.matches,
+            undecoded_records: Some(totals.undecoded_records).filter(|count| *count > 0),
             left_records: self.search.remaining_records(),
             offsets: offsets.join(","),
             end,
@@ -195,13 +223,17 @@ impl SearchStream {
 fn write_matches(
     to: &mut ResponseBuffer,
     fetched: &Fetched,
+    page_decoder: &PageDecoder,
+    decoded: DecodedPage<'_>,
     bounds: PageBounds,
     matcher: &mut PageMatcher<'_>,
 ) -> Result<u64, Error> {
     let PartitionId(partition) = matcher.partition();
-    let end = fill_page(to, fetched, bounds, |to, record, _| {
-        if matcher.accept(record) {
-            native(to, partition, record);
+    let end = decoded.fill(to, fetched, bounds, |to, record, decodings, _| {
+        let mut text = DecodedText::from(decodings);
+        text.has_failed |= page_decoder.lacks_registry_for(record);
+        if matcher.accept(record, text) {
+            native(to, partition, record, decodings);
             to.put_u8(b'\n');
         }
     })?;

@@ -5,15 +5,18 @@
 //!   fetch      a fetch from one partition
 //!   poll       the next records of a group member, from several topics
 //!   page       decoding fetched batches into a response, within limits
+//!   decode     decoding the records of a response with their schemas
 //!   selection  the topics and partitions named in a consumer group request
 //! ```
 
+mod decode;
 mod fetch;
 mod page;
 mod poll;
 mod produce;
 mod selection;
 
+pub(super) use decode::{Decoded, DecodedPage, PageDecoder};
 pub(super) use fetch::{PartitionRecords, fetch_until_shutdown, v2_page};
 pub(super) use page::{PageBounds, PageEnd, fill_page, write_separator};
 pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, poll_page};

@@ -53,6 +53,17 @@ pub(in crate::http) fn fill_page(
     buf: &mut ResponseBuffer,
     fetched: &Fetched,
     bounds: PageBounds,
+    render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
+) -> Result<PageEnd, Error> {
+    fill_page_before(buf, fetched, bounds, i64::MAX, render)
+}
+
+/// Renders the fetched records whose offsets are below `end_offset`, as [`fill_page`] does.
+pub(super) fn fill_page_before(
+    buf: &mut ResponseBuffer,
+    fetched: &Fetched,
+    bounds: PageBounds,
+    end_offset: i64,
     mut render: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
 ) -> Result<PageEnd, Error> {
     let mut end = PageEnd { next: fetched.from, records: 0 };
@@ -77,6 +88,9 @@ pub(in crate::http) fn fill_page(
                 return Ok(end);
             }
             let record = record.map_err(unreadable)?;
+            if record.offset >= end_offset {
+                return Ok(end);
+            }
             let needed =
                 buf.len().saturating_add(record_bytes(&record).saturating_mul(JSON_GROWTH_FACTOR));
             match buf.reservation().grow_to(needed) {

@@ -1,13 +1,15 @@
 //! The response to a poll: records of several topics, in any format. Each partition contributes as many records as fit.
 //! The rest do not count as delivered, and are returned by the next poll.
 
-use super::page::{PageBounds, PageEnd, fill_page, write_separator};
+use super::decode::{Decoded, DecodedPage, PageDecoder};
+use super::page::{PageBounds, PageEnd, write_separator};
 use crate::broker::{Delivered, Poll, Polled, PolledPartition};
 use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::MediaType;
 use crate::http::codec::record::{JsonRecordFormat, native_with_topic, v2};
+use crate::http::decoding::Decode;
 use crate::http::state::HttpState;
 use bytes::BufMut;
 use serde::Serialize;
@@ -54,20 +56,21 @@ impl GroupPage {
     /// `polled`.
     pub(in crate::http) fn fill(
         polled: &Polled,
+        decoded: &Decoded,
         limits: &PageLimits,
     ) -> Result<(Self, Vec<u64>), Error> {
         let generation = polled.assignment.generation;
         let buf = ResponseBuffer::new(&limits.budget);
         let mut page = Self { buf, positions: Vec::new(), records: 0, generation };
         let mut next_offsets = Vec::with_capacity(polled.partitions.len());
-        for partition in &polled.partitions {
+        for (index, partition) in polled.partitions.iter().enumerate() {
             let mut bounds = limits.bounds;
             bounds.records_max = bounds.records_max.saturating_sub(page.records);
             if page.buf.len() >= bounds.page_bytes_max {
                 bounds.records_max = 0;
             }
             bounds.page_bytes_max = bounds.page_bytes_max.saturating_sub(page.buf.len());
-            next_offsets.push(page.add(limits.media, partition, bounds)?);
+            next_offsets.push(page.add(limits.media, partition, decoded.page(index), bounds)?);
         }
         Ok((page, next_offsets))
     }
@@ -76,23 +79,30 @@ impl GroupPage {
         &mut self,
         media: MediaType,
         PolledPartition { at, found }: &PolledPartition,
+        decoded: DecodedPage<'_>,
         bounds: PageBounds,
     ) -> Result<u64, Error> {
         let (topic, partition, preceding) = (at.topic.as_str(), at.partition.0, self.records);
-        let filled = fill_page(&mut self.buf, found, bounds, |buf, record, index| match media {
-            MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
-                write_separator(buf, preceding + index);
-                v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
-            }
-            MediaType::Ndjson | MediaType::EventStream => {
-                native_with_topic(buf, topic, partition, record);
-                buf.put_u8(b'\n');
-            }
-            MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
-                write_separator(buf, preceding + index);
-                native_with_topic(buf, topic, partition, record);
-            }
-        });
+        let filled =
+            decoded.fill(
+                &mut self.buf,
+                found,
+                bounds,
+                |buf, record, decodings, index| match media {
+                    MediaType::V2Json | MediaType::V2Binary | MediaType::V2Text => {
+                        write_separator(buf, preceding + index);
+                        v2(buf, JsonRecordFormat::from_media_type(media), topic, partition, record);
+                    }
+                    MediaType::Ndjson | MediaType::EventStream => {
+                        native_with_topic(buf, topic, partition, record, decodings);
+                        buf.put_u8(b'\n');
+                    }
+                    MediaType::Json | MediaType::V2 | MediaType::Octets | MediaType::Batches => {
+                        write_separator(buf, preceding + index);
+                        native_with_topic(buf, topic, partition, record, decodings);
+                    }
+                },
+            );
         let end = PageEnd::empty_if_busy(filled, found.from, preceding)?;
         self.records += end.records;
         self.positions.push(PartitionPosition {
@@ -112,14 +122,20 @@ pub(in crate::http) async fn poll_page(
     principal: &RequestPrincipal,
     poll: Poll,
     limits: PageLimits,
+    decode: Option<Decode>,
 ) -> Result<Delivered<GroupPage>, Error> {
-    let render = |polled: &Polled| {
+    let page_decoder = PageDecoder::new(decode, state);
+    let prepare = |polled: &Polled| {
+        let pages = polled.partitions.iter().map(|partition| &partition.found);
+        page_decoder.decode(pages, limits.bounds, u64::MAX, &limits.budget)
+    };
+    let render = |polled: &Polled, decoded: Decoded| {
         principal.check_polled(state, polled)?;
-        GroupPage::fill(polled, &limits)
+        GroupPage::fill(polled, &decoded, &limits)
     };
     tokio::select! {
         biased;
-        polled = state.broker.groups().poll(poll, render) => polled,
+        polled = state.broker.groups().poll_prepared(poll, prepare, render) => polled,
         () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }

@@ -2,6 +2,7 @@
 //! once.
 
 use crate::broker::Fetched;
+use crate::http::decoding::Decode;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
@@ -20,6 +21,7 @@ pub(in crate::http) struct ChunkKey {
     pub(in crate::http) bytes_max: usize,
     /// True for server-sent events, false for NDJSON.
     pub(in crate::http) is_events: bool,
+    pub(in crate::http) decode: Option<Decode>,
 }
 
 /// Records rendered in a stream's wire format.

@@ -22,7 +22,7 @@ mod write;
 
 pub(in crate::http) use headers::{HEADERS_MAX, Headers};
 pub(in crate::http) use read::{IncomingRecord, RecordParser, json_bytes};
-pub(in crate::http) use write::{native, native_with_topic, v2};
+pub(in crate::http) use write::{DecodedField, Decodings, native, native_with_topic, v2};
 
 /// The JSON representation of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -176,15 +176,42 @@ pub(in crate::http) struct Fetched {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// The value as text, or as base64 if `value_encoding` is `base64`.
+    /// The value as text, or as base64 if `value_encoding` is `base64`. With `decode=json`, it is any JSON if
+    /// `value_encoding` is `json`.
     value: Option<String>,
-    /// The encoding of the value. Present only if the value is not valid UTF-8.
+    /// The encoding of the value: `base64` if it is not valid UTF-8, or `json` (only with `decode=json`). Omitted for text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<Encoding>,
+    /// The decoded key. Present only with `decode=schema`, for a key in the wire format of a schema registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    key_schema: Option<SchemaDecoding>,
+    /// The decoded value. Present only with `decode=schema`, for a value in the wire format of a schema registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    value_schema: Option<SchemaDecoding>,
     /// The record's headers. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     headers: Vec<Header>,
+}
+
+/// A key or value that was decoded with its schema, or the reason why that failed.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(in crate::http) struct SchemaDecoding {
+    /// The id of the schema as a number, or its GUID as a string.
+    id: serde_json::Value,
+    /// The format of the schema: `avro`, `protobuf` or `json`. Omitted on an error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    format: Option<String>,
+    /// The key or value as JSON. Omitted on an error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<serde_json::Value>,
+    /// The reason why the key or value could not be decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    error: Option<String>,
 }
 
 /// A fetched record with its topic.

@@ -4,13 +4,48 @@ use super::{BASE64, JsonRecordFormat};
 use base64::Engine;
 use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
+use protocol::canonical;
+use schema::{Format, SchemaId};
 use serde::Serialize;
 use serde::de::IgnoredAny;
+use std::borrow::Cow;
+
+/// The maximum depth of a value that is returned as JSON. Common parsers reject a response that is deeper than 128.
+const VALUE_DEPTH_MAX: usize = 100;
+
+/// A key or value in the wire format of a schema registry.
+#[derive(Debug)]
+pub(in crate::http) struct DecodedField {
+    pub(in crate::http) id: SchemaId,
+    /// The format of the schema and the decoded JSON, or the reason why decoding failed.
+    pub(in crate::http) json: Result<(Format, String), schema::Error>,
+}
+
+/// What the `decode` parameter changes in a record of the native format.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::http) struct Decodings<'a> {
+    /// Whether a value that is valid JSON is written as JSON instead of a string.
+    pub(in crate::http) value_as_json: bool,
+    pub(in crate::http) key: Option<&'a DecodedField>,
+    pub(in crate::http) value: Option<&'a DecodedField>,
+}
+
+impl DecodedField {
+    /// Returns the memory that the JSON or the error takes.
+    pub(in crate::http) fn text_bytes(&self) -> usize {
+        self.json.as_ref().map_or_else(|error| error.to_string().len(), |(_, json)| json.capacity())
+    }
+}
 
 /// Writes `{"partition":0,"offset":5,"timestamp":1,"key":"k","value":"v","headers":[…]}`.
-pub(in crate::http) fn native(buf: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
+pub(in crate::http) fn native(
+    buf: &mut BytesMut,
+    partition: u32,
+    record: &RecordRef<'_>,
+    decodings: Decodings<'_>,
+) {
     buf.put_slice(b"{\"partition\":");
-    native_from_partition(buf, partition, record);
+    native_from_partition(buf, partition, record, decodings);
 }
 
 /// Writes a record in the native format, with `"topic":"t"` as its first field.
@@ -19,19 +54,62 @@ pub(in crate::http) fn native_with_topic(
     topic: &str,
     partition: u32,
     record: &RecordRef<'_>,
+    decodings: Decodings<'_>,
 ) {
     buf.put_slice(b"{\"topic\":");
     json(buf, topic);
     buf.put_slice(b",\"partition\":");
-    native_from_partition(buf, partition, record);
+    native_from_partition(buf, partition, record, decodings);
 }
 
-fn native_from_partition(buf: &mut BytesMut, partition: u32, record: &RecordRef<'_>) {
+fn native_from_partition(
+    buf: &mut BytesMut,
+    partition: u32,
+    record: &RecordRef<'_>,
+    decodings: Decodings<'_>,
+) {
     json(buf, &partition);
     offset_and_timestamp(buf, record);
     text_field(buf, "key", record.key);
-    text_field(buf, "value", record.value);
+    match record.value.filter(|_| decodings.value_as_json).and_then(compact_json) {
+        Some(value) => {
+            field_name(buf, "value");
+            buf.put_slice(value.as_bytes());
+            encoding_field(buf, "value", "json");
+        }
+        None => text_field(buf, "value", record.value),
+    }
+    schema_field(buf, "key_schema", decodings.key);
+    schema_field(buf, "value_schema", decodings.value);
     native_headers(buf, record);
+    buf.put_u8(b'}');
+}
+
+/// Returns valid JSON without the whitespace between its tokens, since a line break would end a line or an event.
+fn compact_json(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    canonical::canonicalize(text).ok().filter(|_| canonical::scan(text).depth <= VALUE_DEPTH_MAX)
+}
+
+/// Writes `,"NAME":{"id":7,"format":"avro","decoded":…}` or `,"NAME":{"id":7,"error":"…"}`.
+fn schema_field(buf: &mut BytesMut, name: &str, field: Option<&DecodedField>) {
+    let Some(field) = field else { return };
+    field_name(buf, name);
+    buf.put_slice(b"{\"id\":");
+    json(buf, &field.id);
+    match &field.json {
+        Ok((format, decoded)) => {
+            field_name(buf, "format");
+            json(buf, format.name());
+            field_name(buf, "decoded");
+            buf.put_slice(decoded.as_bytes());
+        }
+        Err(error) => {
+            field_name(buf, "error");
+            json(buf, &error.to_string());
+        }
+    }
     buf.put_u8(b'}');
 }
 
@@ -187,7 +265,7 @@ mod tests {
         let record = records.iter().next().unwrap().unwrap();
         let mut buf = BytesMut::new();
         match format {
-            JsonRecordFormat::Native => native(&mut buf, 3, &record),
+            JsonRecordFormat::Native => native(&mut buf, 3, &record, Decodings::default()),
             JsonRecordFormat::V2Json | JsonRecordFormat::V2Binary | JsonRecordFormat::V2Text => {
                 v2(&mut buf, format, "t", 3, &record);
             }

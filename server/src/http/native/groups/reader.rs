@@ -14,7 +14,7 @@ use crate::http::connection::delivery::DeliveryTracker;
 use crate::http::native::framing::{Framing, StreamEndReason};
 use crate::http::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
-use crate::http::records::{PageBounds, PageEnd, fill_page};
+use crate::http::records::{Decoded, PageBounds, PageDecoder, PageEnd};
 use crate::http::state::HttpState;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
@@ -60,6 +60,8 @@ pub(super) struct GroupStream {
     /// The number of records that the stream may still send.
     pub(super) records_left: u64,
     pub(super) retry: StreamRetry,
+    /// The decoding that the request asks for.
+    pub(super) decoder: PageDecoder,
     /// The memory budget that the stream's pages are charged to.
     pub(super) budget: Budget,
     /// The connection that the stream is written to.
@@ -151,8 +153,17 @@ impl GroupStream {
             bytes_max: self.bytes_max,
             delivered: self.delivery,
         };
-        let delivered =
-            self.state.broker.groups().poll(poll, |polled| self.render_page(polled)).await?;
+        let bounds = PageBounds {
+            records_max: self.records_left,
+            page_bytes_max: self.bytes_max,
+            decompressed_bytes_max: self.state.limits.inflated_bytes_max,
+        };
+        let prepare = |polled: &Polled| {
+            let pages = polled.partitions.iter().map(|partition| &partition.found);
+            self.decoder.decode(pages, bounds, u64::MAX, &self.budget)
+        };
+        let render = |polled: &Polled, decoded: Decoded| self.render_page(polled, &decoded);
+        let delivered = self.state.broker.groups().poll_prepared(poll, prepare, render).await?;
         let Page { buf, position, records, assignment, coordinator_term } = delivered.answer;
         if self.seek_after_failover(&assignment, coordinator_term).await? {
             return Ok(self.framing.heartbeat());
@@ -188,7 +199,7 @@ impl GroupStream {
     }
 
     /// Renders as many polled records as fit. Returns the page and the next offset of each partition.
-    fn render_page(&self, polled: &Polled) -> Result<(Page, Vec<u64>), Error> {
+    fn render_page(&self, polled: &Polled, decoded: &Decoded) -> Result<(Page, Vec<u64>), Error> {
         self.principal.check_polled(&self.state, polled)?;
         let mut page = Page {
             buf: ResponseBuffer::new(&self.budget),
@@ -198,7 +209,7 @@ impl GroupStream {
             coordinator_term: polled.coordinator_term,
         };
         let mut next_offsets = Vec::with_capacity(polled.partitions.len());
-        for PolledPartition { at, found } in &polled.partitions {
+        for (index, PolledPartition { at, found }) in polled.partitions.iter().enumerate() {
             let key = EventIdPartition(at.clone());
             let mut found = found.clone();
             if let Some(next) =
@@ -224,11 +235,14 @@ impl GroupStream {
                 decompressed_bytes_max: self.state.limits.inflated_bytes_max,
             };
             let (topic, partition) = (at.topic.as_str(), at.partition.0);
-            let filled = fill_page(&mut page.buf, &found, bounds, |buf, record, _| {
-                let id = format_args!("{id_prefix}{}{id_suffix}", record.offset);
-                self.framing
-                    .write_record(buf, id, |buf| native_with_topic(buf, topic, partition, record));
-            });
+            let decoded = decoded.page(index);
+            let filled =
+                decoded.fill(&mut page.buf, &found, bounds, |buf, record, decodings, _| {
+                    let id = format_args!("{id_prefix}{}{id_suffix}", record.offset);
+                    self.framing.write_record(buf, id, |buf| {
+                        native_with_topic(buf, topic, partition, record, decodings);
+                    });
+                });
             let end = PageEnd::empty_if_busy(filled, found.from, page.records)?;
             if end.records > 0 {
                 page.position.0.insert(key, end.next);

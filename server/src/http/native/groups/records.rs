@@ -8,6 +8,7 @@ use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::MediaType;
 use crate::http::codec::record::shape::{TopicRecord, V2Fetched};
+use crate::http::decoding::Decode;
 use crate::http::extract::{MemberPath, QueryParams};
 use crate::http::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, poll_page};
 use crate::http::response::with_content_type;
@@ -49,6 +50,10 @@ pub(super) struct PollParams {
     /// lost and its records are delivered again. If omitted, the last delivery counts as received if its response was
     /// written completely.
     delivery: Option<u64>,
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
+    /// wire format of the node's schema registry.
+    #[param(inline)]
+    decode: Option<Decode>,
 }
 
 /// A member's records, in order within each partition.
@@ -112,6 +117,7 @@ pub(super) async fn poll(
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let media = MediaType::negotiate(&headers, OFFERED)?;
+    Decode::check(query.decode, media)?;
     if query.max_records == Some(0) {
         let message = "max_records 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -130,7 +136,7 @@ pub(super) async fn poll(
     };
     let limits = PageLimits { media, bounds, budget };
     let Delivered { answer: page, number: delivery, receipt } =
-        poll_page(&state, &principal, poll, limits).await?;
+        poll_page(&state, &principal, poll, limits, query.decode).await?;
     let generation = page.generation;
     state.metrics.record_fetch(page.records, page.buf.len());
     let mut response = with_content_type(media.name(), finish_body(media, page, delivery));

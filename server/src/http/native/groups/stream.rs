@@ -20,11 +20,12 @@ use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::MediaType;
 use crate::http::connection::delivery::DeliveryTracker;
+use crate::http::decoding::Decode;
 use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::framing::Framing;
 use crate::http::native::stream_position::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
-use crate::http::records::{apply_exclusion, subscription};
+use crate::http::records::{PageDecoder, apply_exclusion, subscription};
 use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::{Extension, FromRequestParts, State};
 use axum::http::request::Parts;
@@ -75,6 +76,10 @@ pub(super) struct StreamParams {
     /// How long the member stays in the group after its node dies, in milliseconds. Defaults to 10000.
     #[param(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
+    /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
+    /// wire format of the node's schema registry.
+    #[param(inline)]
+    decode: Option<Decode>,
 }
 
 /// The connection that carries a stream, the memory budget for its pages, and the caller.
@@ -132,6 +137,7 @@ pub(super) async fn stream(
     }
     let permit = budget.try_acquire_stream()?;
     let auto_commit = query.auto_commit.unwrap_or(false).then(AutoCommit::new);
+    let decoder = PageDecoder::new(query.decode, &state);
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
     // A static member stays in the group after a disconnect, so that it can return to its assignment.
@@ -152,6 +158,7 @@ pub(super) async fn stream(
         bytes_max,
         records_left: records_max,
         retry: StreamRetry::Healthy,
+        decoder,
         budget,
         tracker,
         _keep_alive: membership.keep_alive(&state, heartbeat_interval),

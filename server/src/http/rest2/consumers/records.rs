@@ -77,7 +77,8 @@ pub(super) async fn poll(
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
     let polled =
-        poll_page(&state, &principal, poll, PageLimits { media: format, bounds, budget }).await;
+        poll_page(&state, &principal, poll, PageLimits { media: format, bounds, budget }, None)
+            .await;
     let Delivered { answer: page, receipt, .. } = polled.map_err(v2_error)?;
     state.metrics.record_fetch(page.records, page.buf.len());
     let body = page.buf.finish_with(|records| {
