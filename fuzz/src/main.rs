@@ -7,6 +7,7 @@
 //!   http      request headers and produce bodies      auth         SASL, tokens, certificates, settings
 //!   json      canonical JSON and timestamps           memory       memory bounds for decoders
 //!   peers     frames, calls and Raft messages         memory_disk  an in-memory disk for recovery
+//!   schemas   Avro and Protobuf
 //! ```
 //!
 //! The environment variable `DECODER` selects the target. If it is unset, the program lists the targets.
@@ -25,6 +26,7 @@ mod machines;
 mod memory;
 mod memory_disk;
 mod peers;
+mod schemas;
 
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
@@ -43,6 +45,8 @@ const TARGETS: &[Target] = &[
     ("peer-messages", peers::messages),
     ("segments", disk::segments),
     ("journal", disk::journal),
+    ("avro", schemas::avro),
+    ("protobuf", schemas::protobuf),
     #[cfg(feature = "server")]
     ("json-bodies", http::bodies),
     #[cfg(feature = "server")]
