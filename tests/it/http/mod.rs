@@ -3,6 +3,7 @@
 pub mod callers;
 pub mod cluster;
 pub mod consumers_v2;
+pub mod decode;
 pub mod errors;
 pub mod group_streams;
 pub mod groups;
