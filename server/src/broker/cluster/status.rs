@@ -164,17 +164,19 @@ impl Cluster {
             }
         };
         add_reason(report.unresponsive.len(), "node down", "nodes down");
-        add_reason(leaderless.len(), "partition without a leader", "partitions without a leader");
-        add_reason(
-            without_quorum.len(),
-            "partition without a quorum",
-            "partitions without a quorum",
-        );
-        add_reason(
-            under_replicated.len(),
-            "partition with replicas out of sync",
-            "partitions with replicas out of sync",
-        );
+        let coordinators: BTreeSet<String> = image.coordinators().map(|(name, _)| name).collect();
+        for (names, problem) in [
+            (&leaderless, "without a leader"),
+            (&without_quorum, "without a quorum"),
+            (&under_replicated, "with replicas out of sync"),
+        ] {
+            // Coordinators are counted separately, so that the partitions add up to those of the topics.
+            let count = names.iter().filter(|name| coordinators.contains(*name)).count();
+            for (count, noun) in [(names.len() - count, "partition"), (count, "group coordinator")]
+            {
+                add_reason(count, &format!("{noun} {problem}"), &format!("{noun}s {problem}"));
+            }
+        }
         add_reason(broken.len(), "replica stopped or damaged", "replicas stopped or damaged");
         add_reason(
             lost.len(),
