@@ -77,7 +77,7 @@ struct EventStateSnapshot {
     regressions: BTreeMap<GroupId, (NodeId, Index)>,
     unresponsive: BTreeSet<NodeId>,
     disk: DiskState,
-    has_controller: bool,
+    controller: Option<NodeId>,
 }
 
 impl Monitor {
@@ -88,6 +88,9 @@ impl Monitor {
         let version = crate::metadata::Software::current(0).version;
         self.events.add("started", format!("node {} runs version {version}", self.router.id()));
         let mut previous: Option<EventStateSnapshot> = None;
+        // The unresponsive brokers that a controller has reported. The set does not change while there is no live
+        // controller, so that the next controller reports the failure of the previous one.
+        let mut reported: Option<BTreeSet<NodeId>> = None;
         loop {
             let tick = ticker.tick().await;
             if let Some(text) = self.slow.tick(tick.into_std()) {
@@ -96,12 +99,19 @@ impl Monitor {
             if let Some(text) = self.traces.take_failure() {
                 self.events.add("traces-dropped", format!("node {}: {text}", self.router.id()));
             }
-            let current = self.snapshot();
+            let mut current = self.snapshot();
             if let Some(previous) = &previous {
+                // A broker that has just joined has not been polled yet.
+                current.unresponsive.retain(|node| previous.image.broker(*node).is_some());
                 self.record_node_events(previous, &current);
-                if self.cluster.controller() == Some(self.router.id()) {
+                if current.controller == Some(self.router.id()) {
+                    let reported = reported.as_ref().unwrap_or(&previous.unresponsive);
+                    self.record_liveness_events(reported, &current);
                     self.record_cluster_events(previous, &current);
                 }
+            }
+            if current.controller.is_some_and(|node| !current.unresponsive.contains(&node)) {
+                reported = Some(current.unresponsive.clone());
             }
             previous = Some(current);
         }
@@ -123,7 +133,7 @@ impl Monitor {
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
             unresponsive: brokers.filter(|broker| !self.cluster.is_alive(*broker)).collect(),
             disk: self.replicas.store().space().state,
-            has_controller: self.cluster.controller().is_some(),
+            controller: self.cluster.controller(),
             image,
         }
     }
@@ -148,7 +158,7 @@ impl Monitor {
                 events.add("replica-set-back", text);
             }
         }
-        match (previous.has_controller, current.has_controller) {
+        match (previous.controller.is_some(), current.controller.is_some()) {
             (true, false) => events.add(
                 "quorum-lost",
                 format!("node {node} has lost contact with the metadata quorum"),
@@ -171,17 +181,23 @@ impl Monitor {
         }
     }
 
+    fn record_liveness_events(&self, reported: &BTreeSet<NodeId>, current: &EventStateSnapshot) {
+        let EventStateSnapshot { image, unresponsive, .. } = current;
+        // These events are never merged, because the console reads each broker's outages from their texts.
+        for node in unresponsive.difference(reported) {
+            self.events.add("broker-silent", format!("not responding: node {node}"));
+        }
+        for node in reported.difference(unresponsive).filter(|node| image.broker(**node).is_some())
+        {
+            self.events.add("broker-back", format!("responding again: node {node}"));
+        }
+    }
+
     fn record_cluster_events(&self, previous: &EventStateSnapshot, current: &EventStateSnapshot) {
         let events = &self.events;
         let nodes = |nodes: Vec<NodeId>| -> Vec<String> {
             nodes.into_iter().map(|node| format!("node {node}")).collect()
         };
-        let unresponsive =
-            nodes(current.unresponsive.difference(&previous.unresponsive).copied().collect());
-        events.add_each("broker-silent", &unresponsive, |name| format!("not responding: {name}"));
-        let recovered =
-            nodes(previous.unresponsive.difference(&current.unresponsive).copied().collect());
-        events.add_each("broker-back", &recovered, |name| format!("responding again: {name}"));
         if Arc::ptr_eq(&previous.image, &current.image) {
             return;
         }
