@@ -110,6 +110,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     // The native interface.
     ("GET", "/v1/cluster", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/health", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/cluster/health/topics", RequiredPermission::Authenticated),
     ("GET", "/v1/cluster/config", RequiredPermission::Cluster(DescribeConfigs)),
     ("PATCH", "/v1/cluster/config", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/cluster/*", RequiredPermission::Cluster(Alter)),
@@ -126,6 +127,7 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/v1/acls", RequiredPermission::Cluster(Describe)),
     ("GET", "/v1/acls/check", RequiredPermission::Cluster(Describe)),
     ("POST", "/v1/acls", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/permissions", RequiredPermission::Authenticated),
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/producers", RequiredPermission::WriteAnyTopic),

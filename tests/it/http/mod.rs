@@ -2,6 +2,7 @@
 
 pub mod callers;
 pub mod cluster;
+pub mod console;
 pub mod consumers_v2;
 pub mod decode;
 pub mod errors;

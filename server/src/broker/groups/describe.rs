@@ -2,7 +2,7 @@
 
 use super::ConsumerGroups;
 use super::classic::{CurrentGroup, member_topics};
-use super::origin::is_origin;
+use super::origin::{is_origin, member_host};
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
     ClassicGroup, ClassicMember, ClassicState, Committed, Delivery, GroupName, GroupState, Groups,
@@ -100,6 +100,22 @@ impl GroupSnapshot {
                 })
             }
         }
+    }
+
+    /// Returns each member with the address from which it joined, if that was recorded.
+    pub(super) fn members_with_hosts(&self) -> Vec<(MemberView, Option<String>)> {
+        let hosts: Vec<Option<String>> = match &self.now {
+            CurrentGroup::Native(group) => {
+                let hosts = group.members().map(|(_, member)| member_host(member.spec()));
+                hosts.map(|host| host.map(|host| host.to_string())).collect()
+            }
+            CurrentGroup::Classic { group, .. } => {
+                // A classic member's host is stored in the format of Java's `InetAddress`.
+                let hosts = group.members.values().map(|member| &member.client_host);
+                hosts.map(|host| host.strip_prefix('/').map(str::to_owned)).collect()
+            }
+        };
+        self.members().into_iter().zip(hosts).collect()
     }
 
     fn members(&self) -> Vec<MemberView> {

@@ -285,6 +285,14 @@ impl ConsumerGroups {
         Ok(self.view(&snapshot, leader).await)
     }
 
+    /// Lists the members of a group, each with the address from which it joined, if that was recorded.
+    pub(crate) async fn members_with_hosts(
+        &self,
+        group: &GroupName,
+    ) -> Result<Vec<(MemberView, Option<String>)>, Error> {
+        Ok(self.fetch_snapshot(group).await?.1.members_with_hosts())
+    }
+
     /// Returns the position of a member with `delivery=server` in each of its partitions. A position is `None` if
     /// nothing was delivered or committed yet.
     pub async fn positions(

@@ -5,6 +5,7 @@
 //!   Monitor ── the activity of this node, and on request of all nodes
 //!     ├── events ── changes between two snapshots: leaders, brokers, topics, moves, disks
 //!     ├── samples ── totals every five seconds, for the last ten minutes
+//!     ├── peer_samples ── copies of the samples of other nodes, which outlive those nodes
 //!     ├── slow ── slow requests, and what they waited for
 //!     ├── traces ── request spans, exported to an OpenTelemetry collector
 //!     └── lag ── the lag of the consumer groups that this node coordinates
@@ -13,6 +14,7 @@
 mod calls;
 mod events;
 mod lag;
+mod peer_samples;
 mod samples;
 mod slow;
 mod traces;
@@ -31,16 +33,20 @@ use crate::stages::{self, Stages};
 use crate::tasks::{Tasks, blocking};
 use events::{EVENTS_MAX, EventLog};
 use futures::future::join_all;
+use jiff::Timestamp;
 use lag::Lags;
 use parking_lot::Mutex;
-use protocol::api::{EventView, GroupLagView, HealthView, LagSample, NodeActivity, TopicActivity};
-use raft::Role;
+use peer_samples::PeerSamples;
+use protocol::api::{
+    ActivitySample, EventView, GroupLagView, HealthView, LagSample, NodeActivity, TopicActivity,
+};
+use raft::{NodeId, Role};
 use samples::Samples;
 use slow::SlowRequests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{DurationCounts, Durations, Log};
+use storage::{DiskState, DurationCounts, Durations, Log};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use traces::Traces;
 use uuid::Uuid;
@@ -60,6 +66,7 @@ pub struct Monitor {
     groups: Arc<ConsumerGroups>,
     events: EventLog,
     samples: Samples,
+    peer_samples: PeerSamples,
     lags: Lags,
     slow: SlowRequests,
     traces: Traces,
@@ -88,6 +95,7 @@ impl Monitor {
             groups,
             events,
             samples: Samples::default(),
+            peer_samples: PeerSamples::default(),
             lags: Lags::default(),
             slow: SlowRequests::new(live.clone()),
             traces: Traces::new(node, live),
@@ -200,9 +208,26 @@ impl Monitor {
     /// Returns the activity of every node that responds, sorted by node ID.
     pub async fn activity(&self) -> Vec<NodeActivity> {
         let mut all = self.query_peers(GetActivity).await;
+        self.peer_samples.record(&all, Timestamp::now().as_millisecond());
         all.push(self.local_activity());
         all.sort_by_key(|activity| activity.node);
         all
+    }
+
+    /// Returns, by node, the recent samples that an earlier call of [`Self::activity`] returned and that `reports` lack.
+    pub(crate) fn earlier_samples(
+        &self,
+        reports: &[NodeActivity],
+    ) -> Vec<(u64, Vec<ActivitySample>)> {
+        self.peer_samples.missing_from(reports)
+    }
+
+    /// Returns the brokers whose disk is in `state`, which must be low or full.
+    pub(crate) fn brokers_with_disk(&self, state: DiskState) -> Vec<u64> {
+        let image = self.router.image();
+        let is_in_state =
+            |id: &NodeId| self.replicas.low_disk_usage(*id).is_some_and(|disk| disk.state == state);
+        image.brokers().map(|broker| broker.id).filter(is_in_state).map(|id| id.0).collect()
     }
 
     /// Returns the latest `limit` events since `since_ms` (milliseconds since the Unix epoch) from all nodes that

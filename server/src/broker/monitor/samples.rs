@@ -14,7 +14,9 @@ use tokio::time::{MissedTickBehavior, interval};
 /// The sampling interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of samples kept, which covers ten minutes.
-const SAMPLES_MAX: usize = 120;
+pub(super) const SAMPLES_MAX: usize = 120;
+/// The time that `SAMPLES_MAX` samples cover, in milliseconds.
+pub(super) const SAMPLE_WINDOW_MS: i64 = 600_000;
 
 /// The most recent samples, oldest first.
 #[derive(Debug, Default)]

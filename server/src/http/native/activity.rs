@@ -12,12 +12,13 @@ use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, StreamExt};
 use jiff::Timestamp;
-use protocol::api::{EventView, NodeActivity};
+use protocol::api::{ActivitySample, EventView, NodeActivity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
+use storage::DiskState;
 use tokio::time::sleep;
 use utoipa::{IntoParams, ToSchema};
 
@@ -57,6 +58,22 @@ pub(super) struct Events {
 pub(super) struct Activity {
     /// The activity of each node that responded, ordered by node id.
     nodes: Vec<NodeActivity>,
+    /// Samples of the last ten minutes that their node no longer reports, because it is down or has restarted. The
+    /// responding node keeps them from earlier requests for this resource.
+    earlier_samples: Vec<EarlierSamples>,
+    /// The ids of the brokers whose disk is low on space.
+    low_disks: Vec<u64>,
+    /// The ids of the brokers whose disk is too full to accept records.
+    full_disks: Vec<u64>,
+}
+
+/// Samples that a node no longer reports.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct EarlierSamples {
+    /// The id of the node that took the samples.
+    node: u64,
+    /// The samples, oldest first.
+    samples: Vec<ActivitySample>,
 }
 
 /// Lists cluster events: changes to leaders, brokers, topics, replica moves and disks.
@@ -181,5 +198,13 @@ impl EventStreamCursor {
     responses((status = 200, description = "The activity of each node", body = Activity))
 )]
 pub(super) async fn activity(State(state): State<HttpState>) -> Json<Activity> {
-    Json(Activity { nodes: state.broker.monitor().activity().await })
+    let monitor = state.broker.monitor();
+    let nodes = monitor.activity().await;
+    let earlier = monitor.earlier_samples(&nodes).into_iter();
+    Json(Activity {
+        nodes,
+        earlier_samples: earlier.map(|(node, samples)| EarlierSamples { node, samples }).collect(),
+        low_disks: monitor.brokers_with_disk(DiskState::Low),
+        full_disks: monitor.brokers_with_disk(DiskState::Full),
+    })
 }

@@ -3,6 +3,7 @@
 mod activity;
 mod all_offsets;
 mod broker;
+mod caller;
 mod claims;
 mod cluster;
 mod cluster_config;
@@ -26,6 +27,7 @@ mod stream_position;
 mod stream_retry;
 mod tail;
 mod topic;
+mod topic_health;
 mod topics;
 mod trim;
 mod users;
@@ -45,6 +47,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(broker::safe_to_stop))
         .routes(routes!(moves::list, moves::begin, moves::call_off))
         .routes(routes!(cluster::health))
+        .routes(routes!(topic_health::topic_health))
         .routes(routes!(activity::events))
         .routes(routes!(activity::activity))
         .routes(routes!(cluster::finalize))
@@ -57,6 +60,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(users::remove_token))
         .routes(routes!(users::rules, users::change_rules))
         .routes(routes!(users::check))
+        .routes(routes!(caller::caller_permissions))
         .routes(routes!(quotas::list, quotas::set))
         .routes(routes!(topics::list))
         .routes(routes!(topic::describe, topic::create, topic::alter, topic::delete))

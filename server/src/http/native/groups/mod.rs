@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   group      list, describe, delete, lag
+//!   members    list the members with their hosts
 //!   reset      reset the offsets of a group without members
 //!   offsets    committed offsets, with or without a member
 //!   join       join a group              member    heartbeat, change subscription, leave
@@ -12,6 +13,7 @@
 mod group;
 mod join;
 mod member;
+mod members;
 mod membership;
 mod offsets;
 mod position;
@@ -34,7 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(reset::reset))
         .routes(routes!(offsets::committed, offsets::commit, offsets::delete))
         .routes(routes!(stream::stream))
-        .routes(routes!(join::join))
+        .routes(routes!(members::list_members, join::join))
         .routes(routes!(member::describe, member::subscribe, member::leave))
         .routes(routes!(member::heartbeat))
         .routes(routes!(records::poll))

@@ -1,0 +1,83 @@
+//! `GET /v1/permissions`: the operations that the caller may perform.
+
+use crate::broker::LoginPolicy;
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::QueryParams;
+use crate::http::state::HttpState;
+use crate::security::Operation::{
+    self, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use axum::Json;
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+const CLUSTER_OPERATIONS: &[Operation] = &[Create, Alter, Describe, DescribeConfigs, AlterConfigs];
+const TOPIC_OPERATIONS: &[Operation] =
+    &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
+const GROUP_OPERATIONS: &[Operation] = &[Read, Delete, Describe];
+
+/// The resources to check besides the cluster.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PermissionsParams {
+    /// The name of a topic. The topic does not have to exist.
+    topic: Option<String>,
+    /// The name of a consumer group. The group does not have to exist.
+    group: Option<String>,
+}
+
+/// The operations that the caller may perform.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct CallerPermissions {
+    /// The name of the authenticated user, or null if the caller is anonymous.
+    user: Option<String>,
+    /// The operations that are allowed on the cluster.
+    cluster: Vec<Operation>,
+    /// The operations that are allowed on at least one topic name.
+    any_topic: Vec<Operation>,
+    /// The operations that are allowed on the topic that the query names, or null if it names none.
+    topic: Option<Vec<Operation>>,
+    /// The operations that are allowed on the group that the query names, or null if it names none.
+    group: Option<Vec<Operation>>,
+}
+
+/// Lists the operations that the caller may perform.
+///
+/// The response depends only on the caller's ACLs, so it does not reveal whether a topic or a group exists.
+#[utoipa::path(
+    get, path = "/v1/permissions", tag = "security", params(PermissionsParams),
+    responses((status = 200, description = "The caller's permissions", body = CallerPermissions))
+)]
+pub(super) async fn caller_permissions(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+    QueryParams(query): QueryParams<PermissionsParams>,
+) -> Json<CallerPermissions> {
+    let may_on_topic = |operation, topic: &str| {
+        if operation == Create {
+            principal.check_create(topic).is_ok()
+        } else {
+            principal.check_topic(operation, topic).is_ok()
+        }
+    };
+    let may_on_any_topic = |operation| {
+        principal.check_any_topic(operation).is_ok()
+            || (operation == Create && principal.may_cluster(Create))
+    };
+    let may_on_group = |operation, group: &str| principal.check_group(operation, group).is_ok();
+    let user = &principal.identity.user;
+    let is_anonymous = state.broker.access().policy() == LoginPolicy::Open || user.is_anonymous();
+    Json(CallerPermissions {
+        user: (!is_anonymous).then(|| user.to_string()),
+        cluster: allowed(CLUSTER_OPERATIONS, |operation| principal.may_cluster(operation)),
+        any_topic: allowed(TOPIC_OPERATIONS, may_on_any_topic),
+        topic: query.topic.map(|topic| allowed(TOPIC_OPERATIONS, |it| may_on_topic(it, &topic))),
+        group: query.group.map(|group| allowed(GROUP_OPERATIONS, |it| may_on_group(it, &group))),
+    })
+}
+
+fn allowed(operations: &[Operation], may: impl Fn(Operation) -> bool) -> Vec<Operation> {
+    operations.iter().copied().filter(|operation| may(*operation)).collect()
+}

@@ -1,0 +1,63 @@
+//! `GET /v1/cluster/health/topics`: the unhealthy partitions of the topics that the caller may describe.
+
+use crate::http::auth::RequestPrincipal;
+use crate::http::state::HttpState;
+use crate::security::ResourceKind;
+use axum::Json;
+use axum::extract::State;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// The topics that have unhealthy partitions.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct UnhealthyTopics {
+    /// The topics, ordered by name. A topic whose partitions are all healthy is not listed.
+    topics: Vec<TopicHealth>,
+}
+
+/// The unhealthy partitions of a topic. Each partition is listed under its most severe problem.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(super) struct TopicHealth {
+    /// The name of the topic.
+    topic: String,
+    /// The partitions that have no leader.
+    leaderless: Vec<u32>,
+    /// The partitions whose leader cannot reach a quorum of replicas. They accept no writes.
+    without_quorum: Vec<u32>,
+    /// The partitions that have fewer in-sync replicas than replicas.
+    under_replicated: Vec<u32>,
+}
+
+/// Lists the topics that have unhealthy partitions.
+///
+/// Queries every broker. Unlike the cluster's health report, it requires no permission on the cluster.
+#[utoipa::path(
+    get, path = "/v1/cluster/health/topics", tag = "cluster",
+    responses((status = 200, description = "The unhealthy topics that the caller may describe", body = UnhealthyTopics))
+)]
+pub(super) async fn topic_health(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+) -> Json<UnhealthyTopics> {
+    let health = state.broker.cluster().health().await;
+    let mut topics: BTreeMap<String, TopicHealth> = BTreeMap::new();
+    let mut add = |names: &[String], list: fn(&mut TopicHealth) -> &mut Vec<u32>| {
+        for (topic, partition) in names.iter().filter_map(|name| split_partition_name(name)) {
+            if principal.sees(ResourceKind::Topic, topic) {
+                let new = || TopicHealth { topic: topic.to_owned(), ..TopicHealth::default() };
+                list(topics.entry(topic.to_owned()).or_insert_with(new)).push(partition);
+            }
+        }
+    };
+    add(&health.leaderless, |topic| &mut topic.leaderless);
+    add(&health.without_quorum, |topic| &mut topic.without_quorum);
+    add(&health.under_replicated, |topic| &mut topic.under_replicated);
+    Json(UnhealthyTopics { topics: topics.into_values().collect() })
+}
+
+/// Splits `orders-eu-3` into its topic and its partition. Returns `None` for the name of a coordinator.
+fn split_partition_name(name: &str) -> Option<(&str, u32)> {
+    let (topic, partition) = name.rsplit_once('-')?;
+    Some((topic, partition.parse().ok()?))
+}
