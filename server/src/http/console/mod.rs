@@ -41,6 +41,11 @@ const PRELOADED: &[&str] = &[
     "parts.js",
     "route.js",
     "activity.js",
+    "chart.js",
+    "events.js",
+    "health.js",
+    "json.js",
+    "permissions.js",
     "pages/overview.js",
     "vendor/preact.js",
     "vendor/hooks.js",
@@ -52,8 +57,8 @@ macro_rules! files {
 }
 
 const SOURCES: &[(&str, &[u8])] = files! {
-    "activity.js" "api.js" "format.js" "html.js" "icon.svg" "json.js" "live.js" "main.js" "parts.js" "route.js" "style.css"
-    "table.js" "value.js"
+    "activity.js" "api.js" "chart.js" "events.js" "export.js" "format.js" "health.js" "html.js" "icon.svg" "json.js" "live.js"
+    "main.js" "parts.js" "permissions.js" "route.js" "style.css" "table.js" "value.js"
     "pages/api.js" "pages/brokers.js" "pages/group.js" "pages/groups.js" "pages/moves.js" "pages/overview.js"
     "pages/produce.js" "pages/record-list.js" "pages/records.js" "pages/search.js" "pages/security.js" "pages/settings.js"
     "pages/tail.js" "pages/timeline.js" "pages/topic.js" "pages/topics.js" "pages/window.js"

@@ -7,9 +7,9 @@
  *     produced_bytes: number, fetched_records: number, fetched_bytes: number }} TopicHere
  * @typedef {{ group: string, topic: string, members: number, lag_records: number, lag_seconds: number }} Lag
  * @typedef {{ node: number, samples: Sample[], topics: TopicHere[], groups: Lag[] }} Node
- * @typedef {{ nodes: Node[] }} Activity */
+ * @typedef {{ nodes: Node[], earlier_samples?: { node: number, samples: Sample[] }[] }} Activity */
 
-/** How far apart samples of two nodes may be that are added up, in milliseconds. */
+/** The interval between the samples of a node, and between the points of a chart, in milliseconds. */
 const STEP_MS = 5000;
 
 /** What a total grew by in a second, at each of its samples. A node that began anew counts from 0.
@@ -23,21 +23,59 @@ export function rates(samples, field) {
     });
 }
 
-/** The same over all nodes.
- * @param {Activity} activity @param {'produced_records' | 'produced_bytes' | 'fetched_bytes'} field
- * @returns {number[]} */
-export function ratesOfAll(activity, field) {
-    /** @type {Map<number, number>} */
-    const sums = new Map();
-    for (const node of activity.nodes) {
-        for (const { at, rate } of rates(node.samples, field)) {
-            const step = Math.round(at / STEP_MS);
-            sums.set(step, (sums.get(step) ?? 0) + rate);
-        }
+/** Returns the samples of each broker, including those from before it stopped or restarted.
+ * @param {Activity} activity @returns {Map<number, Sample[]>} */
+export function samplesByBroker(activity) {
+    /** @type {Map<number, Sample[]>} */
+    const brokers = new Map();
+    for (const { node, samples } of [...(activity.earlier_samples ?? []), ...activity.nodes]) {
+        brokers.set(node, [...(brokers.get(node) ?? []), ...samples]);
     }
-    const steps = [...sums].sort(([a], [b]) => a - b).map(([, rate]) => rate);
-    // Not all nodes have told of the last step yet.
-    return steps.length > 2 ? steps.slice(0, -1) : steps;
+    return brokers;
+}
+
+/** Returns a broker's average rate in the step that ends at `to`.
+ * @param {Sample[]} samples @param {'produced_records' | 'produced_bytes' | 'fetched_bytes'} field @param {number} to */
+export function rateInStep(samples, field, to) {
+    const overlap = (/** @type {number} */ begin, /** @type {number} */ end) =>
+        Math.max(0, Math.min(to, end) - Math.max(to - STEP_MS, begin));
+    return rates(samples, field).reduce((sum, { at, rate }, index) => sum + (rate * overlap(samples[index].at_ms, at)) / STEP_MS, 0);
+}
+
+/** Returns the rate of the whole cluster at regular steps. It is unknown between a broker's last known sample and the
+ * start of its outage, because the sum of the other brokers would understate it.
+ * @param {Activity} activity @param {'produced_records' | 'produced_bytes' | 'fetched_bytes'} field
+ * @param {import('./events.js').Outage[]} outages
+ * @param {number | null} unknownFrom the time from which no rate is known, if the quorum is lost
+ * @returns {import('./chart.js').Point[]} */
+export function ratesOfAll(activity, field, outages, unknownFrom) {
+    const brokers = [...samplesByBroker(activity)].filter(([, samples]) => samples.length > 0);
+    const isDown = (/** @type {number} */ id) => outages.some((outage) => outage.broker === id && outage.to === null);
+    const ends = brokers.filter(([id]) => !isDown(id)).map(([, samples]) => samples[samples.length - 1].at_ms);
+    if (ends.length === 0) return [];
+    // Brokers take their samples at different moments, so the chart covers only the steps that all have sampled.
+    const starts = brokers.map(([, samples]) => samples[0].at_ms);
+    const start = Math.max(...starts.filter((at) => at <= Math.min(...starts) + STEP_MS));
+    const gaps = outages.map(({ broker, from }) => {
+        const samples = brokers.find(([id]) => id === broker)?.[1] ?? [];
+        return [samples.findLast((sample) => sample.at_ms <= from + STEP_MS)?.at_ms ?? -Infinity, from];
+    });
+    if (unknownFrom !== null) gaps.push([unknownFrom, Infinity]);
+    const points = [];
+    for (let to = (Math.ceil(start / STEP_MS) + 1) * STEP_MS; to <= Math.min(...ends); to += STEP_MS) {
+        const from = to - STEP_MS;
+        const isUnknown = gaps.some(([begin, end]) => begin < end && begin < to && from < end);
+        points.push({ at: to, value: isUnknown ? null : brokers.reduce((sum, [, samples]) => sum + rateInStep(samples, field, to), 0) });
+    }
+    return points;
+}
+
+/** Counts the partitions that a broker leads and its replicas, without those of the metadata and the coordinators.
+ * @param {Activity | null} activity @param {number} broker */
+export function partitionsOn(activity, broker) {
+    const topics = activity?.nodes.find((node) => node.node === broker)?.topics;
+    const sum = (/** @type {'leading' | 'replicas'} */ field) => topics?.reduce((total, topic) => total + topic[field], 0);
+    return { leading: sum('leading'), replicas: sum('replicas') };
 }
 
 /** Totals of each topic over all nodes.

@@ -1,6 +1,8 @@
 // @ts-check
 /** Requests to the node that served this page, and the login that they carry. */
 
+import { parse } from './json.js';
+
 /** The error of an answer: its message names the thing and the limit. */
 export class ApiError extends Error {
     /** @param {number} status @param {string} message @param {boolean} retriable */
@@ -91,6 +93,13 @@ export async function call(method, url, options) {
 
 /** @param {string} url @param {AbortSignal} [signal] @returns {Promise<any>} */
 export const get = (url, signal) => call('GET', url, { signal, headers: { accept: 'application/json' } });
+
+/** Reads a page of records. Decoded values can hold integers beyond 2^53, which stay exact.
+ * @param {string} url @param {AbortSignal} signal @returns {Promise<any>} */
+export async function getRecords(url, signal) {
+    const response = await send('GET', url, { signal, headers: { accept: 'application/json' } });
+    return parse(await response.text());
+}
 
 /** The bytes of an answer.
  * @param {string} url @returns {Promise<Uint8Array>} */

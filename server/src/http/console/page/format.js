@@ -48,7 +48,7 @@ export const ago = (ms, now = Date.now()) => (now - ms < 1500 ? 'now' : `${span(
 /** The local time to the millisecond, the day too unless it is today's.
  * @param {number} ms */
 export function time(ms) {
-    const at = new Date(ms);
+    const at = new Date(Number(ms));
     if (Number.isNaN(at.getTime())) return String(ms);
     const pad = (/** @type {number} */ value, length = 2) => String(value).padStart(length, '0');
     const clock = `${pad(at.getHours())}:${pad(at.getMinutes())}:${pad(at.getSeconds())}.${pad(at.getMilliseconds(), 3)}`;

@@ -12,6 +12,15 @@ export function parse(text) {
     return JSON.parse(text, /** @type {any} */ (reviver));
 }
 
+/** Writes JSON in which the integers of `parse` keep all their digits.
+ * @param {unknown} value @param {number} [indent] */
+export function stringify(value, indent) {
+    // A browser that gives `parse` the source text of numbers also has `JSON.rawJSON`.
+    const exact = (/** @type {string} */ _key, /** @type {unknown} */ member) =>
+        typeof member === 'bigint' ? /** @type {any} */ (JSON).rawJSON(String(member)) : member;
+    return JSON.stringify(value, exact, indent);
+}
+
 /** What a text is as JSON, if it is an object or a list.
  * @param {string} text */
 export function structure(text) {

@@ -3,29 +3,35 @@
 
 import { call, isLoggedIn, logIn, mayWrite, onRefused } from './api.js';
 import { plural } from './format.js';
+import { lacksQuorum } from './health.js';
 import { html, render, useEffect, useState } from './html.js';
 import { useLive } from './live.js';
 import { Action, Dialog, Empty, Field } from './parts.js';
+import { Denied, usePermissions } from './permissions.js';
 import { go, href, useRoute } from './route.js';
 
-/** The pages: what the keyboard calls each, its name, and its module, which is loaded when it is first seen.
- * @type {Record<string, { key: string, name: string, load: () => Promise<any> }>} */
+/** The pages: what the keyboard calls each, its name, and its module, which is loaded when it is first seen. A page
+ * that `describesCluster` requires Describe on the cluster.
+ * @type {Record<string, { key: string, name: string, describesCluster?: boolean, load: () => Promise<any> }>} */
 const PAGES = {
-    overview: { key: 'o', name: 'Overview', load: () => import('./pages/overview.js') },
+    overview: { key: 'o', name: 'Overview', describesCluster: true, load: () => import('./pages/overview.js') },
     topics: { key: 't', name: 'Topics', load: () => import('./pages/topics.js') },
     groups: { key: 'c', name: 'Consumer groups', load: () => import('./pages/groups.js') },
     brokers: { key: 'b', name: 'Brokers', load: () => import('./pages/brokers.js') },
-    moves: { key: 'm', name: 'Moves', load: () => import('./pages/moves.js') },
-    timeline: { key: 'l', name: 'Timeline', load: () => import('./pages/timeline.js') },
-    security: { key: 's', name: 'Security', load: () => import('./pages/security.js') },
+    moves: { key: 'm', name: 'Moves', describesCluster: true, load: () => import('./pages/moves.js') },
+    timeline: { key: 'l', name: 'Timeline', describesCluster: true, load: () => import('./pages/timeline.js') },
+    security: { key: 's', name: 'Security', describesCluster: true, load: () => import('./pages/security.js') },
     api: { key: 'a', name: 'API', load: () => import('./pages/api.js') },
 };
 const THEME = 'ottla-theme';
 /** The name of the cluster that the node was given for its console, if it was. */
 const NAME = document.title === 'Ottla' ? '' : document.title;
 
-function Page({ route, cluster, health }) {
-    const name = route.parts[0] ?? 'overview';
+/** Returns the pages that the user may open, each with its name in the address.
+ * @param {import('./permissions.js').Permissions} may */
+const permittedPages = (may) => Object.entries(PAGES).filter(([, page]) => !page.describesCluster || may.cluster('describe'));
+
+function Page({ name, route, cluster, health, may }) {
     const page = Object.hasOwn(PAGES, name) ? PAGES[name] : undefined;
     const [loaded, setLoaded] = useState(
         /** @type {{ page: unknown, view: any, error: Error | null }} */ ({ page: null, view: null, error: null }),
@@ -40,8 +46,9 @@ function Page({ route, cluster, health }) {
         );
     }, [page, route.parts[1]]);
     if (!page) return html`<${Empty}>There is no page ${location.hash}</${Empty}>`;
+    if (page.describesCluster && !may.cluster('describe')) return html`<h1>${page.name}</h1><${Denied} needs="Describe on the cluster" />`;
     if (loaded.page !== page || !loaded.view) return html`<${Empty} live=${{ data: null, error: loaded.error }} />`;
-    return html`<${loaded.view} route=${route} cluster=${cluster} health=${health} />`;
+    return html`<${loaded.view} route=${route} cluster=${cluster} health=${health} may=${may} />`;
 }
 
 function Login({ close }) {
@@ -64,10 +71,10 @@ function Login({ close }) {
     </${Action}>`;
 }
 
-function Help({ close }) {
+function Help({ may, close }) {
     const keys = [
-        ['/', 'Focus the page filter'],
-        ...Object.values(PAGES).map(({ key, name }) => [`g ${key}`, name]),
+        ['/', 'Focus the filter or the search box'],
+        ...permittedPages(may).map(([, { key, name }]) => [`g ${key}`, name]),
         ['?', 'Show this list'],
     ];
     return html`<${Dialog} title="Keyboard shortcuts" close=${close}>
@@ -121,7 +128,8 @@ function Health({ health }) {
 function Frame() {
     const route = useRoute();
     const cluster = useLive('v1/cluster', 3000);
-    const health = useLive('v1/cluster/health', 5000);
+    const may = usePermissions();
+    const health = useLive(may.cluster('describe') ? 'v1/cluster/health' : null, 5000);
     const [shown, show] = useState(/** @type {'login' | 'help' | null} */ (null));
     useKeys(() => show('help'));
     // Asked once; who does not log in then finds the button.
@@ -131,8 +139,9 @@ function Frame() {
         if (isRefused) show('login');
     }, [isRefused]);
     const close = () => show(null);
-    const here = route.parts[0] ?? 'overview';
-    const links = Object.entries(PAGES).map(
+    const requested = route.parts[0] ?? 'overview';
+    const here = requested === 'overview' && !may.cluster('describe') ? 'topics' : requested;
+    const links = (may.isLoaded ? permittedPages(may) : []).map(
         ([page, { name }]) =>
             html`<li><a href=${href([page])} aria-current=${page === here ? 'page' : undefined}>${name}</a></li>`,
     );
@@ -146,17 +155,26 @@ function Frame() {
             ${NAME && html`<div class="environment">${NAME}</div>`}
             <nav aria-label="Pages"><ul>${links}</ul></nav>
             <div class="foot">
-                <a href="#/overview" class="pill"><span class="unseen">Cluster health: </span><${Health} health=${health} /></a>
+                ${may.cluster('describe') && html`<a href="#/overview" class="pill"><span class="unseen">Cluster health: </span><${Health} health=${health} /></a>`}
+                ${may.user !== null && html`<span class="user"><span class="faint">User</span> <bdi>${may.user}</bdi></span>`}
                 ${!mayWrite && html`<span class="pill faint">read-only</span>`}
                 <${Theme} />
-                <button class="plain" onClick=${() => show('help')}>Shortcuts</button>
+                <button class="plain optional" onClick=${() => show('help')}>Shortcuts</button>
                 ${isRefused && html`<button class="plain" onClick=${() => show('login')}>Log in</button>`}
                 ${isLoggedIn() && html`<button class="plain" onClick=${logOut}>Log out</button>`}
             </div>
         </header>
-        <main><${Page} route=${route} cluster=${cluster.data} health=${health} /></main>
+        <main>
+            ${cluster.data && cluster.error && !isRefused && html`<p class="notice bad" role="alert">Broker ${cluster.data.node}, which serves this console, is not responding. This page may be out of date.</p>`}
+            ${lacksQuorum(cluster.data) && !cluster.error && here !== 'overview' && html`<p class="notice bad" role="alert">The cluster has no quorum, so rates and consumer lag are unknown and changes will fail.</p>`}
+            ${
+                may.isLoaded || here === 'api'
+                    ? html`<${Page} name=${here} route=${route} cluster=${cluster.data} health=${health} may=${may} />`
+                    : html`<${Empty}>${isRefused ? 'Log in to use this console.' : 'Loading …'}</${Empty}>`
+            }
+        </main>
         ${shown === 'login' && html`<${Login} close=${close} />`}
-        ${shown === 'help' && html`<${Help} close=${close} />`}
+        ${shown === 'help' && html`<${Help} may=${may} close=${close} />`}
     </div>`;
 }
 

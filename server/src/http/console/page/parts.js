@@ -31,19 +31,6 @@ export function Meter({ part, label }) {
     </div>`;
 }
 
-/** Values over time, oldest first; the lowest line is 0.
- * @param {{ values: number[], label: string }} props */
-export function Chart({ values, label }) {
-    const most = Math.max(1e-9, ...values);
-    const at = (/** @type {number} */ value, /** @type {number} */ index) =>
-        `${(100 * index) / Math.max(1, values.length - 1)},${(39 - (37 * value) / most).toFixed(2)}`;
-    // One value is a level line.
-    const line = (values.length === 1 ? [values[0], values[0]] : values).map(at).join('L');
-    return html`<svg class="chart" viewBox="0 0 100 40" preserveAspectRatio="none" role="img" aria-label=${label}>
-        ${values.length > 0 && html`<path class="area" d=${`M0,40L${line}L100,40Z`} /><path d=${`M${line}`} />`}
-    </svg>`;
-}
-
 /** Pages of one thing.
  * @param {{ at: string, of: (string | number)[], names: Record<string, string>, label: string }} props */
 export function Tabs({ at, of, names, label }) {
@@ -111,7 +98,8 @@ export function Field({ label, value, set, options, rows, ...more }) {
     let field = html`<input value=${value} onInput=${onInput} ...${more} />`;
     if (rows) field = html`<textarea rows=${rows} value=${value} onInput=${onInput} ...${more}></textarea>`;
     if (options) {
-        const all = Object.entries(options).map(
+        // The default has an empty key and comes first, although an object lists its integer keys before all others.
+        const all = Object.entries(options).sort(([a], [b]) => Number(b === '') - Number(a === '')).map(
             ([key, name]) => html`<option value=${key} selected=${key === String(value)}>${name}</option>`,
         );
         field = html`<select onChange=${onInput} ...${more}>${all}</select>`;

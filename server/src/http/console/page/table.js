@@ -43,7 +43,7 @@ export function Table({ label, columns, rows, keyOf, first = [0, false] }) {
         const is = by === index && each.sort;
         const turn = () => setOrder([index, by === index ? !isDown : each.number === true]);
         const sort = is ? (isDown ? 'descending' : 'ascending') : undefined;
-        return html`<th class=${each.number ? 'number' : ''} scope="col" aria-sort=${sort}>
+        return html`<th class=${`${each.number ? 'number' : ''} ${each.kind ?? ''}`} scope="col" aria-sort=${sort}>
             ${each.sort ? html`<button onClick=${turn}>${each.name}${is ? (isDown ? ' ↓' : ' ↑') : ''}</button>` : each.name}
         </th>`;
     });

@@ -1,12 +1,14 @@
 // @ts-check
 /** The brokers: how busy each is, and taking one out or back in. */
 
-import { rates } from '../activity.js';
+import { partitionsOn, rates, samplesByBroker } from '../activity.js';
 import { call, get, mayWrite } from '../api.js';
-import { count, plural, size } from '../format.js';
+import { Chart } from '../chart.js';
+import { count, plural, short, size } from '../format.js';
+import { BrokerHealth } from '../health.js';
 import { html, useEffect, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Action, Chart, Empty, Failure, Pill } from '../parts.js';
+import { Action, Empty, Failure, Pill } from '../parts.js';
 import { SettingsTable } from './settings.js';
 
 /** What can be done with a broker: the state that it gets, and what that means. */
@@ -45,41 +47,44 @@ function Effects({ broker, state }) {
     return html`<${Failure} error=${told.error} />${told.text && html`<p>${told.text}</p>`}`;
 }
 
-function Broker({ broker, cluster, samples, change }) {
-    const last = samples.at(-1);
+function Broker({ broker, cluster, activity, may, change }) {
+    const samples = (activity && samplesByBroker(activity).get(broker.id)) ?? [];
+    const last = broker.alive ? samples.at(-1) : undefined;
+    const { leading, replicas } = partitionsOn(activity, broker.id);
     // A core that is busy all the time is 1000 ms of a second.
-    const cpu = rates(samples, 'cpu_ms').map(({ rate }) => rate / 10);
-    const now = Math.round(cpu.at(-1) ?? 0);
+    const cpu = rates(samples, 'cpu_ms').map(({ at, rate }) => ({ at, value: rate / 10 }));
+    const now = last && cpu.at(-1)?.value;
+    const load = [
+        ['Partitions', replicas === undefined ? '–' : `${count(replicas)}, leader of ${count(leading)}`],
+        ['Memory', size(last?.memory_bytes)],
+        ['Disk free', size(last?.disk_free_bytes)],
+        ['CPU', now === undefined ? '–' : `${Math.round(now)} % of a core`],
+    ];
     const facts = [
         ['HTTP', broker.http],
         ['Kafka', Object.values(broker.kafka).join(', ') || 'off'],
         ['Rack', broker.rack ?? 'none'],
         ['Version', broker.version ?? 'not reported yet'],
-        ['Replicas', `${count(broker.replicas)}, leads ${count(last?.leading)}`],
-        ['Memory', size(last?.memory_bytes)],
-        ['Disk free', size(last?.disk_free_bytes)],
+        ...(may.cluster('describe') ? load : []),
     ];
     const next = broker.state === 'active' ? ['draining', 'leaving'] : ['active'];
     return html`<section class="card" aria-label=${`Broker ${broker.id}`}>
         <div class="head"><h2>Broker ${broker.id}</h2>
-            <${Pill} tone=${broker.alive ? 'good' : 'bad'}>${broker.alive ? 'reachable' : 'unreachable'}</${Pill}>
+            <${BrokerHealth} broker=${broker} activity=${activity} />
             ${broker.state !== 'active' && html`<${Pill} tone="warn">${broker.state}</${Pill}>`}
             ${broker.id === cluster.controller && html`<${Pill}>controller</${Pill}>`}
             ${broker.id === cluster.node && html`<${Pill}>serves this page</${Pill}>`}</div>
         <dl class="pairs">${facts.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>
-        <div><span class="faint">CPU</span> ${now} % of a core</div>
-        <${Chart} values=${cpu} label=${`CPU usage in the last ten minutes: now ${now} % of a core`} />
-        ${mayWrite && html`<div class="bar">${next.map((state) => html`<button onClick=${() => change({ broker, state })}>${CHANGES[/** @type {keyof typeof CHANGES} */ (state)][0]} …</button>`)}</div>`}
+        ${samples.length > 0 && html`<${Chart} points=${cpu} format=${(value) => `${short(value)} %`} label="CPU usage" />`}
+        ${mayWrite && may.cluster('alter') && html`<div class="bar">${next.map((state) => html`<button onClick=${() => change({ broker, state })}>${CHANGES[/** @type {keyof typeof CHANGES} */ (state)][0]} …</button>`)}</div>`}
     </section>`;
 }
 
-export default function Brokers({ cluster }) {
-    const activity = useLive('v1/activity', 5000);
-    const settings = useLive('v1/cluster/config', 30_000);
+export default function Brokers({ cluster, may }) {
+    const activity = useLive(may.cluster('describe') ? 'v1/activity' : null, 5000);
+    const settings = useLive(may.cluster('describe-configs') ? 'v1/cluster/config' : null, 30_000);
     const [wanted, want] = useState(/** @type {{ broker: any, state: keyof typeof CHANGES } | null} */ (null));
     if (!cluster) return html`<${Empty}>Loading …</${Empty}>`;
-    const samples = (/** @type {number} */ id) =>
-        activity.data?.nodes.find((/** @type {any} */ node) => node.node === id)?.samples ?? [];
     const run = async () => {
         if (wanted) await call('PATCH', `v1/brokers/${wanted.broker.id}`, { body: { state: wanted.state } });
     };
@@ -88,12 +93,12 @@ export default function Brokers({ cluster }) {
         <div class="head"><h1>Brokers</h1><${Pill}>feature level ${cluster.feature_level}</${Pill}><span class="faint">cluster ${cluster.cluster_id}</span></div>
         <${Failure} error=${activity.error} />
         <div class="cards" style=${{ gridTemplateColumns: 'repeat(auto-fill, minmax(min(100%, 340px), 1fr))' }}>
-            ${cluster.brokers.map((/** @type {any} */ broker) => html`<${Broker} key=${broker.id} broker=${broker} cluster=${cluster} samples=${samples(broker.id)} change=${want} />`)}
+            ${cluster.brokers.map((/** @type {any} */ broker) => html`<${Broker} key=${broker.id} broker=${broker} cluster=${cluster} activity=${activity.data} may=${may} change=${want} />`)}
         </div>
         ${
             settings.data &&
             html`<section class="fields"><h2>Dynamic cluster settings</h2>
-            <${SettingsTable} settings=${settings.data.config} url="v1/cluster/config" changed=${settings.reload} /></section>`
+            <${SettingsTable} settings=${settings.data.config} url="v1/cluster/config" mayAlter=${may.cluster('alter-configs')} changed=${settings.reload} /></section>`
         }
         ${
             wanted &&

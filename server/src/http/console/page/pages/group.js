@@ -2,10 +2,13 @@
 /** One consumer group: its members, how far it is in each partition, and where it is to go on. */
 
 import { call, mayWrite, path } from '../api.js';
+import { Chart } from '../chart.js';
 import { ago, count, plural, short, span } from '../format.js';
+import { Unknown } from '../health.js';
 import { html, useEffect, useState } from '../html.js';
 import { useLive } from '../live.js';
-import { Action, Chart, Empty, Failure, Field, Pill } from '../parts.js';
+import { Action, Empty, Failure, Field, Pill } from '../parts.js';
+import { Denied, usePermissions } from '../permissions.js';
 import { go, href } from '../route.js';
 import { Table } from '../table.js';
 
@@ -66,37 +69,53 @@ function Reset({ name, offsets, close, changed }) {
         ${
             rows.length > 0 &&
             html`<div class="table" tabindex="0" role="region" aria-label="What changes" style=${{ maxHeight: '260px' }}><table><thead><tr><th scope="col">Partition</th>
-            <th scope="col" class="number">Next offset now</th><th scope="col" class="number">Then</th></tr></thead><tbody>${rows}</tbody></table></div>`
+            <th scope="col" class="number">Current offset</th><th scope="col" class="number">New offset</th></tr></thead><tbody>${rows}</tbody></table></div>`
         }
     </${Action}>`;
 }
 
 /** How far the group is behind, and was in the last ten minutes.
- * @param {{ group: any }} props */
-function History({ group }) {
+ * @param {{ group: any, isStale: boolean }} props */
+function History({ group, isStale }) {
     const { data } = useLive(`v1/groups/${path(group.group)}/lag/history`, 10_000);
     const samples = data?.samples ?? [];
-    const values = [...samples.map((/** @type {any} */ sample) => sample.lag_records), group.lag];
-    return html`<section class="card"><h2 class="label">Records behind</h2><div class="large">${count(group.lag)}</div>
-        ${group.lag > 0 && samples.length > 0 && html`<p class="faint">The oldest unconsumed record has waited ${span(samples.at(-1).lag_seconds)}.</p>`}
-        <${Chart} values=${values} label=${`Consumer lag in the last ten minutes: now ${short(group.lag)} records, peak ${short(Math.max(...values))}`} /></section>`;
+    const isUnknown = isStale || group.offsets.some((/** @type {any} */ it) => it.lag === null);
+    const points = samples.map((/** @type {any} */ sample) => ({ at: sample.at_ms, value: sample.lag_records }));
+    points.push({ at: Math.max(Date.now(), points.at(-1)?.at ?? 0), value: isUnknown ? null : group.lag });
+    return html`<section class="card"><h2 class="label">Records behind</h2><div class="large">${isUnknown ? html`<${Unknown} />` : count(group.lag)}</div>
+        ${!isUnknown && group.lag > 0 && samples.length > 0 && html`<p class="faint">The oldest unconsumed record has waited ${span(samples.at(-1).lag_seconds)}.</p>`}
+        <${Chart} points=${points} format=${short} label="Consumer lag in records" /></section>`;
+}
+
+/** Formats partitions by topic: `orders: 0, 1; payments: 2`.
+ * @param {{ topic: string, partition: number }[]} partitions */
+function assignment(partitions) {
+    const topics = [...new Set(partitions.map((it) => it.topic))];
+    const numbers = (/** @type {string} */ topic) => partitions.filter((it) => it.topic === topic).map((it) => it.partition);
+    return topics.map((topic) => `${topic}: ${numbers(topic).join(', ')}`).join('; ') || 'none';
 }
 
 function Members({ group }) {
+    const listed = useLive(group.members.length > 0 ? `v1/groups/${path(group.group)}/members` : null, 3000);
     if (group.members.length === 0)
         return html`<section class="card"><h2>Members</h2><p class="faint">This group has no active members.</p></section>`;
-    const rows = group.members.map((/** @type {any} */ member) => {
-        const places = member.assigned.map((/** @type {any} */ at) => `${at.topic}/${at.partition}`);
-        return html`<tr key=${member.member_id}><td><bdi>${member.client_id || member.member_id}</bdi></td><td>${member.instance_id ?? ''}</td>
-            <td class="number">${places.length}</td><td class="value" title=${places.join(', ')}>${places.join(', ')}</td></tr>`;
-    });
+    const hosts = new Map((listed.data?.members ?? []).map((/** @type {any} */ member) => [member.member_id, member.host]));
+    const hasStatic = group.members.some((/** @type {any} */ member) => member.instance_id !== null);
+    const rows = group.members.map(
+        (/** @type {any} */ member) => html`<tr key=${member.member_id}><td><bdi class="mono">${member.member_id}</bdi></td>
+            <td><bdi>${member.client_id || '–'}</bdi></td><td>${hosts.get(member.member_id) ?? '–'}</td>
+            ${hasStatic && html`<td><bdi>${member.instance_id ?? '–'}</bdi></td>`}<td class="wide">${assignment(member.assigned)}
+                ${assignment(member.target) !== assignment(member.assigned) && html` <span class="faint">(rebalancing to ${assignment(member.target)})</span>`}</td></tr>`,
+    );
     return html`<section class="card"><h2>Members</h2><div class="table" tabindex="0" role="region" aria-label="Members"><table>
-        <thead><tr><th scope="col">Client</th><th scope="col">Static id</th><th scope="col" class="number">Partitions</th><th scope="col">Which</th></tr></thead>
+        <thead><tr><th scope="col">Member id</th><th scope="col">Client id</th><th scope="col">Host</th>
+            ${hasStatic && html`<th scope="col">Instance id</th>`}<th scope="col">Assigned partitions</th></tr></thead>
         <tbody>${rows}</tbody></table></div></section>`;
 }
 
 export default function Group({ name }) {
-    const group = useLive(`v1/groups/${path(name)}`, 3000);
+    const may = usePermissions({ group: name });
+    const group = useLive(may.group('describe') ? `v1/groups/${path(name)}` : null, 3000);
     const [shown, show] = useState(/** @type {'reset' | 'delete' | null} */ (null));
     const close = () => show(null);
     const { data } = group;
@@ -104,25 +123,24 @@ export default function Group({ name }) {
         await call('DELETE', `v1/groups/${path(name)}`);
         go('#/groups');
     };
-    const reader = (/** @type {any} */ it) =>
-        data.members.find((/** @type {any} */ member) => member.member_id === it.member_id)?.client_id || it.member_id;
     const columns = [
         { name: 'Topic', of: (it) => html`<a href=${href(['topics', it.topic])}>${it.topic}</a>`, sort: (it) => it.topic },
         { name: 'Partition', number: true, of: (it) => it.partition, sort: (it) => it.partition },
-        { name: 'Next offset', number: true, of: (it) => count(it.committed), sort: (it) => it.committed },
-        { name: 'End', number: true, of: (it) => count(it.log_end), sort: (it) => it.log_end },
-        { name: 'Records behind', number: true, of: (it) => count(it.lag), sort: (it) => it.lag },
+        { name: 'Next offset', number: true, kind: 'optional', of: (it) => count(it.committed), sort: (it) => it.committed },
+        { name: 'End offset', number: true, kind: 'optional', of: (it) => count(it.log_end), sort: (it) => it.log_end },
+        { name: 'Records behind', number: true, of: (it) => (it.lag === null ? html`<${Unknown} />` : count(it.lag)), sort: (it) => it.lag },
         {
             name: 'Committed',
             of: (it) => (it.committed_at_ms === null ? 'never' : ago(it.committed_at_ms)),
             sort: (it) => it.committed_at_ms,
         },
         {
-            name: 'Read by',
-            of: (it) => (it.member_id === null ? html`<span class="faint">unassigned</span>` : reader(it)),
+            name: 'Member',
+            of: (it) => (it.member_id === null ? html`<span class="faint">unassigned</span>` : html`<bdi class="mono">${it.member_id}</bdi>`),
             sort: (it) => it.member_id,
         },
     ];
+    if (may.isLoaded && !may.group('describe')) return html`<h1>${name}</h1><${Denied} needs="Describe on this group" />`;
     const isBusy = data?.members.length > 0;
     return html`
         <div class="head"><a href="#/groups">Consumer groups</a><span aria-hidden="true">/</span><h1>${name}</h1>
@@ -131,15 +149,15 @@ export default function Group({ name }) {
                 mayWrite &&
                 data &&
                 html`<div class="end">
-                <button disabled=${isBusy} title=${isBusy ? 'Stop its members first' : ''} onClick=${() => show('reset')}>Reset …</button>
-                <button class="danger" disabled=${isBusy} title=${isBusy ? 'Stop its members first' : ''} onClick=${() => show('delete')}>Delete</button></div>`
+                ${may.group('read') && html`<button disabled=${isBusy} title=${isBusy ? 'Stop its members first' : ''} onClick=${() => show('reset')}>Reset …</button>`}
+                ${may.group('delete') && html`<button class="danger" disabled=${isBusy} title=${isBusy ? 'Stop its members first' : ''} onClick=${() => show('delete')}>Delete</button>`}</div>`
             }</div>
         ${
             data === null
                 ? html`<${Empty} live=${group} />`
                 : html`
             <${Failure} error=${group.error} />
-            <div class="halves"><${History} group=${data} /><${Members} group=${data} /></div>
+            <${History} group=${data} isStale=${group.error !== null} /><${Members} group=${data} />
             ${
                 data.offsets.length === 0
                     ? html`<${Empty}>This group has no committed offsets yet.</${Empty}>`

@@ -38,7 +38,8 @@ function Balance({ close, changed }) {
     </${Action}>`;
 }
 
-export default function Moves() {
+export default function Moves({ may }) {
+    const mayAlter = mayWrite && may.cluster('alter');
     const moves = useLive('v1/moves', 2000);
     const [shown, show] = useState(/** @type {any} */ (null));
     const close = () => show(null);
@@ -50,18 +51,18 @@ export default function Moves() {
         moves.reload();
     };
     const columns = [
-        { name: 'What', of: (move) => move.name, sort: (move) => move.name },
+        { name: 'Partition', of: (move) => move.name, sort: (move) => move.name },
         { name: 'From', of: (move) => move.from.join(', '), sort: (move) => move.from.join(' ') },
         { name: 'To', of: (move) => move.to.join(', '), sort: (move) => move.to.join(' ') },
-        { name: 'Why', of: (move) => move.cause, sort: (move) => move.cause },
+        { name: 'Cause', of: (move) => move.cause, sort: (move) => move.cause },
         {
             name: 'Copied',
             of: (move) =>
                 html`<${Meter} part=${part(move)} label=${`Copy progress of ${move.name}`} /> ${size(move.copied_bytes)} of ${size(move.total_bytes)}`,
             sort: part,
         },
-        { name: 'Waits for', kind: 'wide', of: (move) => move.waits_for.join('; ') || '–' },
-        ...(mayWrite
+        { name: 'Waiting for', kind: 'wide', of: (move) => move.waits_for.join('; ') || '–' },
+        ...(mayAlter
             ? [
                   {
                       name: 'Actions',
@@ -72,7 +73,7 @@ export default function Moves() {
             : []),
     ];
     return html`
-        <div class="head"><h1>Moves</h1>${mayWrite && html`<div class="end"><button onClick=${() => show('balance')}>Balance …</button></div>`}</div>
+        <div class="head"><h1>Moves</h1>${mayAlter && html`<div class="end"><button onClick=${() => show('balance')}>Balance …</button></div>`}</div>
         ${moves.data && html`<${Failure} error=${moves.error} />`}
         ${
             rows.length === 0

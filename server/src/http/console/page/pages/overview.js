@@ -1,93 +1,110 @@
 // @ts-check
 /** How the cluster is, in words and in numbers. */
 
-import { byGroup, rates, ratesOfAll } from '../activity.js';
+import { byGroup, partitionsOn, rateInStep, ratesOfAll } from '../activity.js';
+import { Chart } from '../chart.js';
+import { describe, notable, outagesOf, quorumLostAt, toneOf } from '../events.js';
 import { ago, count, plural, short, size, span } from '../format.js';
+import { BrokerHealth, BrokerLinks, isLagIncomplete, lacksQuorum, Problem, Unknown } from '../health.js';
 import { html } from '../html.js';
 import { useLive } from '../live.js';
-import { Chart, Empty, Failure, Pill } from '../parts.js';
+import { Empty, Failure, Pill } from '../parts.js';
 import { href } from '../route.js';
 
 /** Groups and events that are shown here. */
 const SHOWN = 8;
-
-/** The names behind what a reason counts, as far as there is room for them.
- * @param {string} reason @param {any} health */
-function withNames(reason, health) {
-    const lists = /** @type {[string, (string | number)[]][]} */ ([
-        ['node', health.nodes_down],
-        ['without a leader', health.leaderless],
-        ['without a quorum', health.without_quorum],
-        ['out of sync', health.under_replicated],
-    ]);
-    const names = lists.find(([word]) => reason.includes(word))?.[1] ?? [];
-    if (names.length === 0) return reason;
-    return `${reason}: ${names.slice(0, SHOWN).join(', ')}${names.length > SHOWN ? ' …' : ''}`;
-}
+/** The number of recent events in which notable events and outages are looked for. */
+const EVENTS_MAX = 1000;
 
 function State({ health }) {
     if (!health.data) return html`<${Empty} live=${health} />`;
+    if (health.error) {
+        return html`<section class="card state warn" aria-label="Health"><div>
+            <h2>The cluster's health is unknown</h2><p>The last health check failed: ${health.error.message}</p></div></section>`;
+    }
     const { healthy, reasons, warnings } = health.data;
     const tone = healthy ? (warnings.length > 0 ? 'warn' : '') : 'bad';
-    const words = healthy
-        ? 'Every partition has a leader, and all replicas are in sync.'
-        : 'These problems need attention:';
+    const item = (/** @type {string} */ text) => html`<li><${Problem} text=${text} report=${health.data} /></li>`;
     return html`<section class=${`card state ${tone}`} aria-label="Health"><div>
         <h2>${healthy ? 'The cluster is healthy' : 'The cluster is unhealthy'}</h2>
-        <p>${words}</p>
-        <ul>${[...reasons.map((/** @type {string} */ reason) => withNames(reason, health.data)), ...warnings].map((text) => html`<li>• ${text}</li>`)}</ul>
+        ${healthy && html`<p>Every partition has a leader, and all replicas are in sync.</p>`}
+        <ul>${[...reasons, ...warnings].map(item)}</ul>
     </div></section>`;
 }
 
-function Rate({ title, values, write }) {
-    const now = values.at(-1) ?? 0;
+function Rate({ title, points, isUnknown, write, base }) {
+    const now = points.at(-1)?.value;
     return html`<section class="card"><h2 class="label">${title}</h2>
-        <div class="large">${write(now)}/s</div>
-        <${Chart} values=${values} label=${`${title} in the last ten minutes: now ${write(now)} per second, peak ${write(Math.max(0, ...values))}`} />
+        <div class="large">${isUnknown || now === null ? html`<${Unknown} />` : now === undefined ? '–' : `${write(now)}/s`}</div>
+        <${Chart} points=${points} format=${write} base=${base} label=${`${title} per second`} />
     </section>`;
 }
 
-function Brokers({ cluster, activity }) {
+function Rates({ cluster, activity, events }) {
+    const isUnknown = lacksQuorum(cluster);
+    const outages = outagesOf(events, cluster.brokers);
+    const unknownFrom = isUnknown ? (quorumLostAt(events) ?? Math.max(0, ...outages.map((outage) => outage.from))) : null;
+    const rate = (title, field, write, base) =>
+        html`<${Rate} title=${title} points=${ratesOfAll(activity, field, outages, unknownFrom)} isUnknown=${isUnknown} write=${write} base=${base} />`;
+    return html`<div class="cards rates">
+        ${rate('Records in', 'produced_records', short, 1000)}
+        ${rate('Bytes in', 'produced_bytes', size, 1024)}
+        ${rate('Bytes out', 'fetched_bytes', size, 1024)}
+    </div>`;
+}
+
+function Brokers({ cluster, activity, events }) {
+    // The brokers' rates are those of the chart's last step, so that they add up to the cluster's rate.
+    const step = activity && ratesOfAll(activity, 'produced_records', outagesOf(events, cluster.brokers), null).at(-1)?.at;
     const rows = cluster.brokers.map((/** @type {any} */ broker) => {
         const samples = activity?.nodes.find((/** @type {any} */ node) => node.node === broker.id)?.samples ?? [];
-        const [last, records] = [samples.at(-1), rates(samples, 'produced_records').at(-1)?.rate ?? 0];
+        const last = samples.at(-1);
+        const records = last && step && rateInStep(samples, 'produced_records', step);
         return html`<tr key=${broker.id}>
             <td><a href=${href(['brokers'])}>${broker.id}</a>${broker.id === cluster.controller ? html` <span class="faint">controller</span>` : ''}</td>
-            <td>${broker.alive ? html`<span class="good">reachable</span>` : html`<span class="bad">unreachable</span>`}</td>
-            <td class="number">${count(last?.leading)}</td>
-            <td class="number">${short(records)}</td>
-            <td class="number">${size(last?.disk_free_bytes)}</td>
+            <td><${BrokerHealth} broker=${broker} activity=${activity} /></td>
+            <td class="number">${count(partitionsOn(activity, broker.id).leading)}</td>
+            <td class="number optional">${records === undefined ? '–' : short(records)}</td>
+            <td class="number optional">${size(last?.disk_free_bytes)}</td>
         </tr>`;
     });
     return html`<section class="card"><h2>Brokers</h2><div class="table" tabindex="0" role="region" aria-label="Brokers"><table>
-        <thead><tr><th scope="col">Broker</th><th scope="col">State</th><th scope="col" class="number">Leads</th>
-            <th scope="col" class="number">Records/s</th><th scope="col" class="number">Disk free</th></tr></thead>
+        <thead><tr><th scope="col">Broker</th><th scope="col">State</th><th scope="col" class="number">Partitions led</th>
+            <th scope="col" class="number optional">Records/s</th><th scope="col" class="number optional">Disk free</th></tr></thead>
         <tbody>${rows}</tbody>
     </table></div></section>`;
 }
 
-function Behind({ activity }) {
-    const groups = [...byGroup(activity)].sort(([, a], [, b]) => b.records - a.records).filter(([, lag]) => lag.records > 0);
+function Behind({ activity, cluster, health }) {
+    const all = lacksQuorum(cluster) ? [] : [...byGroup(activity)];
+    const groups = all.sort(([, a], [, b]) => b.records - a.records).filter(([, lag]) => lag.records > 0);
     const rows = groups.slice(0, SHOWN).map(
         ([group, lag]) => html`<li class="head"><a href=${href(['groups', group])}>${group}</a>
             <span class="end">${plural(lag.records, 'record')}<span class="faint">${span(lag.seconds)}</span></span></li>`,
     );
+    let note = '';
+    if (lacksQuorum(cluster)) note = 'Consumer lag is unknown while the cluster has no quorum.';
+    else if (isLagIncomplete(cluster, health.data)) note = 'The lag in unavailable partitions is unknown.';
+    else if (rows.length === 0) note = all.length > 0 ? 'All groups are caught up.' : 'No group’s lag has been measured yet.';
     return html`<section class="card"><h2>Lagging consumer groups</h2>
-        ${rows.length > 0 ? html`<ul>${rows}</ul>` : html`<p class="faint">All groups are caught up.</p>`}</section>`;
+        ${rows.length > 0 && html`<ul>${rows}</ul>`}${note && html`<p class="faint">${note}</p>`}</section>`;
 }
 
 function Events({ events }) {
-    const last = [...(events.data?.events ?? [])].reverse();
-    return html`<section class="card"><div class="head"><h2>Last events</h2><a class="end" href="#/timeline">Timeline</a></div>
+    const last = notable(events.data?.events ?? []).slice(-SHOWN).reverse();
+    const item = (/** @type {import('../events.js').Event} */ event) =>
+        html`<li key=${`${event.node}:${event.at_ms}:${event.number}`}><span class="faint">${ago(event.at_ms)}</span>
+            <span class=${toneOf(event)}><${BrokerLinks} text=${describe(event)} /></span></li>`;
+    return html`<section class="card"><div class="head"><h2>Last events</h2><a class="end" href="#/timeline">Timeline, with leader elections</a></div>
         <${Failure} error=${events.error} />
         ${events.data && last.length === 0 && html`<p class="faint">No events yet.</p>`}
-        <ul>${last.map((event) => html`<li key=${`${event.node}:${event.number}`}><span class="faint">${ago(event.at_ms)}</span> ${event.text}</li>`)}</ul>
+        <ul class="events">${last.map(item)}</ul>
     </section>`;
 }
 
 export default function Overview({ cluster, health }) {
     const activity = useLive('v1/activity', 5000);
-    const events = useLive(`v1/events?limit=${SHOWN}`, 5000);
+    const events = useLive(`v1/events?limit=${EVENTS_MAX}`, 5000);
     const topics = useLive('v1/topics', 15_000);
     const partitions = topics.data?.topics.reduce(
         (/** @type {number} */ sum, /** @type {any} */ topic) => sum + topic.partitions,
@@ -97,17 +114,12 @@ export default function Overview({ cluster, health }) {
         <div class="head"><h1>Overview</h1>
             ${topics.data && html`<${Pill}>${plural(topics.data.topics.length, 'topic')}, ${plural(partitions, 'partition')}</${Pill}>`}</div>
         <${State} health=${health} />
-        ${
-            activity.data &&
-            html`<div class="cards">
-            <${Rate} title="Records in" values=${ratesOfAll(activity.data, 'produced_records')} write=${short} />
-            <${Rate} title="Bytes in" values=${ratesOfAll(activity.data, 'produced_bytes')} write=${size} />
-            <${Rate} title="Bytes out" values=${ratesOfAll(activity.data, 'fetched_bytes')} write=${size} />
-        </div>`
-        }
+        ${cluster && activity.data && html`<${Rates} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} />`}
         <div class="halves">
-            ${cluster && html`<${Brokers} cluster=${cluster} activity=${activity.data} />`}
-            ${activity.data && html`<${Behind} activity=${activity.data} />`}
+            <div class="stack">
+                ${cluster && html`<${Brokers} cluster=${cluster} activity=${activity.data} events=${events.data?.events ?? []} />`}
+                ${activity.data && html`<${Behind} activity=${activity.data} cluster=${cluster} health=${health} />`}
+            </div>
             <${Events} events=${events} />
         </div>`;
 }

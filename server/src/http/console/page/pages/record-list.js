@@ -1,16 +1,18 @@
 // @ts-check
 /** Records in a table, each of which opens. */
 
-import { mayWrite } from '../api.js';
+import { CopyButton, DownloadButton, toJsonLines } from '../export.js';
 import { time } from '../format.js';
 import { html, useState } from '../html.js';
+import { stringify } from '../json.js';
 import { href } from '../route.js';
-import { Preview, Value } from '../value.js';
+import { Preview, toBytes, Value } from '../value.js';
 import { Produce } from './produce.js';
 
 /** @typedef {{ name: string, value: string | null, encoding?: string }} Header
  * @typedef {{ partition: number, offset: number, timestamp: number, key: string | null, key_encoding?: string,
- *     value: string | null, value_encoding?: string, headers?: Header[] }} Record */
+ *     value: string | null, value_encoding?: string, headers?: Header[],
+ *     key_schema?: import('../value.js').Schema, value_schema?: import('../value.js').Schema }} Record */
 
 /** @param {Record} record */
 export const keyOf = (record) => `${record.partition}:${record.offset}`;
@@ -20,40 +22,58 @@ function Detail({ topic, record, produce }) {
         (
             /** @type {Header} */ header,
         ) => html`<dt><bdi class="mono">${header.name === '' ? html`<span class="none">empty</span>` : header.name}</bdi></dt>
-            <dd><${Preview} text=${header.value} encoding=${header.encoding} /></dd>`,
+            <dd><${Value} name="header" text=${header.value} encoding=${header.encoding} /></dd>`,
     );
     const link = href(['topics', topic, 'records'], { from: record.offset, partition: record.partition, limit: 1 });
+    const date = new Date(Number(record.timestamp));
+    const file = `${topic}-${record.partition}-${record.offset}`;
     return html`<tr class="detail"><td colspan="5"><div class="fields">
         <dl class="pairs">
-            <dt>Time</dt><dd>${new Date(record.timestamp).toISOString()} <span class="faint">(${record.timestamp})</span></dd>
-            <dt>Key</dt><dd><${Value} text=${record.key} encoding=${record.key_encoding} /></dd>
-            ${headers.length > 0 ? headers : html`<dt>Headers</dt><dd class="none">none</dd>`}
+            <dt>Time</dt><dd>${Number.isNaN(date.getTime()) ? 'out of range' : date.toISOString()} <span class="faint">(${String(record.timestamp)})</span></dd>
+            <dt>Key</dt><dd><${Value} name="key" text=${record.key} encoding=${record.key_encoding} schema=${record.key_schema} /></dd>
+            <dt>Headers</dt>${headers.length > 0 ? html`<dd><dl class="pairs headers">${headers}</dl></dd>` : html`<dd class="none">none</dd>`}
+            <dt>Value</dt><dd><${Value} name="value" text=${record.value} encoding=${record.value_encoding} schema=${record.value_schema} /></dd>
         </dl>
-        <${Value} text=${record.value} encoding=${record.value_encoding} />
-        <div class="bar"><a href=${link}>Link to this record</a>
-            ${mayWrite && html`<button class="plain" onClick=${() => produce(record)}>Produce it again …</button>`}</div>
+        <div class="tools">
+            <${CopyButton} label="Copy record" text=${() => stringify(record, 2)} />
+            <${DownloadButton} label="Download record" name=${`${file}.json`} content=${() => toJsonLines([record])} />
+            ${record.value !== null && html`<${DownloadButton} label="Download value" title="The exact bytes of the value" name=${`${file}.bin`} content=${() => toBytes(record.value, record.value_encoding)} />`}
+            <a class="plain" href=${link}>Link to this record</a>
+            ${produce && html`<button class="plain" onClick=${() => produce(record)}>Produce it again …</button>`}</div>
     </div></td></tr>`;
 }
 
-/** @param {{ topic: string, records: Record[] }} props */
-export function RecordList({ topic, records }) {
+/** Buttons that copy and download all listed records.
+ * @param {{ topic: string, records: Record[] }} props */
+export const ExportButtons = ({ topic, records }) =>
+    records.length > 0 &&
+    html`<div class="end">
+        <${CopyButton} label="Copy listed records" text=${() => toJsonLines(records)} />
+        <${DownloadButton} label="Download listed records" title="One JSON object per line" name=${`${topic}.ndjson`} content=${() => toJsonLines(records)} />
+    </div>`;
+
+/** @param {{ topic: string, records: Record[], mayProduce: boolean, onOpen?: () => void }} props */
+export function RecordList({ topic, records, mayProduce, onOpen }) {
     const [open, setOpen] = useState('');
     const [copied, setCopied] = useState(/** @type {Record | null} */ (null));
     const rows = records.flatMap((record) => {
         const key = keyOf(record);
         const isOpen = key === open;
-        const turn = () => setOpen(isOpen ? '' : key);
+        const turn = () => {
+            setOpen(isOpen ? '' : key);
+            if (!isOpen) onOpen?.();
+        };
         const row = html`<tr key=${key} onClick=${(/** @type {any} */ event) => event.target.closest('button') ?? turn()}>
             <td class="number">${record.partition}</td>
             <td class="number"><button class="plain" aria-expanded=${isOpen} aria-label=${`Record ${record.offset} of partition ${record.partition}`} onClick=${turn}>${record.offset}</button></td>
             <td>${time(record.timestamp)}</td>
-            <td><${Preview} text=${record.key === null ? null : record.key.slice(0, 60)} encoding=${record.key_encoding} /></td>
-            <td class="value"><${Preview} text=${record.value} encoding=${record.value_encoding} /></td></tr>`;
+            <td class="key"><${Preview} text=${record.key} encoding=${record.key_encoding} schema=${record.key_schema} /></td>
+            <td class="value"><${Preview} text=${record.value} encoding=${record.value_encoding} schema=${record.value_schema} /></td></tr>`;
         return isOpen
-            ? [row, html`<${Detail} key=${`${key} open`} topic=${topic} record=${record} produce=${setCopied} />`]
+            ? [row, html`<${Detail} key=${`${key} open`} topic=${topic} record=${record} produce=${mayProduce && setCopied} />`]
             : [row];
     });
-    return html`<div class="table" tabindex="0" role="region" aria-label="Records"><table>
+    return html`<div class="table records" tabindex="0" role="region" aria-label="Records"><table>
         <thead><tr><th scope="col" class="number">Partition</th><th scope="col" class="number">Offset</th><th scope="col">Time</th>
             <th scope="col">Key</th><th scope="col">Value</th></tr></thead>
         <tbody>${rows}</tbody></table></div>

@@ -1,17 +1,17 @@
 // @ts-check
 /** The records of a topic: a page of them, those that come, or those that are looked for. */
 
-import { get, path } from '../api.js';
+import { getRecords, path } from '../api.js';
 import { plural } from '../format.js';
 import { html, useEffect, useState } from '../html.js';
 import { Empty, Failure, Field } from '../parts.js';
-import { change } from '../route.js';
-import { RecordList } from './record-list.js';
-import Search from './search.js';
+import { change, href } from '../route.js';
+import { ExportButtons, RecordList } from './record-list.js';
+import Search, { conditionsOf, NO_CONDITIONS, SearchForm } from './search.js';
 import Tail from './tail.js';
 import { load, written } from './window.js';
 
-const FROM = { latest: 'Newest', earliest: 'Oldest', offset: 'From offset', time: 'From time', live: 'Live', search: 'Search' };
+const FROM = { latest: 'Newest', earliest: 'Oldest', offset: 'Offset', time: 'Time' };
 
 /** Which choice of `FROM` an address means: `latest`, `123`, `@2026-12-21T10:00Z`, `live`.
  * @param {string} from */
@@ -20,7 +20,7 @@ function choice(from) {
     return /^\d+$/.test(from) ? 'offset' : from;
 }
 
-function Page({ topic, query, round }) {
+function Page({ topic, query, round, mayProduce }) {
     const partition = query.get('partition') ?? '';
     const wanted = {
         from: query.get('from') ?? 'latest',
@@ -30,13 +30,14 @@ function Page({ topic, query, round }) {
     };
     const [state, setState] = useState(/** @type {{ page: any, error: Error | null }} */ ({ page: null, error: null }));
     const [refreshed, setRefreshed] = useState(0);
-    const key = JSON.stringify([topic.name, partition, wanted]);
+    const selected = topic.partitions.filter((/** @type {any} */ it) => partition === '' || String(it.partition) === partition);
+    // A read of a partition without a leader would wait for one, and hold up the records of the others.
+    const places = selected.filter((/** @type {any} */ it) => it.leader !== null);
+    const key = JSON.stringify([topic.name, partition, wanted, places.length]);
     useEffect(() => {
+        if (places.length === 0) return;
         const ended = new AbortController();
-        const places = topic.partitions.filter(
-            (/** @type {any} */ it) => partition === '' || String(it.partition) === partition,
-        );
-        load(wanted, places, (query) => get(`v1/topics/${path(topic.name)}/records?${query}`, ended.signal)).then(
+        load(wanted, places, (query) => getRecords(`v1/topics/${path(topic.name)}/records?${query}`, ended.signal)).then(
             (page) => setState({ page, error: null }),
             (error) => ended.signal.aborted || setState({ page: null, error }),
         );
@@ -44,6 +45,7 @@ function Page({ topic, query, round }) {
     }, [key, refreshed, round]);
 
     const { page, error } = state;
+    if (places.length === 0) return html`<${Empty}>${selected.length === 0 ? `This topic has no partition ${partition}.` : 'No records can be read now.'}</${Empty}>`;
     if (error) return html`<${Failure} error=${error} />`;
     if (!page) return html`<${Empty}>Loading …</${Empty}>`;
     const { answer, records, starts, ends } = page;
@@ -55,13 +57,14 @@ function Page({ topic, query, round }) {
     const failed = answer.partitions.filter((/** @type {any} */ it) => it.message);
     return html`
         ${failed.map((/** @type {any} */ it) => html`<p class="notice bad">Partition ${it.partition}: ${it.message}</p>`)}
-        ${records.length === 0 ? html`<${Empty}>There are no records here.</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${records} />`}
-        <div class="bar">
+        <div class="tools">
             <button disabled=${isStart} onClick=${() => change({ before: written(starts), after: null })}>Earlier</button>
             <button disabled=${isEnd} onClick=${() => change({ after: written(ends), before: null })}>Later</button>
             <button onClick=${() => (isMoved ? change({ before: null, after: null }) : setRefreshed(refreshed + 1))}>${isMoved ? 'Back to first page' : 'Refresh'}</button>
             <span class="faint">${plural(records.length, 'record')}${isEnd ? '; no newer records yet' : ''}</span>
-        </div>`;
+            <${ExportButtons} topic=${topic.name} records=${records} />
+        </div>
+        ${records.length === 0 ? html`<${Empty}>There are no records here.</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}`;
 }
 
 /** Where a page begins, if it is a number or a time. It is followed once it is one.
@@ -73,33 +76,39 @@ function Place({ from, kind, choose }) {
         if (kind === 'time' ? !Number.isNaN(Date.parse(value)) : /^\d+$/.test(value))
             choose(kind === 'time' ? `@${value}` : value);
     };
-    return html`<${Field} label=${kind === 'time' ? 'Time (RFC 3339)' : 'Offset'} value=${text} set=${set} />`;
+    return html`<${Field} label=${kind === 'time' ? 'Time (RFC 3339)' : 'Offset'} value=${text} set=${set}
+        onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === 'Enter' && event.preventDefault()} />`;
 }
 
-export default function Records({ topic, route, round }) {
+export default function Records({ topic, route, round, mayProduce }) {
+    const [searches, setSearches] = useState(0);
     const { query } = route;
     const from = query.get('from') ?? 'latest';
     const kind = choice(from);
     const show = (/** @type {string} */ next) => {
         const start = { offset: '0', time: `@${new Date(Date.now() - 3_600_000).toISOString()}` }[next] ?? next;
-        change({ from: start, before: null, after: null });
+        change({ ...NO_CONDITIONS, from: start, before: null, after: null });
     };
     const all = Object.fromEntries(
-        topic.partitions.map((/** @type {any} */ it) => [it.partition, `Partition ${it.partition}`]),
+        topic.partitions.map((/** @type {any} */ it) => [it.partition, it.partition]),
     );
+    const partition = query.get('partition') ?? '';
+    const leaderless = topic.partitions.filter((/** @type {any} */ it) => it.leader === null).length;
+    const isPaged = kind !== 'live' && kind !== 'search';
     return html`
-        <div class="bar">
-            <${Field} label="Show" value=${kind} set=${show} options=${FROM} />
+        <${SearchForm} query=${query} isActive=${kind === 'search'} onSubmit=${() => setSearches(searches + 1)}>
+            <button type="button" class="live" aria-pressed=${kind === 'live'} onClick=${() => show(kind === 'live' ? 'latest' : 'live')}>Live tail</button>
+            <${Field} label="Partition" value=${partition} set=${(value) => change({ partition: value, before: null, after: null })} options=${{ '': 'All', ...all }} />
+            ${isPaged && html`<${Field} label="Start at" value=${kind} set=${show} options=${FROM} />`}
             ${(kind === 'offset' || kind === 'time') && html`<${Place} key=${kind} from=${from} kind=${kind} choose=${(start) => change({ from: start, before: null, after: null })} />`}
-            <${Field} label="Partition" value=${query.get('partition') ?? ''} set=${(value) => change({ partition: value, before: null, after: null })} options=${{ '': 'All partitions', ...all }} />
             ${
-                kind !== 'live' &&
-                kind !== 'search' &&
+                isPaged &&
                 html`<${Field} label="Page size" value=${query.get('limit') ?? '50'}
-                set=${(value) => change({ limit: value })} options=${{ 1: '1 record', 50: '50 records', 200: '200 records', 500: '500 records' }} />`
+                set=${(value) => change({ limit: value })} options=${{ 1: '1', 50: '50', 200: '200', 500: '500' }} />`
             }
-        </div>
-        ${kind === 'live' && html`<${Tail} topic=${topic} partition=${query.get('partition') ?? ''} />`}
-        ${kind === 'search' && html`<${Search} topic=${topic} query=${query} />`}
-        ${kind !== 'live' && kind !== 'search' && html`<${Page} topic=${topic} query=${query} round=${round} />`}`;
+        </${SearchForm}>
+        ${leaderless > 0 && html`<p class="notice bad">The records of <a href=${href(['topics', topic.name, 'partitions'])}>${plural(leaderless, 'partition')} without a leader</a> are unavailable.</p>`}
+        ${kind === 'live' && html`<${Tail} topic=${topic} partition=${partition} mayProduce=${mayProduce} />`}
+        ${kind === 'search' && html`<${Search} key=${JSON.stringify([conditionsOf(query), partition, searches])} topic=${topic} query=${query} mayProduce=${mayProduce} />`}
+        ${isPaged && html`<${Page} topic=${topic} query=${query} round=${round} mayProduce=${mayProduce} />`}`;
 }

@@ -3,10 +3,11 @@
 
 import { path, stream } from '../api.js';
 import { count, size } from '../format.js';
-import { html, useEffect, useRef, useState } from '../html.js';
-import { Empty, Failure, Field, Meter } from '../parts.js';
+import { html, useEffect, useLayoutEffect, useRef, useState } from '../html.js';
+import { parse } from '../json.js';
+import { Empty, Failure, Field, Filter, Meter } from '../parts.js';
 import { change } from '../route.js';
-import { RecordList, keyOf } from './record-list.js';
+import { ExportButtons, RecordList, keyOf } from './record-list.js';
 
 /** Records that are shown at most; the search ends with them. */
 const FOUND_MAX = 500;
@@ -29,12 +30,57 @@ const ENDS = {
     shutting_down: 'the node is shutting down',
 };
 
-export default function Search({ topic, query }) {
+/** Returns the conditions of the search in an address, including the empty ones.
+ * @param {URLSearchParams} query @returns {Record<string, string>} */
+export const conditionsOf = (query) => Object.fromEntries(Object.keys(FIELDS).map((name) => [name, query.get(name) ?? '']));
+
+/** Changes to the address that remove all conditions. */
+export const NO_CONDITIONS = conditionsOf(new URLSearchParams());
+
+/** The search box, and the other conditions on request. The address changes when the form is submitted.
+ * @param {{ query: URLSearchParams, isActive: boolean, onSubmit: () => void, children: import('../parts.js').Child }} props
+ *     `children` are shown beside the search box. */
+export function SearchForm({ query, isActive, onSubmit, children }) {
+    const current = conditionsOf(query);
+    const [draft, setDraft] = useState(current);
+    const others = Object.entries(FIELDS).filter(([name]) => name !== 'contains');
+    const [isExpanded, setExpanded] = useState(false);
+    useLayoutEffect(() => {
+        setDraft(current);
+        if (others.some(([name]) => current[name] !== '')) setExpanded(true);
+    }, [JSON.stringify(current)]);
+    const set = (/** @type {string} */ name) => (/** @type {string} */ value) => setDraft((before) => ({ ...before, [name]: value }));
+    const submit = (/** @type {Event} */ event) => {
+        event.preventDefault();
+        const isEmpty = Object.values(draft).every((value) => value === '');
+        change({ ...draft, from: isEmpty ? null : 'search', before: null, after: null });
+        onSubmit();
+    };
+    const used = others.filter(([name]) => draft[name] !== '').length;
+    return html`<form class="fields" role="search" onSubmit=${submit}>
+        <div class="bar">
+            <div class="search">
+                <${Filter} label="Search keys and values" value=${draft.contains} set=${set('contains')} />
+                <button class="main">Search</button>
+                <button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>Filters${used > 0 && ` (${used})`}</button>
+                ${isActive && html`<button type="button" onClick=${() => change({ ...NO_CONDITIONS, from: null })}>Clear</button>`}
+            </div>
+            ${children}
+        </div>
+        ${
+            isExpanded &&
+            html`<div class="row">
+            ${others.map(([name, [label, placeholder]]) => html`<${Field} label=${label} placeholder=${placeholder} value=${draft[name]} set=${set(name)} />`)}</div>`
+        }
+    </form>`;
+}
+
+/** Runs the search in the address, and shows its progress and results. */
+export default function Search({ topic, query, mayProduce }) {
     const [records, setRecords] = useState(/** @type {any[]} */ ([]));
     const [progress, setProgress] = useState(/** @type {Progress | null} */ (null));
-    const [state, setState] = useState({ busy: false, error: /** @type {Error | null} */ (null) });
+    const [state, setState] = useState({ busy: true, error: /** @type {Error | null} */ (null) });
     const running = useRef(new AbortController());
-    useEffect(() => () => running.current.abort(), []);
 
     const begin = async (/** @type {string} */ offsets) => {
         running.current.abort();
@@ -45,9 +91,7 @@ export default function Search({ topic, query }) {
             setProgress(null);
         }
         setState({ busy: true, error: null });
-        const said = Object.keys(FIELDS)
-            .map((name) => [name, query.get(name) ?? ''])
-            .filter(([, value]) => value !== '');
+        const said = Object.entries(conditionsOf(query)).filter(([, value]) => value !== '');
         const wanted = new URLSearchParams([...said, ['max_found', String(FOUND_MAX)]]);
         const partition = query.get('partition') ?? '';
         if (offsets !== '' || partition !== '') wanted.set('offsets', offsets || `${partition}:earliest`);
@@ -56,7 +100,7 @@ export default function Search({ topic, query }) {
                 const read = lines
                     .split('\n')
                     .filter((line) => line !== '')
-                    .map((line) => JSON.parse(line));
+                    .map((line) => /** @type {any} */ (parse(line)));
                 const failed = read.find((line) => line.error_code);
                 if (failed) setState({ busy: true, error: new Error(failed.message) });
                 const found = read.filter((line) => line.offset !== undefined);
@@ -73,35 +117,24 @@ export default function Search({ topic, query }) {
             if (running.current === mine) setState({ busy: false, error: isStopped ? null : /** @type {Error} */ (error) });
         }
     };
-    const submit = (/** @type {Event} */ event) => {
-        event.preventDefault();
+    useEffect(() => {
         begin('');
-    };
-    const set = (/** @type {string} */ name) => (/** @type {string} */ value) => {
-        // Another search cannot go on from where this one was.
-        running.current.abort();
-        setProgress(null);
-        change({ [name]: value });
-    };
-    const fields = Object.entries(FIELDS).map(
-        ([name, [label, placeholder]]) =>
-            html`<${Field} label=${label} placeholder=${placeholder} value=${query.get(name) ?? ''} set=${set(name)} />`,
-    );
+        return () => running.current.abort();
+    }, []);
     const total = progress ? progress.scanned_records + progress.left_records : 0;
     const end = progress?.end && (ENDS[/** @type {keyof typeof ENDS} */ (progress.end)] ?? progress.end);
+    const summary = progress
+        ? `${count(progress.found)} found in ${count(progress.scanned_records)} of ${count(total)} records, ${size(progress.scanned_bytes)}${end ? `; ${end}` : ''}`
+        : state.busy && 'Searching …';
     return html`
-        <form class="bar" role="search" onSubmit=${submit}>${fields}
-            ${state.busy ? html`<button key="stop" type="button" onClick=${() => running.current.abort()}>Stop</button>` : html`<button key="search" class="main">Search</button>`}
-        </form>
         <${Failure} error=${state.error} />
-        ${
-            progress &&
-            html`<div class="fields" role="status">
-            <${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />
-            <div class="bar"><span>${count(progress.found)} found in ${count(progress.scanned_records)} of ${count(total)} records, ${size(progress.scanned_bytes)}${end ? `; ${end}` : ''}</span>
-                ${!state.busy && progress.end !== 'all' && html`<button class="plain" onClick=${() => begin(progress.offsets)}>Continue from here</button>`}</div>
-        </div>`
-        }
-        ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} />`}
-        ${records.length === 0 && !state.busy && !progress && html`<${Empty}>The node scans the topic and returns the matching records. Without a time range it scans all records.</${Empty}>`}`;
+        <div class="tools">
+            ${state.busy && html`<button onClick=${() => running.current.abort()}>Stop</button>`}
+            ${!state.busy && progress?.end !== 'all' && (progress || !state.error) && html`<button onClick=${() => begin(progress?.offsets ?? '')}>Continue</button>`}
+            ${progress && html`<${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />`}
+            <span role="status">${summary}</span>
+            <${ExportButtons} topic=${topic.name} records=${records} />
+        </div>
+        ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}
+        ${records.length === 0 && progress?.end === 'all' && html`<${Empty}>No record matches. The search is case-sensitive.</${Empty}>`}`;
 }

@@ -60,10 +60,11 @@ function NewRule({ close, changed }) {
     </${Action}>`;
 }
 
-export default function Security() {
+export default function Security({ may }) {
+    const mayAlter = mayWrite && may.cluster('alter');
     const users = useLive('v1/users', 10_000);
     const rules = useLive('v1/acls', 10_000);
-    const quotas = useLive('v1/quotas', 10_000);
+    const quotas = useLive(may.cluster('describe-configs') ? 'v1/quotas' : null, 10_000);
     const [shown, show] = useState(/** @type {any} */ (null));
     const close = () => show(null);
     if (!users.data) return html`<h1>Security</h1><${Empty} live=${users} />`;
@@ -78,7 +79,7 @@ export default function Security() {
     };
     const remove = (/** @type {any} */ what, /** @type {string} */ label) =>
         html`<button class="plain" aria-label=${label} onClick=${() => show(what)}>Remove</button>`;
-    const last = (/** @type {(row: any) => any} */ of) => (mayWrite ? [{ name: 'Actions', of }] : []);
+    const last = (/** @type {(row: any) => any} */ of) => (mayAlter ? [{ name: 'Actions', of }] : []);
     const userColumns = [
         {
             name: 'User',
@@ -87,7 +88,7 @@ export default function Security() {
         },
         { name: 'Roles', of: (user) => user.roles.join(', ') || '–', sort: (user) => user.roles.join(' ') },
         {
-            name: 'Logs in by',
+            name: 'Authentication',
             of: (user) => user.mechanisms.join(', ') || 'certificate or token',
             sort: (user) => user.mechanisms.join(' '),
         },
@@ -95,18 +96,18 @@ export default function Security() {
         ...last((user) => remove({ user: user.name }, `Remove user ${user.name}`)),
     ];
     const ruleColumns = [
-        { name: 'Who', of: (rule) => html`<bdi>${rule.principal}</bdi>`, sort: (rule) => rule.principal },
-        { name: 'From', of: (rule) => (rule.host === '*' ? 'anywhere' : rule.host), sort: (rule) => rule.host },
+        { name: 'Principal', of: (rule) => html`<bdi>${rule.principal}</bdi>`, sort: (rule) => rule.principal },
+        { name: 'Host', of: (rule) => (rule.host === '*' ? 'anywhere' : rule.host), sort: (rule) => rule.host },
         {
-            name: 'Is',
+            name: 'Permission',
             of: (rule) =>
-                html`<span class=${rule.permission === 'deny' ? 'bad' : 'good'}>${rule.permission === 'deny' ? 'forbidden' : 'allowed'}</span>`,
+                html`<span class=${rule.permission === 'deny' ? 'bad' : 'good'}>${rule.permission}</span>`,
             sort: (rule) => rule.permission,
         },
-        { name: 'To', of: (rule) => rule.operation, sort: (rule) => rule.operation },
+        { name: 'Operation', of: (rule) => rule.operation, sort: (rule) => rule.operation },
         {
-            name: 'On',
-            of: (rule) => html`${rule.resource} <bdi class="mono">${rule.name}${rule.is_prefix ? '…' : ''}</bdi>`,
+            name: 'Resource',
+            of: (rule) => html`${rule.resource} <bdi class="mono">${rule.name}${rule.is_prefix ? '*' : ''}</bdi>`,
             sort: (rule) => `${rule.resource} ${rule.name}`,
         },
         ...last((rule) => remove({ rule }, `Remove the ACL of ${rule.principal} on ${rule.name}`)),
@@ -119,26 +120,26 @@ export default function Security() {
         { name: 'User', of: (quota) => quota.user ?? 'any' },
         { name: 'Client', of: (quota) => quota.client_id ?? 'any' },
         { name: 'Address', of: (quota) => quota.ip ?? 'any' },
-        { name: 'Writes at most', number: true, of: limit('produce_bytes_per_second') },
-        { name: 'Reads at most', number: true, of: limit('fetch_bytes_per_second') },
-        { name: 'Time of a thread', number: true, of: rate('request_percentage', ' %') },
-        { name: 'Partitions changed', number: true, of: rate('controller_mutation_rate', '/s') },
+        { name: 'Produce rate', number: true, of: limit('produce_bytes_per_second') },
+        { name: 'Fetch rate', number: true, of: limit('fetch_bytes_per_second') },
+        { name: 'Request time', number: true, of: rate('request_percentage', ' %') },
+        { name: 'Partition changes', number: true, of: rate('controller_mutation_rate', '/s') },
         { name: 'Connections', number: true, of: rate('connection_creation_rate', '/s') },
     ];
     const ruleKey = (/** @type {Rule} */ rule) => JSON.stringify(rule);
     return html`
         <div class="head"><h1>Security</h1></div>
         ${isOpen && html`<p class="notice">There are no users. Unless this node was started with <code>--secure</code>, any client that can reach it has full access.</p>`}
-        <section class="fields"><div class="head"><h2>Users</h2>${mayWrite && html`<div class="end"><button onClick=${() => show('user')}>New user or password …</button></div>`}</div>
+        <section class="fields"><div class="head"><h2>Users</h2>${mayAlter && html`<div class="end"><button onClick=${() => show('user')}>New user or password …</button></div>`}</div>
             <${Failure} error=${users.error} />
             ${!isOpen && html`<${Table} label="Users" columns=${userColumns} rows=${users.data.users} keyOf=${(user) => user.name} />`}</section>
-        <section class="fields"><div class="head"><h2>ACLs</h2>${mayWrite && html`<div class="end"><button onClick=${() => show('rule')}>New ACL …</button></div>`}</div>
+        <section class="fields"><div class="head"><h2>ACLs</h2>${mayAlter && html`<div class="end"><button onClick=${() => show('rule')}>New ACL …</button></div>`}</div>
             ${
                 rules.data?.rules.length > 0
                     ? html`<${Table} label="ACLs" columns=${ruleColumns} rows=${rules.data.rules} keyOf=${ruleKey} />`
                     : html`<${Empty} live=${rules}>There are no ACLs, so users who are not administrators have no permissions.</${Empty}>`
             }</section>
-        <section class="fields"><h2>Quotas</h2>
+        <section class="fields" hidden=${!may.cluster('describe-configs')}><h2>Quotas</h2>
             ${
                 quotas.data?.quotas.length > 0
                     ? html`<${Table} label="Quotas" columns=${quotaColumns} rows=${quotas.data.quotas} keyOf=${JSON.stringify} />`

@@ -50,8 +50,8 @@ function meaning({ name, value }) {
     return name.includes('bytes') ? size(number) : '';
 }
 
-/** @param {{ settings: Setting[], url: string, changed: () => void }} props `url` takes the changes */
-export function SettingsTable({ settings, url, changed }) {
+/** @param {{ settings: Setting[], url: string, mayAlter: boolean, changed: () => void }} props `url` takes the changes */
+export function SettingsTable({ settings, url, mayAlter, changed }) {
     const [shown, show] = useState(/** @type {Setting | null} */ (null));
     const value = (/** @type {Setting} */ it) =>
         html`<span class="mono">${it.value === '' ? html`<span class="none">empty</span>` : it.value}</span> <span class="faint">${meaning(it)}</span>${it.is_default ? '' : html` <span class="pill warn">set</span>`}`;
@@ -60,18 +60,21 @@ export function SettingsTable({ settings, url, changed }) {
     const columns = [
         { name: 'Setting', of: (it) => html`<span class="mono">${it.name}</span>`, sort: (it) => it.name },
         { name: 'Value', of: value, sort: (it) => it.value },
-        { name: 'What it does', kind: 'wide', of: (it) => it.documentation },
-        ...(mayWrite ? [{ name: 'Actions', of: change }] : []),
+        { name: 'Description', kind: 'wide', of: (it) => it.documentation },
+        ...(mayWrite && mayAlter ? [{ name: 'Actions', of: change }] : []),
     ];
     return html`<${Table} label="Settings" columns=${columns} rows=${settings} keyOf=${(it) => it.name} />
         ${shown && html`<${Change} url=${url} setting=${shown} close=${() => show(null)} changed=${changed} />`}`;
 }
 
-export default function Settings({ topic, changed }) {
+export default function Settings({ topic, may, changed }) {
     const [isSize, setSize] = useState(false);
     return html`
-        ${mayWrite && html`<div class="bar"><button onClick=${() => setSize(true)}>Partitions and replicas …</button></div>`}
-        ${topic.config.length === 0 && html`<p class="notice">The settings are hidden: they require DescribeConfigs on the topic.</p>`}
-        <${SettingsTable} settings=${topic.config} url=${`v1/topics/${path(topic.name)}/config`} changed=${changed} />
+        ${mayWrite && may.topic('alter') && html`<div class="bar"><button onClick=${() => setSize(true)}>Partitions and replicas …</button></div>`}
+        ${
+            topic.config.length === 0
+                ? html`<p class="notice">The settings are hidden: they require DescribeConfigs on the topic.</p>`
+                : html`<${SettingsTable} settings=${topic.config} url=${`v1/topics/${path(topic.name)}/config`} mayAlter=${may.topic('alter-configs')} changed=${changed} />`
+        }
         ${isSize && html`<${Size} topic=${topic} close=${() => setSize(false)} changed=${changed} />`}`;
 }

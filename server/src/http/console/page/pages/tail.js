@@ -4,8 +4,9 @@
 import { path, stream } from '../api.js';
 import { count, short } from '../format.js';
 import { html, useEffect, useRef, useState } from '../html.js';
+import { parse } from '../json.js';
 import { Empty, Failure } from '../parts.js';
-import { RecordList } from './record-list.js';
+import { ExportButtons, RecordList } from './record-list.js';
 
 /** Between two drawings, in milliseconds. */
 const DRAW_EVERY_MS = 200;
@@ -53,7 +54,7 @@ function smooth(before, added) {
 /** @type {Seen} */
 const NOTHING = { records: [], came: 0, passed: 0, rate: 0 };
 
-export default function Tail({ topic, partition }) {
+export default function Tail({ topic, partition, mayProduce }) {
     const [seen, setSeen] = useState(NOTHING);
     const [error, setError] = useState(/** @type {Error | null} */ (null));
     const [isPaused, setPaused] = useState(false);
@@ -81,7 +82,7 @@ export default function Tail({ topic, partition }) {
                 setSeen((now) => (now.rate === 0 ? now : { ...now, rate: smooth(now.rate, 0) }));
                 return;
             }
-            const lines = piece === '' ? [] : piece.split('\n').map((line) => JSON.parse(line));
+            const lines = piece === '' ? [] : piece.split('\n').map((line) => /** @type {any} */ (parse(line)));
             const failed = lines.find((line) => line.error_code);
             if (failed) setError(new Error(failed.message));
             const records = lines.filter((line) => line.offset !== undefined).reverse();
@@ -123,12 +124,13 @@ export default function Tail({ topic, partition }) {
     }, [topic.name, offsets]);
 
     return html`
-        <div class="bar" role="status">
+        <div class="tools" role="status">
             <button onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Resume' : 'Pause'}</button>
             <span>${count(seen.came)} received, ${short(seen.rate)}/s</span>
             ${seen.passed > 0 && html`<span class="faint">${count(seen.passed)} of them not shown</span>`}
             ${partition === '' && topic.partitions.length > PARTITIONS_MAX && html`<span class="warn">showing only the first ${PARTITIONS_MAX} partitions</span>`}
+            <${ExportButtons} topic=${topic.name} records=${seen.records} />
         </div>
         <${Failure} error=${error} />
-        ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${seen.records} />`}`;
+        ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${seen.records} mayProduce=${mayProduce} onOpen=${() => setPaused(true)} />`}`;
 }

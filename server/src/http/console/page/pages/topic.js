@@ -3,9 +3,11 @@
 
 import { call, mayWrite, path } from '../api.js';
 import { count, plural, size, span } from '../format.js';
+import { lacksQuorum, TopicHealthLabel } from '../health.js';
 import { html, useState } from '../html.js';
 import { useLive } from '../live.js';
 import { Action, Empty, Failure, Pill, Tabs } from '../parts.js';
+import { Denied, usePermissions } from '../permissions.js';
 import { go, href } from '../route.js';
 import { Table } from '../table.js';
 import { Produce } from './produce.js';
@@ -21,7 +23,15 @@ function tone(partition) {
     return partition.in_sync.length < partition.replicas.length ? 'warn' : '';
 }
 
-function Partitions({ topic }) {
+/** @param {any} topic @returns {import('../health.js').TopicHealth} */
+function healthOf(topic) {
+    const numbers = (/** @type {string} */ wanted) =>
+        topic.partitions.filter((/** @type {any} */ it) => tone(it) === wanted).map((/** @type {any} */ it) => it.partition);
+    return { topic: topic.name, leaderless: numbers('bad'), without_quorum: [], under_replicated: numbers('warn') };
+}
+
+function Partitions({ topic, mayRead }) {
+    const link = (/** @type {any} */ it) => (mayRead ? href(['topics', topic.name, 'records'], { partition: it.partition }) : undefined);
     const records = (/** @type {any} */ it) => (it.high_watermark === null ? null : it.high_watermark - it.log_start_offset);
     const replicas = (/** @type {any} */ it) =>
         it.replicas.map((/** @type {number} */ id) => {
@@ -32,12 +42,11 @@ function Partitions({ topic }) {
         {
             name: 'Partition',
             number: true,
-            of: (it) =>
-                html`<a href=${href(['topics', topic.name, 'records'], { partition: it.partition })}>${it.partition}</a>`,
+            of: (it) => (mayRead ? html`<a href=${link(it)}>${it.partition}</a>` : it.partition),
             sort: (it) => it.partition,
         },
         { name: 'Leader', number: true, of: (it) => it.leader ?? html`<span class="bad">none</span>`, sort: (it) => it.leader },
-        { name: 'Replicas, the preferred leader first', of: replicas, sort: (it) => it.replicas.join(' ') },
+        { name: 'Replicas (preferred leader first)', of: replicas, sort: (it) => it.replicas.join(' ') },
         { name: 'First offset', number: true, of: (it) => count(it.log_start_offset), sort: (it) => it.log_start_offset },
         { name: 'Next offset', number: true, of: (it) => count(it.high_watermark), sort: (it) => it.high_watermark },
         { name: 'Offsets', number: true, of: (it) => count(records(it)), sort: records },
@@ -46,14 +55,14 @@ function Partitions({ topic }) {
     const words = { bad: 'no leader', warn: 'a replica is not in sync', '': 'healthy' };
     const cells = topic.partitions.map((/** @type {any} */ it) => {
         const is = /** @type {'' | 'warn' | 'bad'} */ (tone(it));
-        return html`<a class=${is} href=${href(['topics', topic.name, 'records'], { partition: it.partition })}
+        return html`<a class=${is} href=${link(it)}
             title=${`Partition ${it.partition}: ${words[is]}`} ><span class="unseen">Partition ${it.partition}, ${words[is]}, leader </span>${it.leader ?? '!'}</a>`;
     });
     return html`<section class="card"><h2>Partition leaders</h2><div class="map">${cells}</div></section>
         <${Table} label="Partitions" columns=${columns} rows=${topic.partitions} keyOf=${(it) => it.partition} />`;
 }
 
-function Consumers({ name }) {
+function Consumers({ name, cluster }) {
     const activity = useLive('v1/activity', 5000);
     const rows = (activity.data?.nodes ?? [])
         .flatMap((/** @type {any} */ node) => node.groups)
@@ -64,12 +73,14 @@ function Consumers({ name }) {
         { name: 'Records behind', number: true, of: (lag) => count(lag.lag_records), sort: (lag) => lag.lag_records },
         { name: 'Time behind', number: true, of: (lag) => span(lag.lag_seconds), sort: (lag) => lag.lag_seconds },
     ];
+    if (lacksQuorum(cluster)) return html`<${Empty}>Consumer lag is unknown while the cluster has no quorum.</${Empty}>`;
     if (rows.length === 0) return html`<${Empty} live=${activity}>No consumer group has read this topic.</${Empty}>`;
     return html`<${Table} label="Consumer groups" columns=${columns} rows=${rows} keyOf=${(lag) => lag.group} first=${[2, true]} />`;
 }
 
-export default function Topic({ name, route }) {
-    const topic = useLive(`v1/topics/${path(name)}`, 5000);
+export default function Topic({ name, route, cluster }) {
+    const may = usePermissions({ topic: name });
+    const topic = useLive(may.topic('describe') ? `v1/topics/${path(name)}` : null, 5000);
     const [shown, show] = useState(/** @type {'produce' | 'delete' | null} */ (null));
     const [round, setRound] = useState(0);
     const close = () => {
@@ -77,7 +88,14 @@ export default function Topic({ name, route }) {
         // What was produced is to be seen.
         setRound(round + 1);
     };
-    const at = route.parts[2] ?? 'records';
+    const permitted = {
+        records: may.topic('read'),
+        partitions: true,
+        consumers: may.cluster('describe'),
+        settings: may.topic('describe-configs') || may.topic('alter'),
+    };
+    const tabs = Object.fromEntries(Object.entries(TABS).filter(([tab]) => permitted[tab]));
+    const at = Object.hasOwn(tabs, route.parts[2] ?? '') ? route.parts[2] : Object.keys(tabs)[0];
     const remove = async () => {
         await call('DELETE', `v1/topics/${path(name)}`);
         go('#/topics');
@@ -86,27 +104,34 @@ export default function Topic({ name, route }) {
         (/** @type {number} */ sum, /** @type {any} */ it) => sum + ((it.high_watermark ?? 0) - (it.log_start_offset ?? 0)),
         0,
     );
+    if (!may.isLoaded) return html`<${Empty}>Loading …</${Empty}>`;
+    if (!may.topic('describe')) return html`<h1>${name}</h1><${Denied} needs="Describe on this topic" />`;
+    const isCounted = topic.data?.partitions.every((/** @type {any} */ it) => it.high_watermark !== null);
     return html`
         <div class="head"><a href="#/topics">Topics</a><span aria-hidden="true">/</span><h1>${name}</h1>
-            ${topic.data && html`<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}><${Pill}>about ${plural(records, 'record')}</${Pill}>`}
+            ${
+                topic.data &&
+                html`${!topic.error && html`<${TopicHealthLabel} health=${healthOf(topic.data)} />`}<${Pill}>${plural(topic.data.partitions.length, 'partition')}</${Pill}>
+                <${Pill}>${isCounted ? `about ${plural(records, 'record')}` : 'record count unknown'}</${Pill}>`
+            }
             ${
                 mayWrite &&
                 topic.data &&
                 html`<div class="end">
-                <button class="main" onClick=${() => show('produce')}>Produce</button>
-                <button class="danger" onClick=${() => show('delete')}>Delete</button></div>`
+                ${may.topic('write') && html`<button class="main" onClick=${() => show('produce')}>Produce</button>`}
+                ${may.topic('delete') && html`<button class="danger" onClick=${() => show('delete')}>Delete</button>`}</div>`
             }</div>
-        <${Tabs} at=${at} of=${['topics', name]} names=${TABS} label="Topic sections" />
+        <${Tabs} at=${at} of=${['topics', name]} names=${tabs} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
-        ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} />`}
-        ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} />`}
-        ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} />`}
-        ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} changed=${topic.reload} />`}
+        ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} mayProduce=${mayWrite && may.anyTopic('write')} />`}
+        ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} mayRead=${may.topic('read')} />`}
+        ${topic.data && at === 'consumers' && html`<${Consumers} name=${name} cluster=${cluster} />`}
+        ${topic.data && at === 'settings' && html`<${Settings} topic=${topic.data} may=${may} changed=${topic.reload} />`}
         ${shown === 'produce' && html`<${Produce} topic=${name} partitions=${topic.data.partitions.length} close=${close} />`}
         ${
             shown === 'delete' &&
             html`<${Action} title="Delete this topic and all its records?" action="Delete" danger name=${name} run=${remove} close=${close}>
-            <p>${plural(records, 'record')} will be deleted. This cannot be undone.</p>
+            <p>${isCounted ? plural(records, 'record') : 'All records'} will be deleted. This cannot be undone.</p>
         </${Action}>`
         }`;
 }
