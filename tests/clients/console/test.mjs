@@ -10,6 +10,9 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
+import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
+import { restrictedUser } from './permissions.mjs';
+import { recordTools } from './records.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
 
 const { values, positionals } = parseArgs({
@@ -69,8 +72,14 @@ try {
     await live(page, base);
     await offsets(page, base);
     await keys(page, base);
+    await recordTools(browser, base);
+    await memberIdentities(page, base);
+    await steadyRates(page);
     await aBrokerDies(page, base, others[0]);
+    await failedBroker(browser, base, others[0].id);
     await allPages(base, 'dark');
+    await lostQuorum(page, base, others[1].pid);
+    await fullDisk(browser, positionals[0]);
 } finally {
     await browser.close();
     await nodes.stop();
@@ -282,6 +291,7 @@ async function login() {
         await page.getByText('administrator', { exact: true }).waitFor();
         await page.getByRole('button', { name: 'Log out' }).click();
         await dialog.waitFor();
+        await restrictedUser(own, `https://${closed.nodes[0].http}`, password);
         // Requests are refused until somebody has logged in, and some are cut off while the browser learns to bear the certificate.
         const others = own.errors.filter((error) => !error.includes('Failed to load resource'));
         check(others.length === 0, others.join('; '));

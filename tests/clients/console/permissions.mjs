@@ -1,0 +1,62 @@
+// Tests that the console offers a restricted user only what the ACLs allow. test.mjs runs them.
+
+import assert from 'node:assert/strict';
+
+const PASSWORD = 'a password for the test';
+
+/** Uses the console of a secured cluster as a user who may only read the topics `orders-*`. */
+export async function restrictedUser(browser, base, adminPassword) {
+    const page = await browser.open({ ignoreHTTPSErrors: true });
+    const asAdmin = async (method, path, data) => {
+        const headers = { authorization: `Basic ${btoa(`admin:${adminPassword}`)}` };
+        const response = await page.request.fetch(`${base}/v1/${path}`, { method, headers, data });
+        assert(response.ok(), await response.text());
+    };
+    for (const topic of ['orders-eu', 'salaries']) await asAdmin('PUT', `topics/${topic}`, {});
+    await asAdmin('POST', 'topics/orders-eu/records', { records: [{ value: 'an order' }] });
+    await asAdmin('PUT', 'users/reader', { password: PASSWORD });
+    const acl = { principal: 'User:reader', host: '*', permission: 'allow', resource: 'topic', name: 'orders-', is_prefix: true };
+    await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'read' }] });
+
+    const denied = [];
+    page.on('response', (response) => response.status() === 403 && denied.push(response.url()));
+    const expectOnlyReading = async (place) => {
+        const changes = page.getByRole('button', { name: /New|Delete|Produce|Drain|Decommission|Change|Balance/ });
+        assert.deepEqual(await changes.allInnerTexts(), [], `${place} offers changes`);
+        assert.deepEqual(await page.locator('.bad').allInnerTexts(), [], `${place} shows errors`);
+    };
+    await page.goto(base);
+    await page.getByLabel('User').fill('reader');
+    await page.getByLabel('Password').fill(PASSWORD);
+    await page.getByRole('dialog').getByRole('button', { name: 'Log in' }).click();
+    await page.getByRole('row', { name: /^orders-eu healthy/ }).waitFor();
+    const links = (name) => page.getByRole('navigation', { name }).getByRole('link').allInnerTexts();
+    assert.deepEqual(await links('Pages'), ['Topics', 'Consumer groups', 'Brokers', 'API']);
+    assert.doesNotMatch(await page.locator('main').innerText(), /salaries|Records in/);
+    await expectOnlyReading('the start page');
+
+    await page.getByRole('link', { name: 'orders-eu' }).click();
+    await page.getByRole('button', { name: /^Record 0/ }).click();
+    await page.getByRole('button', { name: 'Download record' }).waitFor();
+    assert.deepEqual(await links('Topic sections'), ['Records', 'Partitions']);
+    await expectOnlyReading('the topic');
+    for (const [path, text] of [
+        ['groups', 'no consumer groups that you have permission to see'],
+        ['brokers', 'serves this page'],
+        ['security', 'requires the permission Describe on the cluster'],
+        ['topics/salaries', 'requires the permission Describe on this topic'],
+        ['groups/billing', 'requires the permission Describe on this group'],
+    ]) {
+        await page.goto(`${base}/#/${path}`);
+        await page.getByText(text).waitFor();
+        await expectOnlyReading(path);
+    }
+    assert.deepEqual(denied, []);
+
+    await asAdmin('POST', 'acls', { add: [{ ...acl, operation: 'write' }] });
+    await page.goto(`${base}/#/topics/orders-eu`);
+    await page.getByRole('button', { name: 'Produce' }).waitFor();
+    assert.equal(await page.getByRole('button', { name: 'Delete' }).count(), 0);
+    await page.context().close();
+    console.log('console: restricted user (is offered only what the ACLs allow)');
+}
