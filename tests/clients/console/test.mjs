@@ -13,6 +13,7 @@ import { api, browse, cluster, PATIENCE } from './browser.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
 import { restrictedUser } from './permissions.mjs';
 import { recordTools } from './records.mjs';
+import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
 
 const { values, positionals } = parseArgs({
@@ -80,6 +81,7 @@ try {
     await allPages(base, 'dark');
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
+    await decodedRecords(browser, positionals[0]);
 } finally {
     await browser.close();
     await nodes.stop();

@@ -46,8 +46,9 @@ const visible = (text) =>
 /** One line of it for a list.
  * @param {Bytes} props */
 export function Preview({ text, encoding, schema }) {
-    if (schema && isDecoded(schema)) {
-        return html`<span class="pill faint">${formatName(schema)}</span> <bdi class="mono cut">${visible(stringify(schema.decoded).slice(0, PREVIEW_MAX))}</bdi>`;
+    const json = useMemo(() => (isDecoded(schema) ? stringify(schema?.decoded).slice(0, PREVIEW_MAX) : undefined), [schema]);
+    if (schema && json !== undefined) {
+        return html`<span class="pill faint">${formatName(schema)}</span> <bdi class="mono cut">${visible(json)}</bdi>`;
     }
     if (text === null) return html`<span class="none">null</span>`;
     if (text === '') return html`<span class="none">empty</span>`;

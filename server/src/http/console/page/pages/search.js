@@ -22,7 +22,7 @@ const FIELDS = {
 };
 
 /** @typedef {{ scanned_records: number, scanned_bytes: number, found: number, left_records: number, offsets: string,
- *     end?: string }} Progress */
+ *     undecoded_records?: number, end?: string }} Progress */
 
 const ENDS = {
     all: 'search complete',
@@ -92,7 +92,7 @@ export default function Search({ topic, query, mayProduce }) {
         }
         setState({ busy: true, error: null });
         const said = Object.entries(conditionsOf(query)).filter(([, value]) => value !== '');
-        const wanted = new URLSearchParams([...said, ['max_found', String(FOUND_MAX)]]);
+        const wanted = new URLSearchParams([...said, ['max_found', String(FOUND_MAX)], ['decode', 'schema']]);
         const partition = query.get('partition') ?? '';
         if (offsets !== '' || partition !== '') wanted.set('offsets', offsets || `${partition}:earliest`);
         try {
@@ -133,6 +133,7 @@ export default function Search({ topic, query, mayProduce }) {
             ${!state.busy && progress?.end !== 'all' && (progress || !state.error) && html`<button onClick=${() => begin(progress?.offsets ?? '')}>Continue</button>`}
             ${progress && html`<${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />`}
             <span role="status">${summary}</span>
+            ${progress?.undecoded_records && html`<span class="warn">${count(progress.undecoded_records)} not decoded, searched as bytes</span>`}
             <${ExportButtons} topic=${topic.name} records=${records} />
         </div>
         ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} mayProduce=${mayProduce} />`}

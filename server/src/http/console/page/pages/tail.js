@@ -105,7 +105,7 @@ export default function Tail({ topic, partition, mayProduce }) {
             following = mine;
             try {
                 await stream(
-                    `v1/topics/${path(topic.name)}/records?${new URLSearchParams({ offsets, follow: 'true' })}`,
+                    `v1/topics/${path(topic.name)}/records?${new URLSearchParams({ offsets, follow: 'true', decode: 'schema' })}`,
                     mine.signal,
                     take,
                 );

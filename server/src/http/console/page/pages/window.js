@@ -50,7 +50,7 @@ function request({ from, before, after }, partitions, each) {
         return /^\d+$/.test(from) ? Math.min(end, Math.max(first, Number(from))) : from;
     };
     const offsets = partitions.map((it) => `${it.partition}:${place(it)}`).join(',');
-    return new URLSearchParams({ offsets, max_records_each: String(each) });
+    return new URLSearchParams({ offsets, max_records_each: String(each), decode: 'schema' });
 }
 
 /** The records of an answer that belong on the page, and which offsets it covers. Partitions are merged by the times of their
