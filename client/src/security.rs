@@ -31,8 +31,9 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Parses a `NAME:PASSWORD` line into a user name and a password.
+    /// Parses a `NAME:PASSWORD` line into a user name and a password. A leading byte order mark is ignored.
     pub fn parse_credentials(line: &str) -> Option<(String, String)> {
+        let line = line.strip_prefix('\u{feff}').unwrap_or(line);
         let (name, password) = line.trim_end_matches(['\r', '\n']).split_once(':')?;
         (!name.is_empty()).then(|| (name.to_owned(), password.to_owned()))
     }
@@ -46,9 +47,14 @@ impl Security {
         prepare_tls();
         let certificate_error =
             |error: reqwest::Error| Error::NotSent(format!("certificates: {error}").into());
+        let decode = |pem: &[u8]| {
+            let text = textfile::decode_pem(pem).map(String::into_bytes);
+            text.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))
+        };
         let builder = match &self.authority {
             Some(pem) => {
-                let certificates = Certificate::from_pem_bundle(pem).map_err(certificate_error)?;
+                let certificates =
+                    Certificate::from_pem_bundle(&decode(pem)?).map_err(certificate_error)?;
                 if certificates.is_empty() {
                     let reason = "the CA bundle contains no certificate".to_owned();
                     return Err(Error::NotSent(reason.into()));
@@ -60,9 +66,8 @@ impl Security {
             None => builder.tls_certs_only([]),
         };
         let builder = match &self.certificate {
-            Some(pem) => {
-                builder.identity(reqwest::Identity::from_pem(pem).map_err(certificate_error)?)
-            }
+            Some(pem) => builder
+                .identity(reqwest::Identity::from_pem(&decode(pem)?).map_err(certificate_error)?),
             None => builder,
         };
         let Some((name, password)) = &self.user else { return Ok(builder) };

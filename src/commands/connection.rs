@@ -10,6 +10,7 @@ use clap::Args;
 use client::{Client, Security, address};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use textfile::Syntax;
 
 /// The default broker address.
 const DEFAULT_SERVER: &str = "127.0.0.1:8080";
@@ -53,21 +54,32 @@ fn server_address(text: &str) -> Result<String, String> {
     Ok(scheme.map_or(host_port.clone(), |scheme| format!("{scheme}://{host_port}")))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|error| Failure::file(path, &error))
+fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
+    textfile::read_pem(path).map(String::into_bytes).map_err(|error| Failure::file(path, &error))
 }
 
 fn read_user(path: &Path) -> Result<(String, String), Failure> {
-    let text = String::from_utf8(read(path)?).unwrap_or_default();
-    Security::parse_credentials(&text).ok_or_else(|| {
-        let message = format!("{} must contain one line NAME:PASSWORD", path.display());
+    let bytes = textfile::read_bytes(path).map_err(|error| Failure::file(path, &error))?;
+    let invalid = |cause: &str| {
+        let message = format!("{} must contain one line NAME:PASSWORD{cause}", path.display());
         Failure::new(Exit::Usage, message)
-    })
+    };
+    let text = textfile::decode_secret(&bytes).map_err(|error| invalid(&format!(": {error}")))?;
+    if text.trim_start().starts_with("-----BEGIN ") {
+        return Err(invalid(", but it is in PEM format")
+            .hint("name a client certificate NAME.crt, and put its key beside it as NAME.key"));
+    }
+    // A password may resemble any syntax, but no user name contains these characters.
+    let name = text.split(':').next().unwrap_or_default();
+    if let Some(syntax) = Syntax::guess(&text).filter(|_| name.contains(['=', '\n'])) {
+        return Err(invalid(&format!(", but it looks like {syntax}")));
+    }
+    Security::parse_credentials(&text).ok_or_else(|| invalid(""))
 }
 
 /// Reads a certificate and the `.key` file of the same name, and concatenates them.
 fn read_certificate(path: &Path) -> Result<Vec<u8>, Failure> {
-    Ok([read(path)?, read(&path.with_extension("key"))?].join(&b'\n'))
+    Ok([read_pem(path)?, read_pem(&path.with_extension("key"))?].join(&b'\n'))
 }
 
 /// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of broker addresses.
@@ -149,7 +161,7 @@ impl ConnectionArgs {
         let credentials = self.credentials.as_deref();
         let cert_path = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));
         let security = Security {
-            authority: self.ca.as_deref().map(read).transpose()?,
+            authority: self.ca.as_deref().map(read_pem).transpose()?,
             user: credentials.filter(|_| cert_path.is_none()).map(read_user).transpose()?,
             certificate: cert_path.map(read_certificate).transpose()?,
         };

@@ -84,7 +84,7 @@ impl Contexts {
     }
 
     fn read_from(path: &Path) -> Result<Self, Failure> {
-        let text = match fs::read_to_string(path) {
+        let text = match textfile::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             text => text.map_err(|error| Failure::file(path, &error))?,
         };

@@ -11,7 +11,6 @@ use clap::parser::ValueSource;
 use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
 use server::{Cause, Failure, Server};
 use std::convert::Infallible;
-use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -143,7 +142,7 @@ fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
         let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
-    let table = file.and_then(|path| toml::from_str(&fs::read_to_string(path).ok()?).ok());
+    let table = file.and_then(|path| toml::from_str(&textfile::read(path).ok()?).ok());
     let in_file = table.is_some_and(|table: toml::Table| table.contains_key("kafka"));
     let is_default = config.kafka == Config::default().kafka && config.advertise_kafka.is_empty();
     is_default && !in_arguments && !in_file
@@ -195,7 +194,7 @@ fn limit_core_dumps(config: &Config) {
 fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
     let config = match file {
         Some(path) => {
-            let text = fs::read_to_string(path)
+            let text = textfile::read(path)
                 .map_err(|error| format!("config {}: {error}", path.display()))?;
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
             let command =

@@ -11,8 +11,7 @@ use client::{AccessDecision, AccessRule, Client, UserUpdate};
 use protocol::api::UserView;
 use server::security::rule::CLUSTER;
 use server::security::{Operation, ResourceKind, Rule, UserName};
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The subcommands of `ottla user`.
 #[derive(Debug, Subcommand)]
@@ -53,6 +52,23 @@ pub(crate) struct SetArgs {
 }
 
 impl SetArgs {
+    /// Reads the password from `--password-file`, if that flag is given.
+    fn password(&self, output: &Output) -> Result<Option<String>, Failure> {
+        let Some(path) = &self.password_file else { return Ok(None) };
+        let failure = |error| Failure::file(path, &error);
+        let bytes = textfile::read_bytes_or_stdin(path).map_err(failure)?;
+        let password = textfile::decode_secret(&bytes).map_err(failure)?;
+        // An application that reads the same file without decoding it would send a different password.
+        if !bytes.starts_with(password.as_bytes()) {
+            output.warn(format!(
+                "{} has a byte order mark or is UTF-16; the password is its text without the mark, so a client \
+                 that sends the bytes of this file cannot log in",
+                path.display()
+            ));
+        }
+        Ok(Some(password))
+    }
+
     /// Builds the request from the flags and a password that was generated or read from a file.
     fn to_request(&self, password: Option<String>) -> UserUpdate {
         let split = |roles: &String| {
@@ -211,8 +227,7 @@ pub(crate) async fn run_user(
         UserCommand::List => output.result(&client.users().await?, |users| user_table(users))?,
         UserCommand::Create(args) => create(args, client, output).await?,
         UserCommand::Alter(args) => {
-            let request =
-                args.to_request(args.password_file.as_deref().map(read_password).transpose()?);
+            let request = args.to_request(args.password(output)?);
             if request == UserUpdate::default() && !args.no_password {
                 let message = "nothing to change: pass --password-file, --no-password, --admin=BOOL or --roles";
                 return Err(Failure::new(Exit::Usage, message));
@@ -250,7 +265,7 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
         let failure = Failure::new(Exit::Conflict, format!("user {name} already exists"));
         return Err(failure.hint("change an existing user with `ottla user alter`"));
     }
-    let provided = args.password_file.as_deref().map(read_password).transpose()?;
+    let provided = args.password(output)?;
     let generated = (provided.is_none() && !args.no_password)
         .then(|| BASE64.encode(rand::random::<[u8; 24]>()));
     let request = args.to_request(provided.or_else(|| generated.clone()));
@@ -267,16 +282,6 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
         }
     }
     Ok(())
-}
-
-fn read_password(path: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
-    if path == Path::new("-") {
-        std::io::stdin().read_to_string(&mut text)?;
-    } else {
-        text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
-    }
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Runs `ottla acl`.

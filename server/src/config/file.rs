@@ -4,6 +4,7 @@ use super::{ConfigError, NAME, flags, nearest};
 use clap::Command;
 use std::collections::BTreeMap;
 use std::path::Path;
+use textfile::Syntax;
 use toml::{Spanned, Value};
 
 /// The settings in a configuration file. They replace the defaults, so flags and environment variables override them.
@@ -14,7 +15,14 @@ impl SettingsFile {
     /// Parses a configuration file. Errors for unknown keys and invalid values include the line number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let error_at = |byte: usize, reason: &str| {
-            ConfigError(format!("{}:{}: {reason}", path.display(), line_of(text, byte)))
+            let place = format!("{}:{}", path.display(), line_of(text, byte));
+            ConfigError(match Syntax::guess(text) {
+                Some(syntax) => format!(
+                    "{place}: the file looks like {syntax}, but must be TOML with the flags of `ottla server` \
+                     as its keys; `ottla generate config` prints such a file ({reason})"
+                ),
+                None => format!("{place}: {reason}"),
+            })
         };
         let table: BTreeMap<String, Spanned<Value>> = toml::from_str(text).map_err(|error| {
             error_at(error.span().map_or(0, |span| span.start), error.message())

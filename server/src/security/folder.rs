@@ -60,9 +60,9 @@ impl FirstAdmin {
         let invalid = |reason: String| {
             io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", path.display()))
         };
-        match fs::read(&path) {
+        match textfile::read(&path) {
             Ok(text) => {
-                serde_json::from_slice(&text).map(Some).map_err(|error| invalid(error.to_string()))
+                serde_json::from_str(&text).map(Some).map_err(|error| invalid(error.to_string()))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(invalid(error.to_string())),
@@ -201,7 +201,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path).map_err(|error| with_path(path, &error))
+    textfile::read_pem(path).map_err(|error| with_path(path, &error))
 }
 
 fn with_path(path: &Path, error: &io::Error) -> io::Error {
@@ -237,7 +237,7 @@ mod tests {
         assert!(tls.reload().unwrap(), "a certificate was revoked");
         assert!(folder.revoke_node(NodeId(9)).is_err(), "node 9 has no certificate");
 
-        let contents = read(&path.join(ADMIN_PASSWORD)).unwrap();
+        let contents = textfile::read(path.join(ADMIN_PASSWORD)).unwrap();
         let (name, password) = contents.trim().split_once(':').unwrap();
         let admin = FirstAdmin::read(&node).unwrap().unwrap();
         let verifier = admin.password.verifier(Mechanism::Sha256).unwrap();

@@ -419,13 +419,14 @@ fn error_text(error: rustls::Error) -> String {
 fn read_files(folder: &Path) -> io::Result<TlsFileContents> {
     let [authority, certificate, key, revoked, public, public_key] = FILES.map(|name| {
         let path = folder.join(name);
-        match fs::read(&path) {
+        match textfile::read_pem(&path).map(String::into_bytes) {
             Err(error) if OPTIONAL.contains(&name) && error.kind() == io::ErrorKind::NotFound => {
                 Ok(Vec::new())
             }
             read => read.map_err(|error| {
-                let message =
-                    format!("{}: {error}; create it with ottla security init", path.display());
+                let is_malformed = error.kind() == io::ErrorKind::InvalidData;
+                let remedy = if is_malformed { "" } else { "; create it with ottla security init" };
+                let message = format!("{}: {error}{remedy}", path.display());
                 io::Error::new(io::ErrorKind::InvalidInput, message)
             }),
         }

@@ -86,6 +86,12 @@ fn find_with(
         (None, Some(saved)) => saved.clone(),
         (None, None) => user_secret(home)?,
     };
+    if textfile::has_byte_order_mark(&text) {
+        tracing::warn!(
+            "the cluster secret starts with a byte order mark, which is part of the secret: give every node \
+             an exact copy of the file"
+        );
+    }
     let secret = ClusterSecret::new(&text);
     let unsaved = (saved.as_ref() != Some(&text)).then_some(UnsavedSecret { text, path });
     Ok(ResolvedClusterSecret { secret, unsaved })
@@ -126,6 +132,9 @@ fn private_file(directory: &Path, text: &[u8]) -> io::Result<tempfile::NamedTemp
 }
 
 /// Reads a secret without surrounding whitespace, which editors and `echo` add.
+///
+/// The bytes are not decoded. A secret may be binary, and every version of Ottla must derive the same secret from a file,
+/// or an upgraded node could not authenticate with its peers. A byte order mark is therefore part of the secret.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidInput, message);
     let bytes = fs::metadata(path).map_err(|error| with_path(path, &error))?.len();
@@ -136,7 +145,8 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         );
         return Err(invalid(message));
     }
-    let text = fs::read(path).map_err(|error| with_path(path, &error))?.trim_ascii().to_vec();
+    let text = textfile::read_bytes(path).map_err(|error| with_path(path, &error))?;
+    let text = text.trim_ascii().to_vec();
     if text.len() < BYTES_MIN {
         let length = text.len();
         let message = format!(
@@ -198,6 +208,21 @@ mod tests {
         assert!(find_with(Some(&secret_file), data.path(), None).unwrap().unsaved.is_none());
         fs::write(&secret_file, "another secret of some length").unwrap();
         assert!(find_with(Some(&secret_file), data.path(), None).unwrap().unsaved.is_some());
+    }
+
+    #[test]
+    fn a_secret_keeps_its_byte_order_mark_line_endings_and_binary_content() {
+        let data = tempfile::tempdir().unwrap();
+        let secret_file = data.path().join("given");
+        for secret in [
+            &b"\xef\xbb\xbfa secret of some length"[..],
+            b"two lines\r\nof one secret",
+            b"\xff\xfe\x00\x80 sixteen random bytes",
+        ] {
+            fs::write(&secret_file, [secret, b"\r\n"].concat()).unwrap();
+            let resolved = find_with(Some(&secret_file), data.path(), None).unwrap();
+            assert_eq!(unsaved_text(&resolved), secret);
+        }
     }
 
     #[test]

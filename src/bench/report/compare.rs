@@ -97,13 +97,13 @@ impl ResultSink<'_> {
 impl PreviousResult {
     /// Reads the result of an earlier run of the same command.
     pub(in crate::bench) fn read(path: &Path, bench: &str) -> Result<Self, Failure> {
-        let text = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
+        let text = textfile::read(path).map_err(|error| Failure::file(path, &error))?;
         let file = path.display().to_string();
         let reject = |reason: String| {
             let hint = format!("write one with `ottla bench {bench} … --format json > FILE`");
             Err(Failure::new(Exit::Usage, format!("--compare {file}: {reason}")).hint(hint))
         };
-        let report: Value = match serde_json::from_slice(&text) {
+        let report: Value = match serde_json::from_str(&text) {
             Ok(report) => report,
             Err(error) => return reject(format!("the file is not a single JSON value: {error}")),
         };

@@ -66,7 +66,7 @@ impl Profile {
 /// Returns the sections of a file, or none if it does not exist.
 fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, String>>, String> {
     let Some(path) = path else { return Ok(BTreeMap::new()) };
-    let text = match std::fs::read_to_string(path) {
+    let text = match textfile::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
         text => text.map_err(|error| format!("{}: {error}", path.display()))?,
     };
@@ -74,7 +74,7 @@ fn read_file(path: Option<&Path>) -> Result<BTreeMap<String, BTreeMap<String, St
     parser.set_multiline(true);
     // A secret may contain `#` or `;`.
     parser.set_inline_comment_symbols(Some(&[]));
-    let sections = parser.read(text.trim_start_matches('\u{feff}').to_owned());
+    let sections = parser.read(text);
     let sections = sections.map_err(|error| format!("{}: {error}", path.display()))?;
     let sections = sections.into_iter().map(|(name, values)| {
         let entries =

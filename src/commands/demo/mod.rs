@@ -133,10 +133,10 @@ fn admin_client(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, F
     if !path.exists() {
         return Ok(Client::new(&brokers, timeout));
     }
-    let read = |name| std::fs::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
-    let user = String::from_utf8(read(ADMIN_PASSWORD)?).unwrap_or_default();
+    let read = |name| textfile::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
+    let user = read(ADMIN_PASSWORD)?;
     let security = Security {
-        authority: Some(read(AUTHORITY)?),
+        authority: Some(read(AUTHORITY)?.into_bytes()),
         user: Security::parse_credentials(&user),
         certificate: None,
     };
