@@ -1,5 +1,7 @@
 //! `ottla partition`: moves replicas and leadership between brokers.
 
+mod plan;
+
 use super::moves::{
     DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, confirm_replica_reduction,
     format_ids, format_planned_moves, show_plan,
@@ -147,7 +149,7 @@ async fn move_partitions(
             let to = MoveTo { topic: topic.to_string(), partition, replicas: args.to };
             MovePlan { partitions: vec![to], ..MovePlan::default() }
         }
-        (None, Some(file)) => read_plan(&file)?,
+        (None, Some(file)) => plan::read(&file)?,
         (None, None) => unreachable!("clap requires a partition or --plan"),
     };
     plan.dry_run = args.dry_run;
@@ -159,12 +161,6 @@ async fn move_partitions(
         await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name)).await?;
     }
     Ok(Exit::Done)
-}
-
-fn read_plan(file: &PathBuf) -> Result<MovePlan, Failure> {
-    let text = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
-    serde_json::from_slice(&text)
-        .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", file.display())))
 }
 
 async fn move_leader(

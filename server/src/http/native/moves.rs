@@ -14,6 +14,7 @@ use protocol::api::{MoveView, PlannedMove};
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
 
 /// A reassignment request. It moves specific partitions, moves all replicas off some brokers, or changes a topic's
@@ -130,6 +131,11 @@ pub(super) async fn begin(
 
 fn move_request(body: MovesWanted) -> Result<MoveRequest, Error> {
     let MovesWanted { partitions, away_from, to, topic, replication_factor, .. } = body;
+    let mut listed = BTreeSet::new();
+    if let Some(repeated) = partitions.iter().find(|it| !listed.insert((&it.topic, it.partition))) {
+        let message = format!("{}-{} is listed twice", repeated.topic, repeated.partition);
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
     let to_move = |body: PartitionWanted| {
         Ok(PartitionMove {
             topic: TopicName::new(&body.topic)?,
