@@ -3,7 +3,11 @@
 //! and the committed offsets of consumer groups.
 //!
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
-//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
+//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas. All
+//! changes are validated before the first one is made.
+
+mod file;
+mod validate;
 
 use super::copy::cluster_state::format_quota_entity;
 use super::copy::offsets::{self, Offsets};
@@ -11,7 +15,6 @@ use super::copy::plan::{setting_changes, setting_lines};
 use super::copy::remote::RemoteCluster;
 use super::copy::source::{parse_topic_name, visible_config};
 use super::moves::YesFlag;
-use super::user::validate_acl;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
@@ -21,9 +24,9 @@ use client::{AccessRule, Client, Commit, NewTopic, QuotaEntry, UserUpdate};
 use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
+use server::config::check_live;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Flags of `ottla cluster export`.
 #[derive(Debug, Args)]
@@ -38,7 +41,7 @@ pub(crate) struct ExportArgs {
 pub(crate) struct ApplyArgs {
     /// The file to apply, or - for standard input
     file: PathBuf,
-    /// Show the changes without applying them
+    /// Validate and show the changes without applying them
     #[arg(long)]
     dry_run: bool,
     /// Also remove broker settings, ACLs and quotas that are not in the file
@@ -54,13 +57,13 @@ pub(crate) struct ApplyArgs {
 pub(crate) struct Declaration {
     pub(crate) topics: BTreeMap<String, TopicDeclaration>,
     /// The cluster-wide broker settings that differ from the default.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "file::settings")]
     pub(crate) settings: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) users: BTreeMap<String, UserDeclaration>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) access_rules: Vec<AccessRule>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "file::quotas")]
     pub(crate) quotas: Vec<QuotaEntry>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     offsets: ByPartition<u64>,
@@ -80,6 +83,7 @@ pub(crate) struct TopicDeclaration {
     pub(crate) replication_factor: u32,
     /// The settings that differ from the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "file::settings")]
     pub(crate) config: BTreeMap<String, String>,
 }
 
@@ -234,9 +238,12 @@ pub(crate) async fn apply(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let desired = read_file(&args.file)?;
+    let desired = file::read(&args.file)?;
     let current = Declaration::read(client, !desired.offsets.is_empty()).await?;
     let differences = diff(&current, &desired, args.prune)?;
+    validate::Plan { current: &current, desired: &desired, differences: &differences }
+        .validate(client, args.dry_run, output)
+        .await?;
     if let (Some(question), false) =
         (replica_reduction_prompt(&differences, &current), args.dry_run)
     {
@@ -299,23 +306,6 @@ async fn apply_differences(
     Ok(is_resolved)
 }
 
-fn read_file(path: &Path) -> Result<Declaration, Failure> {
-    let mut text = String::new();
-    if path == Path::new("-") {
-        std::io::stdin().read_to_string(&mut text)?;
-    } else {
-        text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
-    }
-    let parsed = if text.trim_start().starts_with('{') {
-        serde_json::from_str(&text).map_err(|error| error.to_string())
-    } else {
-        toml::from_str(&text).map_err(|error| error.to_string())
-    };
-    parsed.map_err(|reason| {
-        Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
-    })
-}
-
 async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
     match step {
         ApplyStep::Create(topic, new_topic) => drop(client.create(topic, new_topic).await?),
@@ -367,7 +357,6 @@ fn diff(
     let [current_acls, desired_acls] =
         [current, desired].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
     let added: Vec<AccessRule> = desired_acls.difference(&current_acls).copied().cloned().collect();
-    added.iter().try_for_each(validate_acl)?;
     let remove: Vec<AccessRule> =
         current_acls.difference(&desired_acls).filter(|_| prune).copied().cloned().collect();
     if !added.is_empty() || !remove.is_empty() {
@@ -377,18 +366,7 @@ fn diff(
             ApplyStep::Acls { add: added, remove },
         );
     }
-    for quota in desired.quotas.iter().filter(|quota| !current.quotas.contains(quota)) {
-        add(format!("~ quota of {}", format_quota_entity(quota)), ApplyStep::Quota(quota.clone()));
-    }
-    let is_declared = |quota: &QuotaEntry| {
-        desired.quotas.iter().any(|it| format_quota_entity(it) == format_quota_entity(quota))
-    };
-    for quota in current.quotas.iter().filter(|quota| prune && !is_declared(quota)) {
-        let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
-        let unlimited =
-            QuotaEntry { user, client_id, ip: quota.ip.clone(), ..QuotaEntry::default() };
-        add(format!("- quota of {}", format_quota_entity(quota)), ApplyStep::Quota(unlimited));
-    }
+    diff_quotas(&current.quotas, &desired.quotas, prune, &mut add);
     let committed = current.commits()?;
     for (group, mut commits) in desired.commits()? {
         let existing: BTreeMap<_, _> =
@@ -411,13 +389,45 @@ fn diff(
     Ok(differences)
 }
 
+/// Returns the user, client id and address that a quota applies to.
+fn quota_entity(quota: &QuotaEntry) -> [Option<&str>; 3] {
+    [&quota.user, &quota.client_id, &quota.ip].map(Option::as_deref)
+}
+
+fn diff_quotas(
+    current: &[QuotaEntry],
+    desired: &[QuotaEntry],
+    prune: bool,
+    add: &mut impl FnMut(String, ApplyStep),
+) {
+    let existing: BTreeMap<_, _> = current.iter().map(|it| (quota_entity(it), it)).collect();
+    for quota in desired.iter().filter(|it| existing.get(&quota_entity(it)) != Some(it)) {
+        add(format!("~ quota of {}", format_quota_entity(quota)), ApplyStep::Quota(quota.clone()));
+    }
+    let declared: BTreeSet<_> = desired.iter().map(quota_entity).collect();
+    for quota in current.iter().filter(|it| prune && !declared.contains(&quota_entity(it))) {
+        let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
+        let unlimited =
+            QuotaEntry { user, client_id, ip: quota.ip.clone(), ..QuotaEntry::default() };
+        add(format!("- quota of {}", format_quota_entity(quota)), ApplyStep::Quota(unlimited));
+    }
+}
+
+/// Returns whether two texts are spellings of the same value of a broker setting.
+fn is_same_value(name: &str, current: &str, desired: &str) -> bool {
+    let parse = |value| check_live(name, Some(value)).ok();
+    current == desired || parse(current).is_some_and(|current| Some(current) == parse(desired))
+}
+
 fn diff_settings(
     current: &BTreeMap<String, String>,
     desired: &BTreeMap<String, String>,
     prune: bool,
     add: &mut impl FnMut(String, ApplyStep),
 ) {
-    let changed = desired.iter().filter(|(key, value)| current.get(*key) != Some(value));
+    let changed = desired.iter().filter(|(name, value)| {
+        current.get(*name).is_none_or(|current| !is_same_value(name, current, value))
+    });
     for (name, value) in changed {
         let previous = current.get(name).map_or("default", String::as_str);
         let change = format!("~ setting {name}: from {previous} to {value}");

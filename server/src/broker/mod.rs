@@ -39,11 +39,11 @@ pub use access::{
     hash_password,
 };
 pub(crate) use access::{Principal, is_secure_url};
-pub use cluster::record_recovery;
 pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment,
 };
+pub use cluster::{REPLICATION_FACTORS, record_recovery};
 pub(crate) use cluster::{connections_max, descriptor_limit};
 pub use copies::Copies;
 pub use groups::{

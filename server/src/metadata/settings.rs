@@ -122,6 +122,19 @@ pub fn check<'a>(
     })
 }
 
+/// Validates all settings of a topic together, as a cluster at `feature_level` does.
+pub fn check_together(values: &BTreeMap<String, String>, feature_level: u32) -> Result<(), Error> {
+    let require_level = |level: u32, feature: &str| {
+        if level <= feature_level {
+            return Ok(());
+        }
+        Err(format!(
+            "{feature} requires feature level {level}, but the cluster is at level {feature_level}"
+        ))
+    };
+    Settings::of(canonical_values(values, require_level)?).check_consistent()
+}
+
 impl Settings {
     /// Creates settings from values that were validated before they were proposed.
     pub fn of(overrides: BTreeMap<String, String>) -> Self {

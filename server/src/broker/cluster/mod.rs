@@ -64,7 +64,7 @@ pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use recovery::record_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
-pub use request::{Created, NewTopic};
+pub use request::{Created, NewTopic, REPLICATION_FACTORS};
 pub use status::LedPartition;
 
 use super::replicas::Replicas;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The supported replication factors. They are odd, because an even count tolerates no additional failure.
-pub(super) const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
+pub const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
 
 /// A topic to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,141 @@
+//! Parses the file of `ottla cluster apply`, which is TOML or JSON.
+
+use super::Declaration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::QuotaEntry;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::path::Path;
+use textfile::Syntax;
+
+/// Reads a declaration from a file, or from standard input if `path` is `-`.
+pub(super) fn read(path: &Path) -> Result<Declaration, Failure> {
+    let text = textfile::read_or_stdin(path).map_err(|error| Failure::file(path, &error))?;
+    parse(&text).map_err(|reason| {
+        Failure::new(Exit::Usage, format!("{}: {}", path.display(), reason.trim_end()))
+            .hint("`ottla cluster export` prints a file in the expected format")
+    })
+}
+
+fn parse(text: &str) -> Result<Declaration, String> {
+    if text.trim_start().starts_with('{') {
+        return serde_json::from_str(text).map_err(|error| error.to_string());
+    }
+    toml::from_str(text).map_err(|error: toml::de::Error| match Syntax::guess(text) {
+        None if is_in_dotted_header(text, &error) => {
+            format!(
+                "{error}write a name that contains a dot in quotes, as in [topics.\"orders.v1\"]"
+            )
+        }
+        None | Some(Syntax::Json) => error.to_string(),
+        Some(syntax) => format!("the file looks like {syntax}, but must be TOML or JSON"),
+    })
+}
+
+/// Returns whether the error is an unknown field within a table header such as `[topics.orders.v1]`.
+fn is_in_dotted_header(text: &str, error: &toml::de::Error) -> bool {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let line = before.rsplit('\n').next().unwrap_or_default().trim_start();
+    error.message().starts_with("unknown field") && line.starts_with('[') && line.contains('.')
+}
+
+/// Deserializes settings as the text that the cluster expects.
+///
+/// A value may be a string, a number, a boolean or a list. TOML reads the unquoted key `retention.ms` as a nested table,
+/// so the keys of nested tables are joined with dots.
+pub(super) fn settings<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let mut settings = BTreeMap::new();
+    let mut entries: Vec<(String, Value)> = Map::deserialize(deserializer)?.into_iter().collect();
+    while let Some((name, value)) = entries.pop() {
+        if let Value::Object(table) = value {
+            entries.extend(table.into_iter().map(|(key, value)| (format!("{name}.{key}"), value)));
+            continue;
+        }
+        let Some(text) = setting_text(value) else {
+            return Err(D::Error::custom(format!(
+                "{name} must be a string, a number, a boolean or a list of those"
+            )));
+        };
+        if settings.insert(name.clone(), text).is_some() {
+            return Err(D::Error::custom(format!("{name} is set twice")));
+        }
+    }
+    Ok(settings)
+}
+
+fn setting_text(value: Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        Value::Array(items) => {
+            let items: Option<Vec<String>> = items.into_iter().map(setting_text).collect();
+            Some(items?.join(","))
+        }
+        Value::Null | Value::Object(_) => None,
+    }
+}
+
+/// Deserializes quotas, and rejects unknown fields. A misspelled limit would otherwise remove the quota.
+pub(super) fn quotas<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<QuotaEntry>, D::Error> {
+    let known = serde_json::to_value(QuotaEntry::default()).map_err(D::Error::custom)?;
+    let names = || known.as_object().into_iter().flat_map(Map::keys).map(String::as_str);
+    let parse = |fields: Map<String, Value>| {
+        if let Some(unknown) = fields.keys().find(|name| known.get(name).is_none()) {
+            let names = names().collect::<Vec<_>>().join(", ");
+            let message = format!("a quota has no field `{unknown}`; its fields are {names}");
+            return Err(D::Error::custom(message));
+        }
+        serde_json::from_value(Value::Object(fields)).map_err(D::Error::custom)
+    };
+    Vec::deserialize(deserializer)?.into_iter().map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPIC: &str = "[topics.t]\npartitions = 1\nreplication_factor = 1\n[topics.t.config]\n";
+
+    #[test]
+    fn settings_need_no_quotes_around_names_or_values() {
+        let quoted = format!(
+            "{TOPIC}'retention.ms' = '-1'\n'retention.bytes' = '1000'\npreallocate = 'true'\n\
+             'min.cleanable.dirty.ratio' = '0.5'\n'cleanup.policy' = 'compact,delete'\n\
+             [settings]\ntrace-every = '7'"
+        );
+        let bare = format!(
+            "{TOPIC}retention.ms = -1\n'retention.bytes' = 1_000\npreallocate = true\n\
+             min.cleanable.dirty.ratio = 0.5\ncleanup.policy = ['compact', 'delete']\n\
+             [settings]\ntrace-every = 7"
+        );
+        let declaration = parse(&bare).unwrap();
+        assert_eq!(declaration.topics["t"].config["retention.ms"], "-1");
+        assert_eq!(declaration, parse(&quoted).unwrap());
+        assert_eq!(
+            parse(r#"{"settings":{"trace-every":7}}"#).unwrap().settings["trace-every"],
+            "7"
+        );
+    }
+
+    #[test]
+    fn a_malformed_file_is_rejected_with_the_cause() {
+        for (text, expected) in [
+            (&*format!("{TOPIC}retention.ms = 1\n'retention.ms' = 2"), "retention.ms is set twice"),
+            (r#"{"settings":{"log-level":null}}"#, "log-level must be a string"),
+            ("[[quotas]]\nuser = 'a'\nfetch_bytes = 9", "no field `fetch_bytes`"),
+            ("[topics.orders.v1]\npartitions = 1", "in quotes"),
+            ("topics:\n  orders:\n    partitions: 1", "YAML"),
+            ("num.partitions=3", "Java properties"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}
