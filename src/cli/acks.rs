@@ -7,10 +7,13 @@ use client::Acks;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AcksArg {
     /// Wait until a quorum of the replicas has stored the batch
+    #[value(aliases = ["all", "-1"])]
     Quorum,
     /// Wait until the leader has stored the batch
+    #[value(alias = "1")]
     Leader,
     /// Do not wait; a batch may be lost without an error
+    #[value(alias = "0")]
     None,
 }
 

@@ -1,4 +1,4 @@
-//! Parses the `name:value` argument of `--header`.
+//! Parses the argument of `--header`: `name:value` as in rpk or, if it has no colon, `name=value` as in kcat.
 
 use std::str::FromStr;
 
@@ -15,7 +15,7 @@ impl FromStr for Header {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.split_once(':') {
+        match text.split_once(':').or_else(|| text.split_once('=')) {
             Some((name, value)) if !name.is_empty() => {
                 Ok(Self { name: name.to_owned(), value: value.to_owned() })
             }

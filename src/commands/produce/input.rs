@@ -46,13 +46,31 @@ impl Input {
         matches!(self, Self::Text(KeySource::None, _))
     }
 
-    /// Parses a line into a record. Returns `None` for a blank line if lines are JSON.
+    /// Returns the flag that fits a line which could not be parsed, if the line suggests another format.
+    pub(super) fn format_hint(&self, line: &[u8]) -> Option<&'static str> {
+        match self {
+            Self::Json if serde_json::from_slice::<&RawValue>(line).is_ok() => Some(
+                "--input json reads records with the fields key, value and headers; pass --input json-values to \
+                 send each JSON value as it is",
+            ),
+            Self::Json | Self::Text(KeySource::Field(_), _) => csv_hint(line),
+            Self::Text(..) => None,
+        }
+    }
+
+    /// Parses a line into a record. Returns `None` for a blank line if lines are JSON, or if they need a separator that
+    /// the line lacks.
     pub(super) fn parse_line<'a>(
         &'a self,
         line: &'a [u8],
     ) -> Result<Option<ParsedRecord<'a>>, String> {
         match self {
             Self::Json | Self::Text(KeySource::Field(_), _) if line.trim_ascii().is_empty() => {
+                Ok(None)
+            }
+            Self::Text(KeySource::Separator(separator), _)
+                if line.trim_ascii().is_empty() && split_once(line, separator).is_none() =>
+            {
                 Ok(None)
             }
             Self::Json => record::parse(line).map(Some),
@@ -65,6 +83,13 @@ impl Input {
             }
         }
     }
+}
+
+/// Returns a hint if a line that should be JSON looks like the header of a table.
+pub(super) fn csv_hint(line: &[u8]) -> Option<&'static str> {
+    let is_json = matches!(line.trim_ascii_start().first(), Some(b'{' | b'['));
+    let has_delimiter = line.iter().any(|byte| b",;\t|".contains(byte));
+    (has_delimiter && !is_json).then_some("the input looks like CSV; pass --input csv")
 }
 
 impl NullRules {
@@ -210,6 +235,15 @@ mod tests {
             assert_eq!(split(&field, line), Ok(keyed(key, line)));
         }
         assert_eq!(split(&field, r#"{"a":[{"b":1}]}"#), Err("has no field \"a.b\"".to_owned()));
+    }
+
+    #[test]
+    fn a_blank_line_is_skipped_unless_it_has_the_separator() {
+        let tab = KeySource::Separator(b"\t".to_vec());
+        let input = Input::Text(tab.clone(), NullRules::default());
+        assert_eq!((input.parse_line(b""), input.parse_line(b" ")), (Ok(None), Ok(None)));
+        assert_eq!(split(&tab, "\t"), Ok(keyed("", "")));
+        assert_eq!(split(&KeySource::None, ""), Ok(keyless("")));
     }
 
     #[test]

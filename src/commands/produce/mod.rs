@@ -1,8 +1,8 @@
-//! `ottla produce`: reads lines and sends them to a topic in batches.
+//! `ottla produce`: reads lines, JSON values or CSV rows, and sends them to a topic in batches.
 //!
 //! ```text
-//!   lines ── input (parsing) ── the client's producer ── broker
-//!                                   └── deliveries ── pending ── summary
+//!   read (splitting) ── input (parsing) ── the client's producer ── broker
+//!                                              └── deliveries ── pending ── summary
 //! ```
 //!
 //! Invariants:
@@ -12,151 +12,38 @@
 //! - The command is an idempotent producer: a batch with an unknown outcome is retried and stored only once. With
 //!   `--acks leader` or `none` it is not idempotent, and retries such a batch only with `--retry-unknown`.
 
+mod args;
 mod header;
 mod input;
-mod lines;
 mod pending;
+mod read;
 mod summary;
+
+pub(crate) use args::ProduceArgs;
 
 use super::topic;
 use crate::cli::acks::AcksArg;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::position::{self, PartitionChoice};
+use crate::cli::position::PartitionChoice;
 use crate::cli::record::{self, ParsedRecord};
 use crate::cli::stop::ctrl_c;
-use crate::cli::{clock, escapes};
-use clap::{Args, ValueEnum};
+use crate::cli::{clock, program};
 use client::Client;
 use client::producer::{NewRecord, TopicWriter};
 use header::Header;
-use input::{Input, KeySource, NullRules};
-use lines::Lines;
+use input::Input;
 use pending::PendingBatches;
-use protocol::batch::Compression;
 use protocol::{PartitionId, TopicName};
-use std::path::PathBuf;
-use std::time::Duration;
+use read::{Chunk, Framing, Reader, Unit};
+use std::io::ErrorKind;
+use std::path::Path;
 use summary::Tally;
+use textfile::stream::Source;
 
 /// The maximum total size of unacknowledged records. Reading pauses at this limit.
 const BUFFER_BYTES: usize = 32 * 1024 * 1024;
-
-/// Flags of `ottla produce`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Each line is a record. Lines with a key keep their order in the key's partition (chosen by murmur2,
-as in Kafka clients). Lines without a key are distributed round-robin, one batch at a time.
-A line ends with \\n or \\r\\n, and its bytes are sent unchanged. UTF-16 files are rejected.
-
-With --input json, each line is a record as `ottla consume --format json` prints it. The key, value,
-headers and timestamp are preserved, including nulls and binary data. Records without a key that
-came from the same partition go to the same partition.
-
-A batch is retried until --timeout expires, and is stored only once. With --acks leader or none,
-duplicates cannot be detected: if the outcome of a batch is unknown, the command reports the affected
-lines and exits with code 6.
-If a line is invalid, the command sends all earlier lines and exits with code 1.
-
-Examples:
-  echo 'hello' | ottla produce greetings
-  ottla produce access-log access.log -z zstd
-  git log --format='%an:%s' | ottla produce commits --key-separator :
-  ottla produce commits commits.jsonl --key-field author.name
-  echo 'ada:' | ottla produce users --key-separator : --tombstone
-  ottla consume users --no-follow --format json | ottla produce copy --input json")]
-pub(crate) struct ProduceArgs {
-    /// The topic to write to
-    #[arg(value_parser = topic::parse_name)]
-    topic: TopicName,
-    /// The input file; omit it or pass - for standard input
-    file: Option<PathBuf>,
-    /// The format of the input lines
-    #[arg(long, value_enum, default_value = "text")]
-    input: InputArg,
-    #[command(flatten)]
-    keying: KeyingArgs,
-    #[command(flatten)]
-    nulls: NullArgs,
-    /// Add this header to every record; repeatable
-    #[arg(long = "header", short = 'H', value_name = "NAME:VALUE")]
-    headers: Vec<Header>,
-    /// Send all records to this partition; -1 is the same as omitting the flag
-    #[arg(long, short, value_name = "P")]
-    #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]
-    partition: Option<PartitionChoice>,
-    /// Compress batches: none, gzip, snappy, lz4, zstd
-    #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
-    compression: Compression,
-    /// When a batch is acknowledged
-    #[arg(long, value_enum, default_value = "quorum")]
-    acks: AcksArg,
-    /// With --acks leader, retry a batch whose outcome is unknown; its lines may be stored twice
-    #[arg(long)]
-    retry_unknown: bool,
-    #[command(flatten)]
-    batching: BatchingArgs,
-}
-
-/// The flags that select the source of record keys.
-#[derive(Debug, Args)]
-#[group(multiple = false)]
-struct KeyingArgs {
-    /// Use this key for every record
-    #[arg(long, short)]
-    key: Option<String>,
-    /// Split each line at the first SEPARATOR into key and value; \t is a tab
-    #[arg(long, value_name = "SEPARATOR", value_parser = parse_separator)]
-    key_separator: Option<String>,
-    /// Parse each line as a JSON object and use this field as the key; the value is the whole line. a.b selects the
-    /// field b of the object a
-    #[arg(long, value_name = "FIELD")]
-    key_field: Option<String>,
-}
-
-/// The flags that select which keys and values become null.
-#[derive(Debug, Args)]
-struct NullArgs {
-    /// Send an empty value as null: a tombstone, which deletes its key from a compacted topic
-    #[arg(long, short = 'Z')]
-    tombstone: bool,
-    /// Send a key or value that equals TEXT as null
-    #[arg(long, value_name = "TEXT")]
-    null_marker: Option<String>,
-}
-
-/// The values of `--input`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum InputArg {
-    /// Each line is a value, optionally with a key
-    Text,
-    /// Records, as `ottla consume --format json` prints them
-    Json,
-}
-
-fn parse_separator(text: &str) -> Result<String, String> {
-    match escapes::unescape(text)? {
-        empty if empty.is_empty() => Err("the separator must not be empty".to_owned()),
-        separator => Ok(separator),
-    }
-}
-
-/// The flags that control when a batch is sent.
-#[derive(Debug, Args)]
-struct BatchingArgs {
-    /// Send a batch when it has this many records
-    #[arg(long, value_name = "N", default_value_t = 10_000)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    batch_records: u32,
-    /// Send a batch when it has this many bytes, before compression
-    #[arg(long, value_name = "BYTES", default_value_t = 512 * 1024)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    batch_bytes: u32,
-    /// Send a batch this many milliseconds after its first record
-    #[arg(long, value_name = "MS", default_value_t = 10)]
-    linger_ms: u64,
-}
 
 /// Sends all lines and prints a summary.
 pub(crate) async fn run(
@@ -164,10 +51,14 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let input = input_format(args.input, args.keying, args.nulls)?;
-    let lines = Lines::open(args.file.as_deref()).await?;
+    let (framing, input) = args.format()?;
+    let (name, path) = args.operands.resolve()?;
+    let source = open(&path, &name)?;
+    for Header { name, .. } in args.headers.iter().filter(|header| header.name.contains('=')) {
+        output.warn(format!("a header is split at its first colon, so this one is named {name:?}"));
+    }
     client.discover().await?;
-    let topic = topic::describe_existing(client, &args.topic).await?;
+    let topic = topic::describe_existing(client, &name).await?;
     let partition_count =
         u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
     let fixed = args.partition.and_then(PartitionChoice::number);
@@ -177,7 +68,6 @@ pub(crate) async fn run(
         return Err(Failure::new(Exit::NotFound, message));
     }
     let is_idempotent = args.acks == AcksArg::Quorum;
-    let batch_bytes = usize::try_from(args.batching.batch_bytes).expect("a u32 fits in a usize");
     let producer = client
         .producer()
         .acks(args.acks.acks())
@@ -186,19 +76,25 @@ pub(crate) async fn run(
         .stop_on_error(true)
         .compression(args.compression)
         .batch_records(args.batching.batch_records)
-        .batch_bytes(batch_bytes.min(BUFFER_BYTES))
-        .linger(Duration::from_millis(args.batching.linger_ms))
+        .batch_bytes(args.batching.batch_bytes.min(BUFFER_BYTES))
+        .linger(args.batching.linger)
         .buffer_bytes(BUFFER_BYTES)
         .request_timeout(client.timeout())
         .retry_timeout(client.timeout())
         .build()?;
-    let writer = producer.writer(args.topic.as_str()).await?;
+    let writer = producer.writer(name.as_str()).await?;
+    let mut tally = Tally::new(source.size(), output);
+    if matches!(framing, Framing::Detect) && has_csv_extension(&path) {
+        tally.add_note("each line was sent as it is; --input csv turns rows into JSON objects");
+    }
+    let source_name = if path == Path::new("-") { "standard input".into() } else { path };
     let state = ProduceRunState {
-        tally: Tally::new(lines.size(), output),
-        lines,
+        tally,
+        reader: Reader::start(source, source_name, framing, args.encoding)?,
+        has_records: false,
         input,
         destination: Destination {
-            topic: args.topic,
+            topic: name,
             partitions: writer.partitions(),
             fixed_partition: fixed,
             headers: args.headers,
@@ -211,31 +107,31 @@ pub(crate) async fn run(
     result
 }
 
-/// Combines `--input` with the key and null flags, which apply only to text input.
-fn input_format(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, Failure> {
-    let keying = match (keying.key, keying.key_separator, keying.key_field) {
-        (Some(key), ..) => KeySource::Fixed(key.into_bytes()),
-        (_, Some(separator), _) => KeySource::Separator(separator.into_bytes()),
-        (.., Some(field)) => KeySource::Field(field),
-        (None, None, None) => KeySource::None,
-    };
-    let nulls = NullRules { empty_value: nulls.tombstone, marker: nulls.null_marker };
-    match input {
-        InputArg::Text => Ok(Input::Text(keying, nulls)),
-        InputArg::Json if keying == KeySource::None && nulls == NullRules::default() => {
-            Ok(Input::Json)
+/// Opens the input. A file that does not exist may be a value that was passed in its place.
+fn open(path: &Path, topic: &TopicName) -> Result<Source, Failure> {
+    Source::open(path).map_err(|error| {
+        let failure = Failure::file(path, &error);
+        if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename) {
+            return failure;
         }
-        InputArg::Json => {
-            let message = "with --input json each line has its own key and value";
-            Err(Failure::new(Exit::Usage, message)
-                .hint("omit --key, --key-separator, --key-field, --tombstone and --null-marker"))
-        }
-    }
+        let quoted = path.to_string_lossy().replace('\'', r"'\''");
+        failure.hint(format!(
+            "this argument names a file; to send it as a value, run: echo '{quoted}' | {} produce {topic}",
+            program::name()
+        ))
+    })
+}
+
+fn has_csv_extension(path: &Path) -> bool {
+    let name = path.to_string_lossy().to_lowercase();
+    matches!(name.trim_end_matches(".gz").rsplit_once('.'), Some((_, "csv" | "tsv")))
 }
 
 /// The state of one `ottla produce` run.
 struct ProduceRunState {
-    lines: Lines,
+    reader: Reader,
+    /// Whether any record has been passed to the writer.
+    has_records: bool,
     input: Input,
     destination: Destination,
     writer: TopicWriter,
@@ -330,58 +226,71 @@ impl ProduceRunState {
         loop {
             tokio::select! {
                 biased;
-                () = &mut interrupted => return InputStopReason::Interrupted,
+                () = &mut interrupted => return self.send_read_ahead().await,
                 Some(outcome) = self.pending.next() => {
                     if let Err(failure) = self.tally.record_outcome(outcome) {
                         return InputStopReason::Failed(failure);
                     }
                 }
-                has_more = self.lines.fill() => match has_more {
-                    Ok(has_more) => match self.process_lines(has_more).await {
-                        Ok(()) if has_more => {}
-                        Ok(()) => return InputStopReason::End,
-                        Err(failure) => return InputStopReason::Unreadable(failure),
-                    },
+                mut chunk = self.reader.next() => match self.send_chunk(&mut chunk).await {
+                    Ok(()) if chunk.end.is_none() => {}
+                    Ok(()) => return InputStopReason::End,
                     Err(failure) => return InputStopReason::Unreadable(failure),
                 },
             }
         }
     }
 
-    /// Processes all buffered lines. At the end of the input, this includes a final line without a line ending.
-    async fn process_lines(&mut self, has_more: bool) -> Result<(), Failure> {
-        let now_ms = clock::now_ms();
-        // Lines that were read together share batches, however short the linger period is.
-        self.writer.cork();
-        loop {
-            let (number, line) = match self.lines.next() {
-                Some(line) => line,
-                None if has_more => break,
-                None => match self.lines.last() {
-                    Some(line) => line,
-                    None => break,
-                },
-            };
-            if number == 1 && self.input.is_plain() && record::is_json_record(line) {
-                self.tally.flag_json_input();
+    /// Sends the items that had been read ahead when Ctrl-C arrived, unless it arrives again.
+    async fn send_read_ahead(&mut self) -> InputStopReason {
+        let Some(mut chunk) = self.reader.stop() else { return InputStopReason::Interrupted };
+        tokio::select! {
+            () = ctrl_c() => InputStopReason::Interrupted,
+            sent = self.send_chunk(&mut chunk) => {
+                sent.map_or_else(InputStopReason::Unreadable, |()| InputStopReason::Interrupted)
             }
-            let record =
-                lines::normalize(number, line).and_then(|line| self.input.parse_line(line));
-            let Some(record) = record.map_err(|reason| {
-                Failure::new(Exit::Failed, format!("line {number} {reason}"))
-                    .hint("all earlier lines were sent, and no later ones")
-            })?
-            else {
-                continue;
-            };
+        }
+    }
+
+    /// Passes the items of a chunk to the writer. Fails at an invalid item, or if the input ended with an error.
+    async fn send_chunk(&mut self, chunk: &mut Chunk) -> Result<(), Failure> {
+        let (now_ms, unit) = (clock::now_ms(), chunk.unit);
+        chunk.notes.drain(..).for_each(|note| self.tally.add_note(note));
+        self.pending.set_unit(unit);
+        // Items that were read together share batches, however short the linger period is.
+        self.writer.cork();
+        for (number, item) in chunk.items() {
+            if number == 1 && self.input.is_plain() && record::is_json_record(item) {
+                self.tally.add_note(
+                    "the input looks like the output of `ottla consume --format json`, but was sent as plain \
+                     values; pass --input json to send it as records",
+                );
+            }
+            let record = self.input.parse_line(item).map_err(|reason| {
+                let failure =
+                    Failure::new(Exit::Failed, format!("{} {number} {reason}", unit.noun()));
+                let hint = self.input.format_hint(item).filter(|_| !self.has_records);
+                self.with_progress(Failure { hint: hint.map(str::to_owned), ..failure }, unit)
+            })?;
+            let Some(record) = record else { continue };
             let record = self.destination.record(&record, now_ms);
             let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             let delivery = self.writer.send(&record).await?;
             self.pending.add(delivery, number, bytes.try_into().expect("a usize fits in a u64"));
+            self.has_records = true;
         }
         self.writer.uncork();
-        self.tally.set_position(self.lines.position());
-        Ok(())
+        self.tally.set_position(self.reader.position());
+        chunk.end.clone().unwrap_or(Ok(())).map_err(|failure| self.with_progress(failure, unit))
+    }
+
+    /// Adds to the hint of an input error which records were sent, if any were.
+    fn with_progress(&self, failure: Failure, unit: Unit) -> Failure {
+        if !self.has_records {
+            return failure;
+        }
+        let remedy = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        failure.hint(format!("{remedy}all earlier {}s were sent, and no later ones", unit.noun()))
     }
 }
 

@@ -4,6 +4,7 @@
 //! There is one entry per batch. The producer's buffer bounds their number, because entries of completed batches are
 //! removed before more input is read.
 
+use super::read::Unit;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::producer::{Delivery, SendError, Sent};
@@ -48,6 +49,7 @@ pub(super) struct PendingBatches {
     /// The result of the oldest batch of each partition.
     oldest: FuturesUnordered<BoxFuture<'static, BatchResult>>,
     is_idempotent: bool,
+    unit: Unit,
 }
 
 type BatchResult = (PartitionId, Result<Sent, SendError>);
@@ -55,7 +57,13 @@ type BatchResult = (PartitionId, Result<Sent, SendError>);
 impl PendingBatches {
     /// Creates an empty set. `is_idempotent` selects the hint for an unknown outcome.
     pub(super) fn new(is_idempotent: bool) -> Self {
-        Self { partitions: BTreeMap::new(), oldest: FuturesUnordered::new(), is_idempotent }
+        let (partitions, oldest) = (BTreeMap::new(), FuturesUnordered::new());
+        Self { partitions, oldest, is_idempotent, unit: Unit::Line }
+    }
+
+    /// Sets what the numbers passed to [`Self::add`] count.
+    pub(super) fn set_unit(&mut self, unit: Unit) {
+        self.unit = unit;
     }
 
     /// Adds a line that the producer has accepted. `bytes` is the size of its key and value.
@@ -98,8 +106,9 @@ impl PendingBatches {
     fn failure(&self, batch: &PendingBatch, error: SendError) -> Failure {
         let PendingBatch { delivery, first_line, last_line, records, .. } = batch;
         let partition = delivery.partition();
+        let unit = self.unit.noun();
         let lines = format!(
-            "{records} records of lines {first_line} to {last_line} for partition {partition}"
+            "{records} records of {unit}s {first_line} to {last_line} for partition {partition}"
         );
         let mut failure = Failure::from(error.error);
         failure.outcome = Some(error.outcome);

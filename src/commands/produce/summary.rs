@@ -15,8 +15,8 @@ pub(super) struct Tally {
     bytes: u64,
     batches: u64,
     unsent: u64,
-    /// Whether the input looks like JSON records but is being sent as plain values.
-    looks_like_json: bool,
+    /// Remarks on how the input was read.
+    notes: Vec<String>,
     started: Instant,
     bar: ProgressBar,
 }
@@ -44,8 +44,8 @@ impl Tally {
             None if !io::stdin().is_terminal() => output.spinner("reading"),
             Some(_) | None => ProgressBar::hidden(),
         };
-        let (records, bytes, batches, unsent, looks_like_json) = (0, 0, 0, 0, false);
-        Self { records, bytes, batches, unsent, looks_like_json, started: Instant::now(), bar }
+        let (notes, started) = (Vec::new(), Instant::now());
+        Self { records: 0, bytes: 0, batches: 0, unsent: 0, notes, started, bar }
     }
 
     /// Advances the progress bar to `position` bytes of the input.
@@ -75,19 +75,16 @@ impl Tally {
         self.unsent += records;
     }
 
-    /// Records that the input looks like JSON records but is being sent as plain values.
-    pub(super) fn flag_json_input(&mut self) {
-        self.looks_like_json = true;
+    /// Adds a remark on how the input was read, which is printed with the summary.
+    pub(super) fn add_note(&mut self, note: impl Into<String>) {
+        self.notes.push(note.into());
     }
 
     /// Prints the final summary.
     pub(super) fn print_summary(&self, output: &mut Output) -> io::Result<()> {
         self.bar.finish_and_clear();
-        if self.looks_like_json {
-            output.note(
-                "note: the input looks like the output of `ottla consume --format json`, but was sent as plain \
-                 values; pass --input json to send it as records",
-            );
+        for note in &self.notes {
+            output.note(format!("note: {note}"));
         }
         let elapsed = self.started.elapsed();
         let summary = Summary {

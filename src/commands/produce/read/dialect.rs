@@ -1,0 +1,164 @@
+//! Determines how a CSV file separates its fields, and checks its quotes.
+
+use super::{ITEM_BYTES_MAX, invalid, too_large};
+use crate::cli::failure::Failure;
+
+/// The delimiters that are detected.
+const CANDIDATES: [u8; 4] = *b",;\t|";
+/// The number of rows that detection examines.
+const SAMPLE_ROWS_MAX: usize = 20;
+
+/// Returns the delimiter that a line such as `sep=;` declares, which Excel reads at the start of a file.
+pub(super) fn declared_delimiter(line: &[u8]) -> Option<u8> {
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
+    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    let line = line.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(line);
+    let (&delimiter, prefix) = line.split_last()?;
+    prefix.eq_ignore_ascii_case(b"sep=").then_some(delimiter)
+}
+
+/// Splits `text` at each `separator` that is not within quotes.
+fn split_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut is_quoted = false;
+    text.split(move |byte| {
+        is_quoted ^= *byte == b'"';
+        *byte == separator && !is_quoted
+    })
+}
+
+/// Returns the first rows that are not blank.
+fn sample_rows(start: &[u8]) -> Vec<&[u8]> {
+    let rows = split_unquoted(start, b'\n').filter(|row| !row.trim_ascii().is_empty());
+    rows.take(SAMPLE_ROWS_MAX).collect()
+}
+
+/// Detects the delimiter from the start of the input.
+///
+/// | candidates in the first row | result |
+/// |---|---|
+/// | one | that one |
+/// | several | the one that occurs equally often in every row; an error unless there is exactly one such |
+/// | none | a single column; an error if most other rows share a candidate, because the first is then probably a title |
+pub(super) fn detect_delimiter(start: &[u8]) -> Result<u8, Failure> {
+    let rows = sample_rows(start);
+    let Some((first, others)) = rows.split_first() else { return Ok(b',') };
+    let fields = |row: &[u8], delimiter| split_unquoted(row, delimiter).count();
+    let mut found: Vec<u8> = CANDIDATES.into_iter().filter(|it| fields(first, *it) > 1).collect();
+    if found.is_empty() {
+        let is_shared =
+            |it: &u8| 2 * others.iter().filter(|row| fields(row, *it) > 1).count() > others.len();
+        return CANDIDATES.into_iter().find(is_shared).map_or(Ok(b','), |delimiter| {
+            let delimiter = char::from(delimiter);
+            Err(invalid(format!(
+                "the first row has one field, but the next rows contain {delimiter:?}"
+            ))
+            .hint(
+                "skip a title with --skip-lines, or pass --delimiter if the table has one column",
+            ))
+        });
+    }
+    let names: Vec<String> = found.iter().map(|it| format!("{:?}", char::from(*it))).collect();
+    if found.len() > 1 {
+        found.retain(|it| others.iter().all(|row| fields(row, *it) == fields(first, *it)));
+    }
+    if let [delimiter] = found.as_slice() {
+        return Ok(*delimiter);
+    }
+    Err(invalid(format!("the delimiter could be {}", names.join(" or ")))
+        .hint("choose one with --delimiter"))
+}
+
+/// Returns whether a space follows every delimiter of the first row, as in `id, name`.
+pub(super) fn has_spaced_header(start: &[u8], delimiter: u8) -> bool {
+    let rows = sample_rows(start);
+    let names: Vec<_> = rows.iter().take(1).flat_map(|it| split_unquoted(it, delimiter)).collect();
+    names.len() > 1 && names.iter().skip(1).all(|name| name.starts_with(b" "))
+}
+
+/// Checks quotes and the size of rows before the parser sees them, and ends the last row with a line feed.
+///
+/// The `csv` crate accepts any input, so a quote that is never closed would silently merge rows.
+pub(super) struct QuoteCheck {
+    delimiter: u8,
+    /// Whether spaces at the start of a field are removed.
+    skips_spaces: bool,
+    state: State,
+    line: u64,
+    /// The line on which the current row starts.
+    row_line: u64,
+    row_bytes: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    FieldStart,
+    Unquoted,
+    Quoted,
+    /// After a quote in a quoted field, which either ends the field or is the first of two.
+    AfterQuote,
+}
+
+impl QuoteCheck {
+    /// Creates a check for input whose first line has the number `line`.
+    pub(super) fn new(delimiter: u8, skips_spaces: bool, line: u64) -> Self {
+        Self {
+            delimiter,
+            skips_spaces,
+            state: State::FieldStart,
+            line,
+            row_line: line,
+            row_bytes: 0,
+        }
+    }
+
+    /// Copies `input` to `output` up to the first problem, and returns that problem. Empty input is the end.
+    pub(super) fn copy(&mut self, input: &[u8], output: &mut Vec<u8>) -> Option<String> {
+        if input.is_empty() {
+            if self.state == State::Quoted {
+                return Some(format!("line {} has a quote that is never closed", self.row_line));
+            }
+            output.push(b'\n');
+        }
+        for &byte in input {
+            self.state = match (self.state, byte) {
+                (State::Quoted, b'"') => State::AfterQuote,
+                (State::Quoted, _) | (State::FieldStart | State::AfterQuote, b'"') => State::Quoted,
+                _ if byte == self.delimiter || byte == b'\n' => State::FieldStart,
+                (State::FieldStart, b' ') if self.skips_spaces => continue,
+                (State::FieldStart | State::Unquoted, _) => State::Unquoted,
+                (State::AfterQuote, b'\r') => State::AfterQuote,
+                (State::AfterQuote, _) => {
+                    return Some(format!(
+                        "line {} has a quoted field with text after its closing quote; write a quote within a \
+                         field as \"\"",
+                        self.row_line
+                    ));
+                }
+            };
+            self.row_bytes += 1;
+            if self.row_bytes > ITEM_BYTES_MAX {
+                return Some(format!("the row at line {} {}", self.row_line, too_large()));
+            }
+            self.line += u64::from(byte == b'\n');
+            if byte == b'\n' && self.state == State::FieldStart {
+                (self.row_line, self.row_bytes) = (self.line, 0);
+            }
+            output.push(byte);
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_is_rejected_at_the_size_limit() {
+        let mut check =
+            QuoteCheck { row_bytes: ITEM_BYTES_MAX - 2, ..QuoteCheck::new(b',', false, 7) };
+        assert_eq!(check.copy(b"\"\n", &mut Vec::new()), None);
+        let problem = check.copy(b"x", &mut Vec::new());
+        assert_eq!(problem.unwrap(), "the row at line 7 exceeds the limit of 64 MiB");
+    }
+}

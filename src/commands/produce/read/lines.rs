@@ -1,0 +1,113 @@
+//! Splits the input into lines.
+
+use super::{ITEM_BYTES_MAX, Sink, invalid, json, too_large};
+use crate::cli::failure::Failure;
+use std::io::{BufRead as _, BufReader, Read as _};
+use textfile::stream::{PEEK_BYTES_MAX, Stream};
+
+/// What the lines contain, which decides what is removed from them besides the line feed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    /// Nothing is removed.
+    Binary,
+    /// A carriage return at the end is removed.
+    Text,
+    /// A byte order mark at the start is removed too, which concatenated files have in the middle.
+    Json,
+}
+
+/// Reads all lines, including a final one without a line ending.
+pub(super) fn read(stream: Stream, content: Content, sink: &Sink) -> Result<(), Failure> {
+    let mut reader = BufReader::with_capacity(PEEK_BYTES_MAX, sink.feed(stream));
+    let limit = u64::try_from(ITEM_BYTES_MAX + 1).expect("a usize fits in a u64");
+    let mut buffer = Vec::new();
+    for number in 1.. {
+        buffer.clear();
+        let read = reader.by_ref().take(limit).read_until(b'\n', &mut buffer);
+        if read.map_err(|error| sink.failure(&error))? == 0 {
+            break;
+        }
+        let mut line = buffer.strip_suffix(b"\n").unwrap_or(&buffer);
+        if line.len() > ITEM_BYTES_MAX {
+            let failure = invalid(format!("line {number} {}", too_large()));
+            return Err(if line.starts_with(b"[") { failure.hint(ARRAY_HINT) } else { failure });
+        }
+        if content != Content::Binary {
+            line = line.strip_suffix(b"\r").unwrap_or(line);
+        }
+        if content == Content::Json {
+            line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        }
+        if number == 1 && content == Content::Text && json::is_array(line) {
+            sink.note(format!("line 1 is a JSON array, which is one record; {ARRAY_HINT}"));
+        }
+        sink.push(number, line)?;
+    }
+    Ok(())
+}
+
+const ARRAY_HINT: &str = "pass --input json-values to send each element of an array as a record";
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Framing, read_all};
+    use std::io::{self, Read};
+
+    /// Returns the lines of a source that yields each part in a separate read.
+    fn lines(parts: &[&'static str], framing: Framing) -> Vec<String> {
+        let empty: Box<dyn Read + Send> = Box::new(io::empty());
+        let source =
+            parts.iter().fold(empty, |source, part| Box::new(source.chain(part.as_bytes())));
+        let (items, error) = read_all(source, framing);
+        assert_eq!(error, "", "{parts:?}");
+        assert!(items.iter().zip(1..).all(|((number, _), expected)| *number == expected));
+        items.into_iter().map(|(_, line)| line).collect()
+    }
+
+    #[test]
+    fn lines_are_reassembled_across_read_boundaries() {
+        for parts in [
+            &["one\n\ntwo\nx\n"][..],
+            &["one\n\ntwo\nx"],
+            &["o", "ne", "\n", "\ntw", "o\nx"],
+            &["one\n", "\n", "two\n", "x", "\n"],
+            &["\u{feff}one\r", "\n\r\ntwo\r\nx\r"],
+            &["one\r", "\rtwo\rx\r"],
+        ] {
+            assert_eq!(lines(parts, Framing::Detect), ["one", "", "two", "x"], "{parts:?}");
+        }
+        assert_eq!(lines(&[], Framing::Detect), [""; 0]);
+    }
+
+    #[test]
+    fn only_the_first_mark_and_a_trailing_carriage_return_are_removed() {
+        let text = ["\u{feff}a\r\n\u{feff}a\rb\na\0b\0"];
+        assert_eq!(lines(&text, Framing::Detect), ["a", "\u{feff}a\rb", "a\0b\0"]);
+        assert_eq!(lines(&text, Framing::Binary), ["\u{feff}a\r", "\u{feff}a\rb", "a\0b\0"]);
+        assert_eq!(lines(&["\0a\0"], Framing::Detect), ["\0a\0"], "binary data is not UTF-16");
+        assert_eq!(lines(&["\x01\r\x02"], Framing::Detect), ["\x01\r\x02"]);
+    }
+
+    #[test]
+    fn lines_that_only_resemble_a_json_document_stay_lines() {
+        for text in ["[1,2]\n[3]", "[2026-01-01] up\n[2026-01-02] down", "{\nnot json\n}", "[\n[a]"]
+        {
+            assert_eq!(lines(&[text], Framing::Detect), text.lines().collect::<Vec<_>>());
+        }
+        assert_eq!(lines(&["[\n1\n]"], Framing::Text), ["[", "1", "]"]);
+    }
+
+    #[test]
+    fn utf16_is_rejected_unless_its_conversion_is_requested() {
+        for line in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"a\0b\0\r\0", b"\0a\0b\0"] {
+            let (items, error) = read_all(line, Framing::Detect);
+            assert!(items.is_empty() && error.contains("--encoding utf-16"), "{line:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_endless_line_is_rejected_at_the_size_limit() {
+        let (items, error) = read_all(b"a\n".chain(io::repeat(b'x')), Framing::Detect);
+        assert_eq!((items.len(), error.as_str()), (1, "line 2 exceeds the limit of 64 MiB; "));
+    }
+}
