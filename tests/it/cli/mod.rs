@@ -6,6 +6,7 @@ pub mod config;
 pub mod connection_errors;
 pub mod delivery;
 pub mod dev;
+pub mod files;
 pub mod groups;
 pub mod log;
 pub mod records;

@@ -55,6 +55,7 @@ const SCRIPTS: &[(&[&str], &str)] = &[
     (&["docs/develop/rest-proxy.md"], "base_uri"),
     (&["docs/concepts/consumer-groups.md"], "offset-retention-ms"),
     (&["docs/develop/command-line.md"], "COMMITTED"),
+    (&["docs/develop/input-files.md"], r#"3 {"id":"3","item":"jam","price":2.50}"#),
     (&["docs/operate/console.md"], r#""end":"all""#),
     (&["docs/operate/monitoring.md"], "trace-every"),
     (

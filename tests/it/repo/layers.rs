@@ -14,14 +14,14 @@ const LAYERS: &[(u32, &[&str])] = &[
     (7, &["server"]),
 ];
 
-struct Source {
-    path: PathBuf,
+pub(super) struct Source {
+    pub(super) path: PathBuf,
     text: String,
 }
 
 impl Source {
     /// Returns the numbered lines before the unit tests, without comments.
-    fn code(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub(super) fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text
             .lines()
             .enumerate()
@@ -35,7 +35,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn sources(dirs: &[&str]) -> Vec<Source> {
+pub(super) fn sources(dirs: &[&str]) -> Vec<Source> {
     let mut found = Vec::new();
     let mut dirs: Vec<PathBuf> = dirs.iter().map(|dir| root().join(dir)).collect();
     while let Some(dir) = dirs.pop() {
@@ -58,7 +58,7 @@ fn layer_of(module: &str) -> Option<u32> {
     LAYERS.iter().find(|(_, modules)| modules.contains(&module)).map(|(layer, _)| *layer)
 }
 
-fn assert_no_violations(violations: &[String], rule: &str) {
+pub(super) fn assert_no_violations(violations: &[String], rule: &str) {
     assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
 }
 

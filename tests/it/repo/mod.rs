@@ -2,5 +2,6 @@
 
 pub mod cycles;
 pub mod examples;
+pub mod files;
 pub mod layers;
 pub mod sabotage;

@@ -3,5 +3,6 @@
 pub mod access_control;
 pub mod authorization;
 pub mod certificates;
+pub mod files;
 pub mod peer_port;
 pub mod secured;

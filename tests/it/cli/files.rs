@@ -1,0 +1,229 @@
+//! The files that commands read: records in every format, plans, declarations and settings.
+
+use crate::harness::demo::Demo;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::{Value, json};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+/// Returns `text` as Notepad, PowerShell and Excel for Mac save it.
+pub fn saved_forms(text: &str) -> [Vec<u8>; 3] {
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    [windows.into(), utf16, text.replace('\n', "\r").into()]
+}
+
+fn gzip(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes.as_ref()).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn start_node() -> Demo {
+    let demo = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);
+    demo.stdout_of(&["topic", "create", "t"]);
+    demo
+}
+
+/// Runs a command with a file as its last argument, and returns the exit code and standard error.
+fn run(demo: &Demo, command: &str, content: impl AsRef<[u8]>) -> (i32, String) {
+    let file = demo.data.path().join("input");
+    std::fs::write(&file, content).unwrap();
+    let args: Vec<&str> = command.split_whitespace().chain(file.to_str()).collect();
+    let output = demo.ottla(&args);
+    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+/// A topic whose new records are returned by each call of `produce`.
+struct Topic {
+    demo: Demo,
+    seen_bytes: usize,
+}
+
+impl Topic {
+    /// Produces a file, and returns the exit code, standard error and the new records as `key=value` lines.
+    fn produce(&mut self, flags: &str, content: impl AsRef<[u8]>) -> (i32, String, Vec<u8>) {
+        let (code, stderr) = run(&self.demo, &format!("produce t {flags}"), content);
+        let mut all = self.demo.ottla(&["consume", "t", "--no-follow", "-f", "%k=%v\n"]).stdout;
+        let seen_bytes = std::mem::replace(&mut self.seen_bytes, all.len());
+        (code, stderr, all.split_off(seen_bytes))
+    }
+
+    #[track_caller]
+    fn assert_stores(
+        &mut self,
+        flags: &str,
+        content: impl AsRef<[u8]>,
+        expected: impl AsRef<[u8]>,
+    ) {
+        let (code, stderr, records) = self.produce(flags, content);
+        assert_eq!(code, 0, "{stderr}");
+        assert_eq!(
+            records.escape_ascii().to_string(),
+            expected.as_ref().escape_ascii().to_string()
+        );
+    }
+}
+
+#[test]
+fn produce_reads_every_format_however_it_was_saved() {
+    let mut topic = Topic { demo: start_node(), seen_bytes: 0 };
+    topic.assert_stores("", [gzip("a\nb"), gzip("c\nd\n")].concat(), "=a\n=bc\n=d\n");
+    topic.assert_stores("", "a\rb\rc\r", "=a\n=b\n=c\n");
+    topic.assert_stores("-K :", "k:v\r\n\r\n", "k=v\n");
+    topic.assert_stores("--encoding utf-16", &saved_forms("é\nb\n")[1], "=é\n=b\n");
+    topic.assert_stores("", b"\0\xff\r\x80\n\x1f\x8b\x08\n", b"=\0\xff\r\x80\n=\x1f\x8b\x08\n");
+    topic.assert_stores("--input binary", b"\x1f\x8b\x08\r\n", b"=\x1f\x8b\x08\r\n");
+
+    let array =
+        "[\n  {\"id\": \"1\", \"name\": \"Zoë\"},\n  {\"id\": \"2\", \"name\": \"a;b\"}\n]\n";
+    let table = "id;name\n1;Zoë\n2;\"a;b\"\n";
+    let keyed = "1={\"id\":\"1\",\"name\":\"Zoë\"}\n2={\"id\":\"2\",\"name\":\"a;b\"}\n";
+    for (flags, text) in [("--key-field id", array), ("--input csv --key-field id", table)] {
+        for content in saved_forms(text).into_iter().chain([gzip(text)]) {
+            topic.assert_stores(flags, content, keyed);
+        }
+    }
+    let ansi = b"id;name\r\n1;Zo\xeb\r\n2;\"a;b\"\r\n";
+    topic.assert_stores("--input csv --key-field id --encoding windows-1252", ansi, keyed);
+    topic.assert_stores("--input csv --null-marker -", "a,b\n-,\n", "={\"a\":null,\"b\":\"\"}\n");
+    topic.assert_stores("", array, keyed.replace("1=", "=").replace("2=", "="));
+    topic.assert_stores("--input json", r#"[{"key":"k","value":"v"},{"value":7}]"#, "k=v\n=7\n");
+    topic.assert_stores("--input json-values", "[1, [2]]", "=1\n=[2]\n");
+    let (code, notes, records) = topic.produce("", "[1, [2]]\n");
+    assert_eq!((code, &records[..]), (0, &b"=[1, [2]]\n"[..]));
+    assert!(notes.contains("--input json-values"), "{notes}");
+
+    let compressed = gzip("a\nb\nc");
+    for (flags, content, stored, expected) in [
+        ("", &compressed[..compressed.len() - 4], "=a\n=b\n", "gzip data is truncated"),
+        ("", &zstd::encode_all(&b"a\n"[..], 1).unwrap(), "", "`zstd -dc`"),
+        ("", b"PAR1\x15\x04\n", "", "Parquet"),
+        ("", b"Obj\x01\x04\n", "", "Avro"),
+        ("--input csv", b"PK\x03\x04\x14\0", "", ".xlsx"),
+        ("--input csv", ansi, "", "windows-1252"),
+        ("--input csv --key-field ID", table.as_bytes(), "", "the columns are id, name"),
+        ("--input csv --key id", table.as_bytes(), "", "--key-field"),
+        ("--input json", table.as_bytes(), "", "--input csv"),
+        ("--input json", array.as_bytes(), "", "--input json-values"),
+        ("--key-field a", br#"[{"a":1},{},{"a":3}]"#, "1={\"a\":1}\n", "element 2 has no field"),
+    ] {
+        let (code, error, records) = topic.produce(flags, content);
+        assert_eq!((code, String::from_utf8(records).unwrap().as_str()), (1, stored), "{error}");
+        assert!(error.contains(expected), "{error}");
+    }
+    let literal = topic.demo.ottla(&["produce", "t", "it's"]);
+    let error = String::from_utf8(literal.stderr).unwrap();
+    assert!(literal.status.code() == Some(3) && error.contains(r"echo 'it'\''s' | "), "{error}");
+}
+
+#[test]
+fn produce_sends_a_record_while_its_pipe_is_still_open() {
+    let demo = start_node();
+    for (offset, (format, start, rest, expected)) in [
+        ("text", b"a\n".to_vec(), "", "a\n"),
+        ("text", gzip("b\n"), "", "b\n"),
+        ("json-values", b"[{\"a\": 1}".to_vec(), "]", "{\"a\":1}\n"),
+        ("csv", b"a,b\r\n1,2\r\n".to_vec(), "", "{\"a\":\"1\",\"b\":\"2\"}\n"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut command = demo.command(&["produce", "-q", "--topic", "t", "--input", format]);
+        let mut producer = command.stdin(Stdio::piped()).spawn().unwrap();
+        let mut input = producer.stdin.take().unwrap();
+        input.write_all(&start).unwrap();
+        assert_eq!(
+            demo.stdout_of(&["consume", "t", "-o", &offset.to_string(), "-n", "1"]),
+            expected
+        );
+        input.write_all(rest.as_bytes()).unwrap();
+        drop(input);
+        assert!(producer.wait().unwrap().success(), "{format}");
+    }
+}
+
+#[test]
+fn a_declaration_is_validated_in_full_before_anything_changes() {
+    let demo = start_node();
+    let topic = |name: &str, partitions: u32, factor: u32| {
+        format!("[topics.{name}]\npartitions = {partitions}\nreplication_factor = {factor}\n")
+    };
+    let before = demo.stdout_of(&["cluster", "export"]);
+    let invalid = [topic("a", 1, 1), topic("b", 5000, 1), topic("c", 1, 2), topic("t", 1, 1)]
+        .concat()
+        + "config.retension.ms = 1\n[settings]\nlog-levle = 'warn'\n";
+    let acl = "[[access_rules]]\nprincipal = 'User:a'\nhost = '*'\npermission = 'allow'\n\
+               operation = 'read'\nresource = 'topic'\nname = 'a'\nis_prefix = false\n";
+    for command in ["cluster apply --dry-run", "cluster apply"] {
+        let (code, error) = run(&demo, command, &invalid);
+        assert_eq!(code, 2, "{error}");
+        for problem in
+            ["b: 5000 partitions", "c: replication factor 2", "retention.ms", "log-level"]
+        {
+            assert!(error.contains(problem), "{error}");
+        }
+        let (code, error) = run(&demo, command, topic("a", 1, 1) + acl);
+        assert!(code != 0 && error.contains("unsecured"), "{error}");
+    }
+    let valid = topic("a", 2, 1) + "config.retention.ms = 1000\n[settings]\ntrace-every = 7\n";
+    assert_eq!(run(&demo, "cluster apply --dry-run", &valid).0, 0);
+    assert_eq!(demo.stdout_of(&["cluster", "export"]), before);
+
+    assert_eq!(run(&demo, "cluster apply", &valid), (0, String::new()));
+    let exported = demo.json(&["cluster", "export"]);
+    assert_eq!(exported["topics"]["a"]["config"], json!({ "retention.ms": "1000" }));
+    assert_eq!(exported["settings"], json!({ "trace-every": "7" }));
+    for content in [valid, format!("{exported:#}")].iter().flat_map(|text| saved_forms(text)) {
+        let (code, notes) = run(&demo, "cluster apply", content);
+        assert!(code == 0 && notes.contains("already matches"), "{notes}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_plan_that_lists_each_partition_once_is_accepted() {
+    let demo = start_node();
+    let entry = json!({ "topic": "t", "partition": 0, "replicas": [1] });
+    let plan = |entries: &[&Value]| json!({ "version": 1, "partitions": entries });
+    for content in saved_forms(&format!("{:#}", plan(&[&entry]))) {
+        assert_eq!(run(&demo, "partition move --plan", content), (0, String::new()));
+    }
+    let (topics, repeated) = (json!({ "topics": [{ "topic": "t" }] }), plan(&[&entry, &entry]));
+    for (content, expected) in [(&topics, "topics-to-move"), (&repeated, "t-0 is listed twice")] {
+        let (code, error) = run(&demo, "partition move --plan", content.to_string());
+        assert!(code == 2 && error.contains(expected), "{error}");
+    }
+    let client = client::Client::new(std::slice::from_ref(&demo.servers), crate::harness::DEADLINE);
+    let error = client.move_partitions(&serde_json::from_value(repeated).unwrap()).await;
+    assert!(error.unwrap_err().to_string().contains("t-0 is listed twice"));
+}
+
+#[test]
+fn settings_and_contexts_are_read_however_they_were_saved() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("ottla")).unwrap();
+    let ottla = |args: &[&str], file: &str, content: &[u8]| {
+        std::fs::write(home.path().join(file), content).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(args).current_dir(home.path()).env("XDG_CONFIG_HOME", home.path());
+        let output = command.output().unwrap();
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let check = |content: &[u8]| ottla(&["server", "--check", "--config", "c"], "c", content);
+    for content in saved_forms("# a node\nnode-id = 2\nlog-level = \"warn\"\n") {
+        assert_eq!(check(&content), (Some(0), "the settings are valid\n".to_owned()));
+    }
+    for (content, expected) in [
+        ("node.id=1\nlog.dirs=/data\n", "server.properties"),
+        ("log.retention.hours=168\n", "server.properties"),
+        ("node-id: 1\n", "YAML"),
+    ] {
+        let (code, error) = check(content.as_bytes());
+        assert!(code == Some(2) && error.contains(expected) && error.contains("TOML"), "{error}");
+    }
+    for content in saved_forms("[contexts.prod]\nserver = [\"a.example:8080\"]\n") {
+        let (code, listed) = ottla(&["context", "list"], "ottla/contexts.toml", &content);
+        assert!(code == Some(0) && listed.contains("a.example:8080"), "{listed}");
+    }
+}

@@ -1,0 +1,46 @@
+//! Files from users are read through the `textfile` crate, so that every file accepts the same encodings.
+
+use super::layers::{assert_no_violations, sources};
+
+/// The calls that read a file or standard input without `textfile`.
+const DIRECT_READS: &[&str] =
+    &["fs::read(", "read_to_string(", "File::open(", ".read(true)", "stdin()", "_pem_file("];
+
+/// Text that marks a line which reads the kernel's files, or reads nothing.
+const EXEMPT_LINES: &[&str] = &["\"/proc/", "\"/sys/", "stdin().is_terminal()"];
+
+/// The sources that may read directly, by the start of their path, each with what it reads.
+const EXEMPT_SOURCES: &[(&str, &str)] = &[
+    ("server/src/process", "the kernel's statistics"),
+    ("src/cli/output.rs", "the answer to a prompt"),
+    ("src/commands/demo/child.rs", "the log of a node"),
+    ("src/commands/demo/plan.rs", "the state that the demo wrote"),
+    ("src/commands/offline.rs", "a data directory"),
+];
+
+/// The statement with which the server waits for its parent to exit. It discards what it reads.
+const PARENT_WATCH: (&str, &str) =
+    ("src/commands/server.rs", "let mut stdin = tokio::io::stdin();");
+
+#[test]
+fn files_from_users_are_read_only_through_textfile() {
+    let (mut violations, mut uses) = (Vec::new(), 0);
+    for source in sources(&["src", "server/src", "client/src", "schema/src"]) {
+        let path = source.path.to_str().unwrap();
+        if path.ends_with("tests.rs") || EXEMPT_SOURCES.iter().any(|it| path.starts_with(it.0)) {
+            continue;
+        }
+        for (line, text) in source.code() {
+            uses += usize::from(text.contains("textfile::read"));
+            let has = |needle: &&str| text.contains(needle);
+            let is_exempt = EXEMPT_LINES.iter().any(has)
+                || text.contains("textfile::")
+                || (path, text.trim()) == PARENT_WATCH;
+            if DIRECT_READS.iter().any(has) && !is_exempt {
+                violations.push(format!("{path}:{line}: {}", text.trim()));
+            }
+        }
+    }
+    assert!(uses > 0, "the search finds no use of textfile");
+    assert_no_violations(&violations, "read a user's file with textfile, or add to EXEMPT_SOURCES");
+}
