@@ -243,6 +243,23 @@ impl Consumer {
         Ok(())
     }
 
+    /// Removes a partition from the assignment, if it is assigned, and discards its prefetched records.
+    ///
+    /// # Errors
+    /// Fails if the consumer has a subscription.
+    pub fn unassign(&mut self, partition: &TopicPartition) -> Result<(), Error> {
+        self.check_unsubscribed()?;
+        self.fetch_buffer.stop(partition);
+        self.update_page_bytes();
+        Ok(())
+    }
+
+    /// Changes [`ConsumerBuilder::fetch_bytes`] for later fetches. A value of 0 counts as 1.
+    pub fn set_fetch_bytes(&mut self, bytes: u64) {
+        self.options.fetch_bytes = Some(bytes.max(1));
+        self.page_bytes.store(bytes.max(1), Ordering::Relaxed);
+    }
+
     /// Returns the next records, at most [`ConsumerBuilder::records_max`] of them.
     ///
     /// Waits up to `timeout` for records to arrive, and returns an empty list if none do. With [`Duration::ZERO`], it

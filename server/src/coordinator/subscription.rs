@@ -42,10 +42,16 @@ impl TopicPattern {
                 "a topic pattern must have 1 to {PATTERN_BYTES_MAX} bytes, not {bytes}"
             ));
         }
-        match compile(pattern) {
-            Ok(_) => Ok(Self(pattern.to_owned())),
-            Err(error) => invalid(format!("topic pattern {pattern:?}: {error}")),
-        }
+        let pattern = Self(pattern.to_owned());
+        pattern.to_regex()?;
+        Ok(pattern)
+    }
+
+    /// Compiles the pattern into a regular expression that matches whole topic names.
+    pub fn to_regex(&self) -> Result<Regex, Error> {
+        compile(&self.0).map_err(|error| {
+            Error::new(ErrorKind::InvalidRequest, format!("topic pattern {:?}: {error}", self.0))
+        })
     }
 
     /// Returns the pattern as the client supplied it.

@@ -3,17 +3,17 @@
 //! The offsets of printed records are committed every second and on exit. The member then leaves the group, so that
 //! other members take over its partitions immediately. Records that could not be printed are not committed.
 
+use super::ConsumeArgs;
 use super::end_offsets::DrainEndOffsets;
-use super::{ConsumeArgs, OutputTemplate};
+use super::printer::RecordPrinter;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output};
+use crate::cli::output::Output;
 use crate::cli::position::Position;
-use crate::cli::record::RecordAsJson;
 use crate::commands::topic;
 use client::consumer::{AutoOffsetReset, Delay, Record, StartPosition};
 use client::{Client, Consumer};
-use protocol::TopicPartition;
+use protocol::{TopicName, TopicPartition};
 use server::coordinator::GroupName;
 use std::collections::BTreeMap;
 use std::io;
@@ -31,23 +31,23 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Prints the records of the member's partitions until the `--num` limit is reached or a signal arrives.
 pub(super) async fn run(
-    args: ConsumeArgs,
+    args: &ConsumeArgs,
     group: &GroupName,
+    printer: RecordPrinter,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let start = start_position(args.offset)?;
+    let start = start_position(args.start())?;
     // Fail early: the consumer would wait forever for a cluster or topic that does not exist.
     client.discover().await?;
-    if let Some(topic) = &args.topic {
+    for topic in &args.topics {
         topic::describe_existing(client, topic).await?;
     }
     let mut drained = args.no_follow.then(DrainEndOffsets::default);
     let shutdown = shutdown_signal()?;
     tokio::pin!(shutdown);
     let mut remaining = args.num.unwrap_or(u64::MAX);
-    let mut consumer = build_consumer(&args, start, group, client)?;
-    let template = args.template.unwrap_or_default();
+    let mut consumer = build_consumer(args, start, group, client)?;
     // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
     let stall_timeout = args.no_follow.then(|| client.timeout());
     let mut is_stalled = false;
@@ -64,7 +64,7 @@ pub(super) async fn run(
             Err(error) => break Err(error.into()),
         };
         remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
-        if let Err(error) = print(&records, &template, output) {
+        if let Err(error) = print(&records, &printer, output) {
             rewind(&mut consumer, &records)?;
             break Err(error.into());
         }
@@ -133,15 +133,10 @@ fn build_consumer(
         .auto_commit(COMMIT_INTERVAL)
         .records_max(limit.clamp(1, RECORDS_MAX))
         .request_timeout(client.timeout());
-    let builder = match (&args.topic, &args.topic_pattern) {
-        (Some(topic), _) => builder.topics([topic.as_str()]),
-        (None, Some(pattern)) => match &args.exclude {
-            Some(exclude) => builder.pattern(pattern).exclude(exclude),
-            None => builder.pattern(pattern),
-        },
-        (None, None) => {
-            return Err(Failure::new(Exit::Usage, "a topic or --topic-pattern is required"));
-        }
+    let builder = match (&args.topic_pattern, &args.exclude) {
+        (Some(pattern), Some(exclude)) => builder.pattern(pattern).exclude(exclude),
+        (Some(pattern), None) => builder.pattern(pattern),
+        (None, _) => builder.topics(args.topics.iter().map(TopicName::as_str)),
     };
     Ok(builder.build()?)
 }
@@ -158,12 +153,9 @@ async fn poll_records(
     consumer.poll(POLL_TIMEOUT).await
 }
 
-fn print(records: &[Record], template: &OutputTemplate, output: &mut Output) -> io::Result<()> {
+fn print(records: &[Record], printer: &RecordPrinter, output: &mut Output) -> io::Result<()> {
     for record in records {
-        match output.format() {
-            Format::Json => output.json(&RecordAsJson(record))?,
-            Format::Text => template.print(record, output)?,
-        }
+        printer.print(record, output)?;
     }
     // Records count as printed only once they are flushed.
     output.flush()

@@ -1,7 +1,7 @@
 //! `ottla consume`: reads all partitions concurrently, each from its start position, without gaps or duplicates.
 //!
 //! ```text
-//!   the client's consumer ── standalone or member ── template (formatting) ──> standard output
+//!   the client's consumer ── standalone or member ── printer ──> standard output
 //! ```
 //!
 //! With `--group`, the command reads only the partitions that the group assigns to it (see `member`).
@@ -12,6 +12,8 @@
 
 mod end_offsets;
 mod member;
+pub(crate) mod printer;
+pub(crate) mod selection;
 mod standalone;
 mod template;
 
@@ -19,14 +21,15 @@ use super::{group, topic};
 use crate::cli::clock;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output};
+use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice, Position};
 use crate::or_interrupt;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use client::Client;
+use printer::{PrintArgs, RecordPrinter};
 use protocol::TopicName;
+use selection::{Selection, Topics};
 use server::coordinator::GroupName;
-use template::OutputTemplate;
 
 /// Flags of `ottla consume`.
 #[derive(Debug, Args)]
@@ -42,21 +45,24 @@ Examples:
   ottla consume commits -o -10 --no-follow     the last 10 of each partition
   ottla consume commits -o @-1h                from an hour ago; @2026-12-24 from that day (UTC)
   ottla consume commits -f '%p/%o %k: %v\\n' -n 5
+  ottla consume commits builds -f json         two topics, as JSON lines
+  ottla consume --topic-pattern 'logs-.*'      every matching topic, including future ones
   ottla consume commits -g billing             as a group member, from the committed offsets
   ottla consume commits -g billing --no-follow the group's unread records, then exit
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
+#[command(group = ArgGroup::new("source").required(true))]
 pub(crate) struct ConsumeArgs {
-    /// The topic to read from
-    #[arg(value_parser = topic::parse_name, required_unless_present = "topic_pattern")]
-    topic: Option<TopicName>,
+    /// The topics to read from
+    #[arg(value_name = "TOPIC", value_parser = topic::parse_name, group = "source")]
+    topics: Vec<TopicName>,
     /// Join this consumer group: its members share the partitions, and printed records are committed
-    #[arg(long, short, value_name = "GROUP", value_parser = group::parse_name)]
+    #[arg(long, short, short_alias = 'G', value_name = "GROUP", value_parser = group::parse_name)]
     group: Option<GroupName>,
-    /// Subscribe to every existing or future topic whose whole name matches; requires --group
-    #[arg(long, value_name = "REGEX", requires = "group", conflicts_with = "topic")]
+    /// Read every existing or future topic whose whole name matches
+    #[arg(long, aliases = ["include", "whitelist"], value_name = "REGEX", group = "source")]
     topic_pattern: Option<String>,
     /// Exclude topics whose whole name matches from --topic-pattern
-    #[arg(long, value_name = "REGEX", requires = "topic_pattern")]
+    #[arg(long, value_name = "REGEX", requires = "topic_pattern", conflicts_with = "topics")]
     exclude: Option<String>,
     /// Start position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
     /// RFC 3339, ms since 1970, or -1h)
@@ -68,36 +74,48 @@ pub(crate) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: Position,
-    /// Read only these partitions; -1 means all
+    /// Same as --offset earliest, which is the default
+    #[arg(long, hide = true, conflicts_with = "offset")]
+    from_beginning: bool,
+    /// Read only these partitions of each topic; -1 means all
     #[arg(long, short, visible_alias = "partition", value_name = "P,P…", value_delimiter = ',')]
     #[arg(value_parser = position::parse_partition_or_any, allow_negative_numbers = true)]
     #[arg(conflicts_with = "group")]
     partitions: Vec<PartitionChoice>,
     /// Exit after this many records
-    #[arg(long, short, value_name = "COUNT")]
+    #[arg(long, short, aliases = ["max-messages", "count"], short_alias = 'c')]
+    #[arg(value_name = "COUNT")]
     num: Option<u64>,
-    /// Format string for each record in text output [default: %v\n]
-    #[arg(long = "output", short = 'f', value_name = "FORMAT")]
-    template: Option<OutputTemplate>,
+    #[command(flatten)]
+    print: PrintArgs,
     /// Exit at the current end of the partitions instead of waiting for new records
-    #[arg(long)]
+    #[arg(long, short = 'e', alias = "exit")]
     no_follow: bool,
+}
+
+impl ConsumeArgs {
+    const fn start(&self) -> Position {
+        if self.from_beginning { Position::Earliest } else { self.offset }
+    }
+
+    fn selection(&self) -> Result<Selection, Failure> {
+        let topics = match &self.topic_pattern {
+            Some(pattern) => Topics::matching(pattern, self.exclude.as_deref())?,
+            None => Topics::Named(self.topics.iter().cloned().collect()),
+        };
+        Ok(Selection::new(topics, &self.partitions))
+    }
 }
 
 /// Prints records until the `--num` limit, the end of the partitions with `--no-follow`, or a signal.
 pub(crate) async fn run(
-    mut args: ConsumeArgs,
+    args: ConsumeArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    if args.template.is_some() && output.format() == Format::Json {
-        let message = "-f formats text output and cannot be used with --format json";
-        return Err(Failure::new(Exit::Usage, message)
-            .hint("omit one of them; the environment variable OTTLA_FORMAT also sets --format"));
-    }
-    match (args.group.take(), args.topic.clone()) {
-        (Some(group), _) => member::run(args, &group, client, output).await,
-        (None, Some(topic)) => or_interrupt(standalone::run(args, topic, client, output)).await,
-        (None, None) => Err(Failure::new(Exit::Usage, "a topic is required")),
+    let printer = RecordPrinter::new(&args.print, output)?;
+    match &args.group {
+        Some(group) => member::run(&args, group, printer, client, output).await,
+        None => or_interrupt(standalone::run(&args, printer, client, output)).await,
     }
 }

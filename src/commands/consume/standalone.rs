@@ -1,27 +1,39 @@
-//! `ottla consume` without a group: reads the requested partitions of one topic, and commits nothing.
+//! `ottla consume` without a group: reads the selected partitions of one or more topics, and commits nothing.
 //!
 //! Each partition starts as soon as its own offsets are known, so a partition without a leader does not delay the
 //! others. A partition whose fetches keep failing for `--timeout` ends the command.
+//!
+//! While it follows, the command lists the topics periodically. It reads a partition that appears later from its first
+//! record, so that nothing is missed between two listings.
 
-use super::{ConsumeArgs, OutputTemplate};
+use super::ConsumeArgs;
+use super::printer::RecordPrinter;
+use super::selection::{SelectedTopic, Selection};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output};
-use crate::cli::position::{PartitionChoice, Position};
-use crate::cli::record::{BorrowedRecord, RecordAsJson};
-use crate::cli::size::Count;
-use crate::commands::topic;
+use crate::cli::output::Output;
+use crate::cli::position::Position;
+use crate::cli::record::BorrowedRecord;
+use crate::cli::size::{Count, pluralize};
 use client::consumer::{AutoOffsetReset, PartitionEvent, StartPosition};
 use client::{Client, Consumer, Error, OffsetRange};
+use futures::{Stream, StreamExt as _, stream};
 use indicatif::ProgressBar;
+use protocol::api::TopicSummary;
 use protocol::batch::RecordBatch;
-use protocol::{PartitionId, TopicName, TopicPartition};
-use std::collections::BTreeSet;
+use protocol::{TopicName, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
-use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::task::{JoinSet, yield_now};
+use tokio::time::sleep;
+use uuid::Uuid;
 
+/// The maximum number of partitions that one command reads. Each needs its own connection.
+const PARTITIONS_MAX: usize = 1000;
+/// The interval at which the command looks for new topics and partitions.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
 /// The fetch size in bytes that all partitions share, followed by the minimum and maximum for one partition. The
 /// consumer holds up to two responses per partition.
 const FETCH_BYTES_ALL: u64 = 16 * 1024 * 1024;
@@ -32,84 +44,81 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The interval at which an idle command checks whether partitions have stalled or resumed.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Prints the records of a topic.
+/// Prints the records of the selected topics.
 pub(super) async fn run(
-    args: ConsumeArgs,
-    name: TopicName,
+    args: &ConsumeArgs,
+    printer: RecordPrinter,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let selection = args.selection()?;
     client.discover().await?;
-    let topic = topic::describe_existing(client, &name).await?;
-    let all = topic.partitions.iter().map(|at| at.partition);
-    let partitions = requested_partitions(&args, &name, &all.collect())?;
-    let share = FETCH_BYTES_ALL / u64::try_from(partitions.len().max(1)).unwrap_or(u64::MAX);
+    let topics = selection.resolve(client).await?;
+    if let (Some(pattern), []) = (&args.topic_pattern, topics.as_slice()) {
+        let message = format!("no topic matches {pattern:?}");
+        if args.no_follow {
+            return Err(Failure::new(Exit::NotFound, message).hint(
+                "the pattern must match the whole name; `ottla topic list` shows the topics",
+            ));
+        }
+        output.note(format!("{message} yet; waiting for one"));
+    }
     let consumer = client
         .consumer()
         .begin(AutoOffsetReset::Nowhere)
         .manual_commit()
-        .fetch_bytes(share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX))
         .request_timeout(client.timeout())
         .retry_timeout(client.timeout())
         .build()?;
-    let mut lookups = JoinSet::new();
-    for &partition in &partitions {
-        let at = TopicPartition::new(name.clone(), PartitionId(partition));
-        lookups.spawn(look_up_range(client.clone(), at, args.offset, args.no_follow));
-    }
     let mut reader = TopicReader {
         consumer,
-        start: args.offset,
-        template: args.template.unwrap_or_default(),
-        unfinished: partitions.len(),
+        selection,
+        topics: BTreeMap::new(),
+        lookups: JoinSet::new(),
+        start: args.start(),
+        follows: !args.no_follow,
+        printer,
+        finished: BTreeMap::new(),
         limit: args.num.unwrap_or(u64::MAX),
         printed: 0,
         is_stalled: false,
         bar: output.spinner_if_redirected("reading"),
     };
-    reader.read(lookups, output).await?;
+    reader.add_partitions(topics, args.start())?;
+    reader.read(output).await?;
     reader.bar.finish_and_clear();
     Ok(Exit::Done)
 }
 
-/// Returns the requested partitions, or all partitions if none were specified.
-fn requested_partitions(
-    args: &ConsumeArgs,
-    topic: &TopicName,
-    all: &BTreeSet<u32>,
-) -> Result<BTreeSet<u32>, Failure> {
-    let named: BTreeSet<u32> =
-        args.partitions.iter().filter_map(|choice| choice.number()).collect();
-    if named.is_empty() || args.partitions.contains(&PartitionChoice::Any) {
-        return Ok(all.clone());
-    }
-    match named.difference(all).next() {
-        None => Ok(named),
-        Some(partition) => {
-            let count = all.len();
-            let message = format!("topic {topic} has no partition {partition}: it has {count}");
-            Err(Failure::new(Exit::NotFound, message))
-        }
-    }
+/// Returns an endless stream of topic listings, one per [`DISCOVERY_INTERVAL`].
+fn topic_listings(client: Client) -> impl Stream<Item = Result<Vec<TopicSummary>, Error>> {
+    stream::unfold(client, |client| async move {
+        sleep(DISCOVERY_INTERVAL).await;
+        Some((client.topics().await, client))
+    })
 }
 
-/// A partition and the offsets to read from it.
-type RangeLookup = Result<(TopicPartition, Range<u64>), Failure>;
-
-/// Resolves `--offset` and `--no-follow` to a range of offsets.
-async fn look_up_range(
-    client: Client,
+/// The offsets of a partition, once they have been looked up.
+struct Lookup {
     at: TopicPartition,
+    topic_id: Uuid,
     start: Position,
-    no_follow: bool,
-) -> RangeLookup {
-    let ends = client.offset_range(&at.topic, at.partition).await?;
-    let start = start.resolve(&client, &at.topic, at.partition, ends).await?;
-    let end = if no_follow { ends.high_watermark } else { u64::MAX };
-    if start > end {
-        return Err(out_of_range(&at, start, ends));
-    }
-    Ok((at, start..end))
+    /// The offset that `start` resolves to, and the range of the log.
+    offsets: Result<(u64, OffsetRange), Error>,
+}
+
+/// Resolves a start position in a partition.
+async fn look_up(client: Client, at: TopicPartition, topic_id: Uuid, start: Position) -> Lookup {
+    let offsets = async {
+        let ends = client.offset_range(&at.topic, at.partition).await?;
+        Ok((start.resolve(&client, &at.topic, at.partition, ends).await?, ends))
+    };
+    let offsets = offsets.await;
+    Lookup { at, topic_id, start, offsets }
+}
+
+const fn is_not_found(error: &Error) -> bool {
+    matches!(error, Error::Refused { status: 404, .. })
 }
 
 fn out_of_range(at: &TopicPartition, offset: u64, ends: OffsetRange) -> Failure {
@@ -124,10 +133,16 @@ fn out_of_range(at: &TopicPartition, offset: u64, ends: OffsetRange) -> Failure 
 /// The state of one run.
 struct TopicReader {
     consumer: Consumer,
+    selection: Selection,
+    /// The topics and partitions that are being looked up or read, or have been read to their end.
+    topics: BTreeMap<TopicName, SelectedTopic>,
+    lookups: JoinSet<Lookup>,
     start: Position,
-    template: OutputTemplate,
-    /// The number of partitions that have not reached their end offset.
-    unfinished: usize,
+    /// Whether the command waits for new records at the end of a partition.
+    follows: bool,
+    printer: RecordPrinter,
+    /// The number of partitions of each topic that have reached their end offset.
+    finished: BTreeMap<TopicName, usize>,
     /// The number of records after which the command exits.
     limit: u64,
     printed: u64,
@@ -138,19 +153,16 @@ struct TopicReader {
 
 impl TopicReader {
     /// Prints records until the limit, or until every partition has reached its end offset.
-    async fn read(
-        &mut self,
-        mut lookups: JoinSet<RangeLookup>,
-        output: &mut Output,
-    ) -> Result<(), Failure> {
+    async fn read(&mut self, output: &mut Output) -> Result<(), Failure> {
+        let mut listings = pin!(topic_listings(self.consumer.client().clone()));
         let mut needs_flush = false;
-        while self.unfinished > 0 && self.printed < self.limit {
+        while !self.is_done() {
             tokio::select! {
                 biased;
-                Some(lookup) = lookups.join_next() => {
-                    let (at, offsets) = lookup.expect("a lookup neither panics nor is aborted")?;
-                    self.consumer.assign_range(at, offsets)?;
+                Some(lookup) = self.lookups.join_next() => {
+                    self.assign(lookup.expect("a lookup neither panics nor is aborted"), output).await?;
                 }
+                Some(listing) = listings.next(), if self.follows => self.discover(listing, output)?,
                 polled = self.consumer.poll_batch(STALL_CHECK_INTERVAL) => {
                     if let Some((at, event)) = polled? {
                         self.handle(&at, event, output).await?;
@@ -168,6 +180,145 @@ impl TopicReader {
         Ok(())
     }
 
+    fn is_done(&self) -> bool {
+        let is_finished = |topic: &SelectedTopic| {
+            self.finished.get(&topic.name).copied().unwrap_or(0) == topic.partitions.len()
+        };
+        self.printed >= self.limit || (!self.follows && self.topics.values().all(is_finished))
+    }
+
+    /// Starts to look up those partitions of `topics` that are not being read yet.
+    fn add_partitions(
+        &mut self,
+        topics: Vec<SelectedTopic>,
+        start: Position,
+    ) -> Result<(), Failure> {
+        let mut added = Vec::new();
+        for SelectedTopic { name, id, partitions } in topics {
+            let known = self.topics.entry(name.clone()).or_insert_with(|| SelectedTopic {
+                name: name.clone(),
+                id,
+                partitions: BTreeSet::new(),
+            });
+            let new = partitions.into_iter().filter(|it| known.partitions.insert(*it));
+            added.extend(new.map(|partition| (TopicPartition::new(name.clone(), partition), id)));
+        }
+        let count: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
+        if count > PARTITIONS_MAX {
+            let count = pluralize(count, "partition");
+            let message = format!(
+                "the topics have {count}, but one command reads at most {PARTITIONS_MAX} without a group"
+            );
+            return Err(Failure::new(Exit::Usage, message).hint(
+                "select fewer topics or --partitions, or share them between commands with --group",
+            ));
+        }
+        let share = FETCH_BYTES_ALL / u64::try_from(count.max(1)).unwrap_or(u64::MAX);
+        self.consumer.set_fetch_bytes(share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX));
+        for (at, topic_id) in added {
+            self.lookups.spawn(look_up(self.consumer.client().clone(), at, topic_id, start));
+        }
+        Ok(())
+    }
+
+    /// Starts to read the topics and partitions that are new in a listing.
+    fn discover(
+        &mut self,
+        listing: Result<Vec<TopicSummary>, Error>,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let topics = match listing {
+            Ok(listing) => self.selection.filter(&listing),
+            // If partitions are being read, their fetches report an outage.
+            Err(error) if error.is_transient() && !self.topics.is_empty() => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        for topic in &topics {
+            if self.topic_id(&topic.name).is_some_and(|id| id != topic.id) {
+                self.remove_deleted(&topic.name, output)?;
+            }
+            if !self.topics.contains_key(&topic.name) {
+                output.note(format!("reading the new topic {}", topic.name));
+            }
+        }
+        self.add_partitions(topics, Position::Earliest)
+    }
+
+    fn topic_id(&self, name: &TopicName) -> Option<Uuid> {
+        self.topics.get(name).map(|topic| topic.id)
+    }
+
+    /// Stops reading a topic that was deleted. Fails if the user named the topic.
+    fn remove_deleted(&mut self, name: &TopicName, output: &Output) -> Result<(), Failure> {
+        let message = format!("topic {name} was deleted");
+        if !self.selection.is_pattern() {
+            return Err(Failure::new(Exit::NotFound, message));
+        }
+        output.note(message);
+        for partition in self.topics.remove(name).into_iter().flat_map(|topic| topic.partitions) {
+            self.consumer.unassign(&TopicPartition::new(name.clone(), partition))?;
+        }
+        Ok(())
+    }
+
+    /// Starts to fetch a partition whose offsets have been looked up.
+    async fn assign(&mut self, lookup: Lookup, output: &Output) -> Result<(), Failure> {
+        let Lookup { at, topic_id, start, offsets } = lookup;
+        if self.topic_id(&at.topic) != Some(topic_id) {
+            return Ok(());
+        }
+        let (first, ends) = match offsets {
+            Ok(offsets) => offsets,
+            Err(error) => return self.recover(&at, start, error, output).await,
+        };
+        let end = if self.follows { u64::MAX } else { ends.high_watermark };
+        if first > end {
+            return Err(out_of_range(&at, first, ends));
+        }
+        Ok(self.consumer.assign_range(at, first..end)?)
+    }
+
+    /// Handles the failure of a partition that was to be read from `next`. Fails unless reading can continue.
+    async fn recover(
+        &mut self,
+        at: &TopicPartition,
+        next: Position,
+        error: Error,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        if !is_not_found(&error) && !error.is_out_of_range() {
+            return Err(self.partition_failure(at, error));
+        }
+        let client = self.consumer.client().clone();
+        let topic_id = match client.describe(&at.topic).await {
+            Ok(topic) if self.topic_id(&at.topic) == Some(topic.id) => topic.id,
+            Err(error) if !is_not_found(&error) => return Err(error.into()),
+            Ok(_) | Err(_) => return self.remove_deleted(&at.topic, output),
+        };
+        if error.is_out_of_range() || !self.follows {
+            return self.skip_removed(at, error, output).await;
+        }
+        // The partition is so new that the broker did not know it yet.
+        let lookup = look_up(client, at.clone(), topic_id, next);
+        self.lookups.spawn(async move {
+            sleep(DISCOVERY_INTERVAL).await;
+            lookup.await
+        });
+        Ok(())
+    }
+
+    /// Converts the error of a partition into a failure. With a pattern, the hint shows how to skip a forbidden topic.
+    fn partition_failure(&self, at: &TopicPartition, error: Error) -> Failure {
+        let is_forbidden = matches!(error, Error::Refused { status: 403, .. });
+        let failure = Failure::from(error);
+        if is_forbidden && self.selection.is_pattern() {
+            let topic = &at.topic;
+            return failure
+                .hint(format!("the pattern matches {topic}; skip it with --exclude {topic}"));
+        }
+        failure
+    }
+
     async fn handle(
         &mut self,
         at: &TopicPartition,
@@ -180,8 +331,11 @@ impl TopicReader {
                 // A poll that finds a batch does not yield, so Ctrl-C would go unnoticed during a backlog.
                 yield_now().await;
             }
-            PartitionEvent::End => self.unfinished -= 1,
-            PartitionEvent::Failed(error) => self.skip_removed(at, error, output).await?,
+            PartitionEvent::End => *self.finished.entry(at.topic.clone()).or_default() += 1,
+            PartitionEvent::Failed(error) => {
+                let next = self.consumer.position(at).map_or(Position::Earliest, Position::Offset);
+                self.recover(at, next, error, output).await?;
+            }
         }
         Ok(())
     }
@@ -203,10 +357,20 @@ impl TopicReader {
             return Err(out_of_range(at, next, ends));
         }
         output.note(format!(
-            "partition {}: offsets {next}..{} were removed before they were read",
-            at.partition, ends.log_start
+            "{}: offsets {next}..{} were removed before they were read",
+            self.label(at),
+            ends.log_start
         ));
         Ok(self.consumer.seek(at, StartPosition::Offset(ends.log_start))?)
+    }
+
+    /// Returns the name of a partition in notes, which includes the topic only if there are several.
+    fn label(&self, at: &TopicPartition) -> String {
+        let TopicPartition { topic, partition } = at;
+        match self.topics.len() {
+            1 => format!("partition {partition}"),
+            _ => format!("{topic} partition {partition}"),
+        }
     }
 
     /// Prints a note when the first partition stalls and when the last one resumes.
@@ -217,7 +381,7 @@ impl TopicReader {
         match first {
             Some((at, delay)) if !was_stalled => {
                 let cause = Failure::from(delay.error).message;
-                output.note(format!("partition {}: {cause}; retrying", at.partition));
+                output.note(format!("{}: {cause}; retrying", self.label(&at)));
             }
             None if was_stalled => output.note("reading resumed"),
             Some(_) | None => {}
@@ -246,10 +410,7 @@ impl TopicReader {
                 break;
             }
             let record = BorrowedRecord { topic, partition, record: &record.map_err(corrupt)? };
-            match output.format() {
-                Format::Json => output.json(&RecordAsJson(&record))?,
-                Format::Text => self.template.print(&record, output)?,
-            }
+            self.printer.print(&record, output)?;
             self.printed += 1;
         }
         self.bar.set_message(format!("{} records", Count(self.printed)));

@@ -61,8 +61,8 @@ fn parse_placeholder(letter: Option<char>) -> Result<TemplateToken, String> {
         Some('o') => TemplateToken::Offset,
         Some('k') => TemplateToken::Key,
         Some('K') => TemplateToken::KeyBytes,
-        Some('v') => TemplateToken::Value,
-        Some('V') => TemplateToken::ValueBytes,
+        Some('v' | 's') => TemplateToken::Value,
+        Some('V' | 'S') => TemplateToken::ValueBytes,
         Some('T') => TemplateToken::TimestampMs,
         Some('d') => TemplateToken::Time,
         Some('h') => TemplateToken::Headers,
@@ -73,6 +73,13 @@ fn parse_placeholder(letter: Option<char>) -> Result<TemplateToken, String> {
 }
 
 impl OutputTemplate {
+    /// Returns whether the format is only a word, such as `csv`, which the user probably meant as the name of a format.
+    pub(super) fn is_single_word(&self) -> bool {
+        let is_letter =
+            |token: &TemplateToken| matches!(token, TemplateToken::Char(it) if it.is_alphabetic());
+        self.0.len() > 1 && self.0.iter().all(is_letter)
+    }
+
     /// Prints a record: byte for byte into a file or a pipe, and escaped on a terminal.
     pub(super) fn print(
         &self,
@@ -173,6 +180,7 @@ mod tests {
             ("%v\\n", "value\n"),
             ("%t/%p/%o", "t/4/0"),
             ("%k=%v", "key=value"),
+            ("%s %S", "value 5"),
             ("%K %V %H", "3 5 1"),
             ("%h", "source=web"),
             ("%T", "1700000000123"),

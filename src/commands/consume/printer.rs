@@ -1,0 +1,78 @@
+//! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print through this module.
+
+use super::template::OutputTemplate;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::record::{PrintableRecord, RecordAsJson};
+use clap::Args;
+use std::io;
+use std::str::FromStr;
+
+/// The flags that control how records are printed.
+#[derive(Debug, Args)]
+pub(crate) struct PrintArgs {
+    /// Format string for each record, or json for one JSON object per line [default: %v\n]
+    #[arg(long = "output", short = 'f', value_name = "FORMAT")]
+    record_format: Option<RecordFormat>,
+}
+
+/// The representation of a record in the output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum RecordFormat {
+    Json,
+    Text(OutputTemplate),
+}
+
+impl FromStr for RecordFormat {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("json") {
+            return Ok(Self::Json);
+        }
+        text.parse().map(Self::Text)
+    }
+}
+
+/// Prints records in the format that the flags select.
+#[derive(Debug)]
+pub(crate) struct RecordPrinter {
+    format: RecordFormat,
+}
+
+impl RecordPrinter {
+    /// Creates a printer. Fails if a format string is combined with `--format json`.
+    pub(crate) fn new(args: &PrintArgs, output: &Output) -> Result<Self, Failure> {
+        let format = match (args.record_format.clone(), output.format()) {
+            (Some(RecordFormat::Text(_)), Format::Json) => {
+                let message = "-f formats text output and cannot be used with --format json";
+                let hint =
+                    "omit one of them; the environment variable OTTLA_FORMAT also sets --format";
+                return Err(Failure::new(Exit::Usage, message).hint(hint));
+            }
+            (Some(format), _) => format,
+            (None, Format::Json) => RecordFormat::Json,
+            (None, Format::Text) => RecordFormat::Text(OutputTemplate::default()),
+        };
+        if matches!(&format, RecordFormat::Text(template) if template.is_single_word()) {
+            output.warn(
+                "-f has no % placeholder, so the same word is printed for every record; \
+                 use -f json, or a format string such as '%k %v\\n'",
+            );
+        }
+        Ok(Self { format })
+    }
+
+    /// Writes one record to the output buffer.
+    pub(crate) fn print(
+        &self,
+        record: &impl PrintableRecord,
+        output: &mut Output,
+    ) -> io::Result<()> {
+        match &self.format {
+            RecordFormat::Json => output.json(&RecordAsJson(record)),
+            RecordFormat::Text(template) => template.print(record, output),
+        }
+    }
+}
