@@ -8,6 +8,7 @@
 //!   topic        create, list, describe, alter, delete, add-partitions, trim
 //!   produce      sends input lines as records, in order within each partition
 //!   consume      prints records without gaps or duplicates, optionally as a group member
+//!   search       prints the records that match conditions, which the brokers evaluate
 //!   group        list, describe, reset, delete
 //!   config       cluster-wide broker settings that need no restart
 //!   cluster      health, info, safe-to-stop, balance, finalize
@@ -130,8 +131,10 @@ enum Command {
     Topic(topic::TopicCommand),
     /// Append lines from standard input or a file to a topic
     Produce(commands::produce::ProduceArgs),
-    /// Print the records of a topic and follow new ones
+    /// Print the records of topics and follow new ones
     Consume(commands::consume::ConsumeArgs),
+    /// Print the records of a topic that match a text, key, header or JSON field
+    Search(commands::search::SearchArgs),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(commands::group::GroupCommand),
@@ -234,7 +237,11 @@ impl Cli {
         }
         init_client_logging();
         let mut output = global.output();
-        let result = global.run(command, &mut output).await;
+        let is_search = matches!(command, Command::Search(_));
+        let mut result = global.run(command, &mut output).await;
+        if is_search {
+            result = result.map_err(commands::search::distinguish_from_no_match);
+        }
         output.finish(result).into()
     }
 }
@@ -249,6 +256,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
         Command::Produce(args) => commands::produce::run(args, client, output).await,
         Command::Consume(args) => commands::consume::run(args, client, output).await,
+        Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
         }

@@ -58,6 +58,7 @@ mod groups;
 mod leaders;
 mod pending;
 pub mod producer;
+mod search;
 mod security;
 mod tasks;
 mod topics;
@@ -75,6 +76,7 @@ pub use pending::{CallKind, PendingCall, PendingCalls};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
+pub use search::{Search, SearchEvent, SearchFilter};
 pub use security::{Security, check_root_certificates, prepare_tls};
 pub use topics::{
     Acks, AppendRequest, AppendResponse, FetchRequest, Fetched, NewTopic, OffsetRange,

@@ -27,6 +27,7 @@ pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod recover;
+pub(crate) mod search;
 pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod systemd;

@@ -1,0 +1,386 @@
+//! Searches a topic on the brokers, which return only the matching records.
+//!
+//! A search covers a fixed range of offsets in each partition, and may take many requests. Each request continues from
+//! the offsets that the previous one reached, so every match is returned once even if a response is cut off.
+
+use super::consumer::Record;
+use super::{Backoff, Call, CallResponse, Client, Error, ErrorBody, NoResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use protocol::batch::RecordHeader;
+use protocol::path::segment;
+use protocol::{PartitionId, TopicName, TopicPartition, WriteOutcome};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::{fmt, io};
+use tokio::time::{sleep, timeout};
+use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
+use tokio_util::io::StreamReader;
+
+/// The maximum number of partitions in one request, which bounds the length of its URL.
+const REQUEST_PARTITIONS_MAX: usize = 100;
+/// The number of matches after which a broker ends a response.
+const REQUEST_MATCHES_MAX: u64 = 10_000;
+/// The maximum length of a response line, which holds one record as JSON.
+const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The conditions of a search. A record matches if it meets all conditions that are set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SearchFilter {
+    /// Text that the key or the value must contain. The comparison is case-sensitive.
+    pub contains: Option<String>,
+    /// The exact key.
+    pub key: Option<String>,
+    /// A header as `name=value`, or only a name to match any value.
+    pub header: Option<String>,
+    /// A field of a JSON value, as a JSON pointer (RFC 6901) and the expected value: `/customer/id=17`.
+    pub json: Option<String>,
+}
+
+/// A result of [`Search::next`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SearchEvent {
+    /// A record that matches the filter.
+    Match(Record),
+    /// The broker has scanned another page of records.
+    Progress {
+        /// The number of offsets that remain to be scanned.
+        remaining: u64,
+    },
+}
+
+/// A running search, created by [`Client::search`]. Dropping it stops the scan.
+pub struct Search {
+    client: Client,
+    topic: TopicName,
+    filter: SearchFilter,
+    /// The offsets that remain to be scanned. The start of a range passes its end if the broker scans further.
+    ranges: BTreeMap<PartitionId, Range<u64>>,
+    response: Option<SearchResponse>,
+}
+
+/// A response that is being read.
+struct SearchResponse {
+    broker: String,
+    /// The partitions of the request.
+    partitions: Vec<PartitionId>,
+    lines: BoxStream<'static, Result<String, LinesCodecError>>,
+}
+
+impl Client {
+    /// Starts a search of the given offsets in partitions of a topic. The first request is sent by [`Search::next`].
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let data = tempfile::tempdir()?;
+    /// # let server = server::Server::start_alone(data.path()).await?;
+    /// # let address = server.http_address().to_string();
+    /// # let client = client::Client::new(&[address.clone()], std::time::Duration::from_secs(10));
+    /// # let orders = client::TopicName::new("orders")?;
+    /// # client.create(&orders, &client::NewTopic::default()).await?;
+    /// # let producer = client::Producer::builder([address]).build()?;
+    /// # producer.send("orders", "ada", "green tea").await?;
+    /// # producer.close().await?;
+    /// use client::{PartitionId, SearchEvent, SearchFilter};
+    ///
+    /// let log = client.offset_range(&orders, PartitionId(0)).await?;
+    /// let filter = SearchFilter { contains: Some("tea".to_owned()), ..SearchFilter::default() };
+    /// let offsets = [(PartitionId(0), log.log_start..log.high_watermark)];
+    /// let mut search = client.search(&orders, filter, offsets);
+    /// let mut values = Vec::new();
+    /// while let Some(event) = search.next().await? {
+    ///     if let SearchEvent::Match(record) = event {
+    ///         values.push(record.text().into_owned());
+    ///     }
+    /// }
+    /// assert_eq!(values, ["green tea"]);
+    /// # server.shutdown().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn search(
+        &self,
+        topic: &TopicName,
+        filter: SearchFilter,
+        offsets: impl IntoIterator<Item = (PartitionId, Range<u64>)>,
+    ) -> Search {
+        let ranges = offsets.into_iter().collect();
+        Search { client: self.clone(), topic: topic.clone(), filter, ranges, response: None }
+    }
+}
+
+impl Search {
+    /// Returns the next match or progress report, or `None` when all offsets have been scanned. The matches of a
+    /// partition are in offset order.
+    ///
+    /// # Errors
+    /// Fails if a broker rejects the search, or if it makes no progress within the client's timeout. Calling this method
+    /// again resumes the search.
+    pub async fn next(&mut self) -> Result<Option<SearchEvent>, Error> {
+        let (limit, mut last_error) = (self.client.timeout(), None);
+        let attempts = async {
+            let mut backoff = Backoff::default();
+            loop {
+                match self.attempt().await {
+                    Err(error) if error.is_transient() => {
+                        let delay = backoff.next(error.retry_after());
+                        last_error = Some(error);
+                        sleep(delay).await;
+                    }
+                    result => return result,
+                }
+            }
+        };
+        let result = timeout(limit, attempts).await;
+        result.unwrap_or_else(|_elapsed| {
+            let topic = &self.topic;
+            let reason = format!(
+                "the search of topic {topic} made no progress for {limit:?}; a partition may have no leader"
+            );
+            Err(last_error.unwrap_or(Error::Lost(NoResponse::timed_out(reason))))
+        })
+    }
+
+    /// Returns the next event from one broker. After a failure that is specific to it, another broker is preferred.
+    async fn attempt(&mut self) -> Result<Option<SearchEvent>, Error> {
+        let (client, brokers) = (self.client.clone(), self.client.broker_order(None));
+        let current = self.response.as_ref().map(|response| &response.broker);
+        let Some(broker) = current.or(brokers.first()).cloned() else {
+            return Err(Error::Invalid("no broker address was given".to_owned()));
+        };
+        let result = tokio::select! {
+            result = self.read_event(&broker) => result,
+            () = client.wait_until_hung(&broker), if brokers.len() > 1 => {
+                Err(Error::Lost(NoResponse::timed_out(format!("{broker} does not respond"))))
+            }
+        };
+        if result.as_ref().is_err_and(Error::is_broker_specific) {
+            client.demote(&broker);
+        }
+        result
+    }
+
+    /// Reads lines up to the next event, and sends a new request whenever a response has ended.
+    async fn read_event(&mut self, broker: &str) -> Result<Option<SearchEvent>, Error> {
+        loop {
+            // An error drops the response, so that the next call sends a new request.
+            let mut response = match self.response.take() {
+                Some(response) => response,
+                None if self.ranges.values().all(Range::is_empty) => return Ok(None),
+                None => self.request(broker).await?,
+            };
+            match response.next_line().await? {
+                Line::Record(line) => {
+                    self.response = Some(response);
+                    if let Some(record) = self.accept(line)? {
+                        return Ok(Some(SearchEvent::Match(record)));
+                    }
+                }
+                Line::Progress(progress) => {
+                    if self.advance(&progress, &response.partitions)? {
+                        self.response = Some(response);
+                    }
+                    let ranges = self.ranges.values();
+                    let left = ranges.map(|range| range.end.saturating_sub(range.start));
+                    let remaining = left.fold(0, u64::saturating_add);
+                    return Ok(Some(SearchEvent::Progress { remaining }));
+                }
+            }
+        }
+    }
+
+    /// Requests a scan of the first partitions that are not finished.
+    async fn request(&mut self, broker: &str) -> Result<SearchResponse, Error> {
+        let unfinished = self.ranges.iter().filter(|(_, range)| !range.is_empty());
+        let (partitions, offsets): (Vec<PartitionId>, Vec<String>) = unfinished
+            .take(REQUEST_PARTITIONS_MAX)
+            .map(|(partition, range)| (*partition, format!("{partition}:{}", range.start)))
+            .unzip();
+        let SearchFilter { contains, key, header, json } = &self.filter;
+        let conditions = [("contains", contains), ("key", key), ("header", header), ("json", json)];
+        let query: Vec<String> = conditions
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_ref()?))))
+            .chain([format!("max_found={REQUEST_MATCHES_MAX}&offsets={}", offsets.join(","))])
+            .collect();
+        let target = format!("/v1/topics/{}/search?{}", self.topic, query.join("&"));
+        let url = self.client.url(broker, &target).map_err(Error::NotSent)?;
+        let call = Call::get(target).accept("application/x-ndjson");
+        let lost = |error| Error::from_reqwest(broker, &error);
+        let response = self.client.http.execute(call.build_request(url)).await.map_err(lost)?;
+        if !response.status().is_success() {
+            let (status, headers) = (response.status(), response.headers().clone());
+            let body = response.bytes().await.map_err(lost)?;
+            return Err(CallResponse::new(status, headers, body).to_error(broker, &call));
+        }
+        let body =
+            StreamReader::new(response.bytes_stream().map(|it| it.map_err(io::Error::other)));
+        let lines = FramedRead::new(body, LinesCodec::new_with_max_length(LINE_BYTES_MAX)).boxed();
+        Ok(SearchResponse { broker: broker.to_owned(), partitions, lines })
+    }
+
+    /// Advances past a matching record and returns it, unless it is outside the remaining range of its partition.
+    fn accept(&mut self, line: RecordLine) -> Result<Option<Record>, Error> {
+        let partition = PartitionId(line.partition);
+        let Some(range) = self.ranges.get_mut(&partition).filter(|it| it.contains(&line.offset))
+        else {
+            return Ok(None);
+        };
+        let header = |HeaderLine { name, value, encoding }| {
+            Ok(RecordHeader { name, value: decode(value, encoding)? })
+        };
+        let record = Record {
+            at: Arc::new(TopicPartition::new(self.topic.clone(), partition)),
+            offset: line.offset,
+            timestamp: line.timestamp,
+            key: decode(line.key, line.key_encoding)?,
+            value: decode(line.value, line.value_encoding)?,
+            headers: line.headers.into_iter().map(header).collect::<Result<_, Error>>()?,
+        };
+        range.start = record.offset + 1;
+        Ok(Some(record))
+    }
+
+    /// Applies a progress line of a request for `partitions`. Returns whether the rest of the response is useful.
+    fn advance(
+        &mut self,
+        progress: &ProgressLine,
+        partitions: &[PartitionId],
+    ) -> Result<bool, Error> {
+        // The broker scans up to the end of the log, which may be far beyond the end of a range.
+        let mut is_past_range = false;
+        for pair in progress.offsets.split(',') {
+            let parsed = pair.split_once(':').and_then(|(partition, next)| {
+                Some((PartitionId(partition.parse().ok()?), next.parse::<u64>().ok()?))
+            });
+            let (partition, next) = parsed.ok_or_else(|| {
+                Error::Unreadable(format!("search position {pair:?} is not PARTITION:OFFSET"))
+            })?;
+            if let Some(range) = self.ranges.get_mut(&partition) {
+                is_past_range |= range.is_empty() && next > range.start;
+                range.start = range.start.max(next);
+            }
+        }
+        if progress.end.as_deref() == Some("all") {
+            self.ranges.retain(|partition, _| !partitions.contains(partition));
+        }
+        let is_unfinished = |partition| self.ranges.get(partition).is_some_and(|it| !it.is_empty());
+        Ok(progress.end.is_none() && !is_past_range && partitions.iter().any(is_unfinished))
+    }
+}
+
+impl fmt::Debug for Search {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, filter, ranges, .. } = self;
+        f.debug_struct("Search")
+            .field("topic", topic)
+            .field("filter", filter)
+            .field("ranges", ranges)
+            .finish_non_exhaustive()
+    }
+}
+
+impl SearchResponse {
+    /// Returns the next line that is not a heartbeat. A complete response ends with a progress line or an error.
+    async fn next_line(&mut self) -> Result<Line, Error> {
+        loop {
+            match self.lines.next().await {
+                Some(Ok(line)) if line.is_empty() => {}
+                Some(Ok(line)) => return Line::parse(&line),
+                Some(Err(LinesCodecError::MaxLineLengthExceeded)) => {
+                    let reason =
+                        format!("a matching record exceeds {LINE_BYTES_MAX} bytes as JSON");
+                    return Err(Error::Unreadable(reason));
+                }
+                Some(Err(LinesCodecError::Io(_))) | None => {
+                    let reason = format!("{}: the search response was cut off", self.broker);
+                    return Err(Error::Lost(reason.into()));
+                }
+            }
+        }
+    }
+}
+
+/// A line of a response.
+enum Line {
+    Record(RecordLine),
+    Progress(ProgressLine),
+}
+
+impl Line {
+    /// Parses a line. An error line becomes the error that it describes.
+    fn parse(line: &str) -> Result<Self, Error> {
+        /// The fields that identify the kind of a line.
+        #[derive(Deserialize)]
+        struct Kind {
+            error_code: Option<u32>,
+            offset: Option<u64>,
+        }
+        fn json<T: DeserializeOwned>(line: &str) -> Result<T, Error> {
+            serde_json::from_str(line)
+                .map_err(|error| Error::Unreadable(format!("search response: {error}")))
+        }
+        match json(line)? {
+            Kind { error_code: Some(code), .. } => {
+                // An error code above 999 starts with its HTTP status.
+                let status =
+                    u16::try_from(if code > 999 { code / 100 } else { code }).unwrap_or(500);
+                let error = ErrorBody { outcome: Some(WriteOutcome::NotAppended), ..json(line)? };
+                Err(Error::Refused { status, error, retry_after: None })
+            }
+            Kind { offset: Some(_), .. } => json(line).map(Self::Record),
+            Kind { .. } => json(line).map(Self::Progress),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct ProgressLine {
+    /// The next offset of each partition, as `partition:offset,…`.
+    offsets: String,
+    /// Why the response ends; present only in its last line.
+    end: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct RecordLine {
+    partition: u32,
+    offset: u64,
+    timestamp: i64,
+    key: Option<String>,
+    key_encoding: Option<Encoding>,
+    value: Option<String>,
+    value_encoding: Option<Encoding>,
+    #[serde(default)]
+    headers: Vec<HeaderLine>,
+}
+
+#[derive(Deserialize)]
+struct HeaderLine {
+    name: String,
+    value: Option<String>,
+    encoding: Option<Encoding>,
+}
+
+/// The encoding of bytes that are not UTF-8.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Encoding {
+    Base64,
+}
+
+fn decode(text: Option<String>, encoding: Option<Encoding>) -> Result<Option<Bytes>, Error> {
+    let decode = |text: String| match encoding {
+        None => Ok(text.into()),
+        Some(Encoding::Base64) => STANDARD
+            .decode(text)
+            .map(Bytes::from)
+            .map_err(|error| Error::Unreadable(format!("search response: {error}"))),
+    };
+    text.map(decode).transpose()
+}
