@@ -9,6 +9,7 @@ mod live;
 mod sample;
 mod topic_settings;
 mod trace_url;
+pub mod units;
 mod web;
 
 use clap::{Args as _, Command, FromArgMatches as _};
@@ -117,7 +118,7 @@ pub struct Config {
     #[arg(long, env = "OTTLA_NEW_TOPIC_PARTITIONS", value_name = "N", default_value_t = 1)]
     #[arg(hide_short_help = true, value_parser = clap::value_parser!(u32).range(1..))]
     pub new_topic_partitions: u32,
-    /// Default settings for new topics, as NAME=VALUE,… (for example retention.ms=86400000)
+    /// Default settings for new topics, as NAME=VALUE,… (for example retention.ms=1d)
     #[arg(long, env = "OTTLA_NEW_TOPIC_SETTINGS", value_name = "SETTINGS", default_value = "")]
     #[arg(hide_short_help = true)]
     pub new_topic_settings: TopicSettings,
@@ -198,6 +199,7 @@ pub struct Config {
     /// Rate limit for sending and for receiving data of new replicas, in bytes per second; 0 means unlimited
     #[arg(long, env = "OTTLA_MOVE_BYTES_PER_SECOND", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "67108864")]
+    #[arg(value_parser = units::bytes::<u64>)]
     pub move_bytes_per_second: u64,
     /// Time to keep serving after SIGTERM while /readyz returns 503 to load balancers, in milliseconds
     #[arg(long = "drain-ms", env = "OTTLA_DRAIN_MS", value_name = "MS", default_value = "0")]
@@ -253,6 +255,7 @@ pub struct Config {
     /// Size at which a segment is sealed, in bytes
     #[arg(long, env = "OTTLA_SEGMENT_BYTES", value_name = "BYTES", default_value = "67108864")]
     #[arg(hide_short_help = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     pub segment_bytes: u64,
     /// Interval between retention checks, in milliseconds
     #[arg(long = "retention-check-ms", env = "OTTLA_RETENTION_CHECK_MS", value_name = "MS")]
@@ -277,15 +280,19 @@ pub struct Config {
     /// Size of the cache of recent entries, shared by all logs, in bytes
     #[arg(long, env = "OTTLA_TAIL_CACHE_BYTES", value_name = "BYTES", default_value = "67108864")]
     #[arg(hide_short_help = true)]
+    #[arg(value_parser = units::bytes::<usize>)]
     pub tail_cache_bytes: usize,
     /// Free disk space below which the disk is reported as low, in bytes [default: 5 %, at most 10 GiB]
     #[arg(long, env = "OTTLA_DISK_LOW_BYTES", value_name = "BYTES", hide_short_help = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     pub disk_low_bytes: Option<u64>,
     /// Free disk space below which records are rejected, in bytes [default: 2 %, at most 1 GiB]
     #[arg(long, env = "OTTLA_DISK_FULL_BYTES", value_name = "BYTES", hide_short_help = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     pub disk_full_bytes: Option<u64>,
     /// Disk space reserved for trimming and starting on a full disk, in bytes [default: 1 %, 4 to 16 MiB]
     #[arg(long, env = "OTTLA_DISK_RESERVE_BYTES", value_name = "BYTES", hide_short_help = true)]
+    #[arg(value_parser = units::bytes::<u64>)]
     pub disk_reserve_bytes: Option<u64>,
     /// Interval between heartbeat rounds, which the node's partitions share in rotation, in milliseconds
     #[arg(long = "heartbeat-ms", env = "OTTLA_HEARTBEAT_MS", value_name = "MS")]
@@ -306,10 +313,12 @@ pub struct Config {
     /// Maximum payload bytes waiting to be committed
     #[arg(long, env = "OTTLA_PROPOSAL_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "134217728")]
+    #[arg(value_parser = units::bytes::<usize>)]
     pub proposal_bytes_max: usize,
     /// Maximum bytes of in-flight produce requests
     #[arg(long, env = "OTTLA_PRODUCE_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "134217728")]
+    #[arg(value_parser = units::bytes::<usize>)]
     pub produce_bytes_max: usize,
     /// Maximum number of in-flight fetches, including those waiting for records
     #[arg(long, env = "OTTLA_FETCHES_MAX", value_name = "N", default_value = "4096")]
@@ -318,6 +327,7 @@ pub struct Config {
     /// Maximum size of an HTTP request body, in bytes
     #[arg(long, env = "OTTLA_HTTP_BODY_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "67108864")]
+    #[arg(value_parser = units::bytes::<usize>)]
     pub http_body_bytes_max: usize,
     /// Maximum number of in-flight HTTP requests
     #[arg(long, env = "OTTLA_HTTP_REQUESTS_MAX", value_name = "N", default_value = "4096")]
@@ -348,8 +358,8 @@ fn flags() -> Command {
     Config::augment_args(Command::new(NAME)).mut_args(|flag| flag.env(None::<&'static str>))
 }
 
-fn milliseconds(text: &str) -> Result<Duration, std::num::ParseIntError> {
-    text.parse().map(Duration::from_millis)
+fn milliseconds(text: &str) -> Result<Duration, String> {
+    units::milliseconds(text).map(Duration::from_millis)
 }
 
 /// The highest feature level that this build supports. It is raised with the first replicated command, format or value
@@ -606,6 +616,7 @@ pub use self::{
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::builder::Str;
 
     fn parse(args: &[&str]) -> Config {
         let matches = flags().get_matches_from([&[NAME], args].concat());
@@ -626,6 +637,22 @@ mod tests {
         for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
             let variable = flag.get_long().unwrap().to_uppercase().replace('-', "_");
             assert_eq!(flag.get_env().unwrap().to_str(), Some(&*format!("OTTLA_{variable}")));
+        }
+    }
+
+    #[test]
+    fn every_duration_and_size_accepts_units() {
+        for flag in flags().get_arguments() {
+            let name = flag.get_long().unwrap();
+            let value_name = flag.get_value_names().and_then(<[_]>::first).map(Str::as_str);
+            let (with_unit, plain) = match value_name {
+                Some("MS") => ("2s", "2000"),
+                Some("BYTES") => ("2MB", "2000000"),
+                _ => continue,
+            };
+            let flag = format!("--{name}");
+            assert_eq!(parse(&[&flag, with_unit]), parse(&[&flag, plain]), "{name}");
+            assert_eq!(units::plain_value(name, with_unit), plain, "{name}");
         }
     }
 

@@ -1,24 +1,9 @@
 //! Parses sizes on the command line, and formats numbers for text output. JSON output uses plain numbers.
 
-use bytesize::ByteSize;
 use std::fmt;
 use std::time::Duration;
 
-/// Parses a whole number of bytes with a binary unit, such as `7B` or `512MiB`.
-///
-/// `M` and `MB` are rejected, because `bytesize` reads them as powers of 1000 and many other tools as powers of 1024.
-pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    let is_binary = matches!(unit.as_bytes(), [b'B'] | [b'A'..=b'Z', b'i', b'B']);
-    match text.parse().ok().filter(|_| is_binary) {
-        // `bytesize` saturates on overflow.
-        Some(ByteSize(u64::MAX)) => {
-            Err(format!("{text:?} is too large: a size must be below 16EiB"))
-        }
-        Some(ByteSize(bytes)) => Ok(bytes),
-        None => Err(format!("{text:?} is not a size, such as 512MiB or 4GiB")),
-    }
-}
+pub(crate) use server::config::units::{bytes as parse_bytes, size as parse};
 
 /// Bytes, shown in binary units with three digits: `1.50 MiB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,19 +98,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_size_is_a_whole_number_with_a_binary_unit() {
+    fn a_size_is_a_number_with_an_unambiguous_unit() {
         for (text, bytes) in [
             ("0B", 0),
             ("7B", 7),
             ("064KiB", 64 << 10),
             ("1MiB", 1 << 20),
+            ("1MB", 1_000_000),
+            ("1mib", 1 << 20),
+            ("1 MiB", 1 << 20),
+            ("1.5MiB", 3 << 19),
             ("4GiB", 4 << 30),
             ("2TiB", 2 << 40),
             ("9007199254740993B", (1 << 53) + 1),
         ] {
             assert_eq!(parse(text), Ok(bytes), "{text}");
         }
-        for text in ["", "4", "B", "1M", "1MB", "1m", "1mib", "1XiB", "1.5MiB", "1 MiB", "-1B"] {
+        for text in ["", "4", "B", "1M", "1m", "1XiB", "1,5MiB", "-1B"] {
             assert!(parse(text).unwrap_err().contains("is not a size"), "{text}");
         }
         for text in ["16777216TiB", "18446744073709551616B"] {

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use client::Client;
 use protocol::api::SettingView;
 use serde::Serialize;
-use server::config::{ExplainedSetting, explain, nearest, setting_names};
+use server::config::{ExplainedSetting, explain, nearest, setting_names, units};
 use server::metadata::settings::TABLE;
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// List the dynamic broker settings with their values, sources and descriptions
-    #[command(visible_alias = "ls")]
+    #[command(visible_alias = "ls", alias = "describe")]
     List,
     /// Print the value of a setting
     Get {
@@ -32,11 +32,12 @@ pub(crate) enum ConfigCommand {
     Set {
         /// The setting to change
         name: String,
-        /// The new value of the setting
+        /// The new value of the setting; durations and sizes accept units, such as 30s or 10MB
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
     /// Remove the cluster-wide value, so that each broker uses its own flags, environment or config file
+    #[command(alias = "unset")]
     Reset {
         /// The setting to reset
         name: String,
@@ -63,7 +64,11 @@ pub(crate) async fn run(
             output.result(&explain_setting(&name, client).await?, Explanation::text)?;
             return Ok(Exit::Done);
         }
-        ConfigCommand::Set { name, value } => (name, Some(value)),
+        ConfigCommand::Set { name, value } => {
+            // Older brokers reject units.
+            let value = units::plain_value(&name, &value);
+            (name, Some(value))
+        }
         ConfigCommand::Reset { name } => (name, None),
     };
     let changes = BTreeMap::from([(name.clone(), value)]);

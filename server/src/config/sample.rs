@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 
 /// Returns a configuration file that lists every setting with its help and default. All lines are commented out.
 pub fn sample() -> String {
-    let mut text = "# Node settings for `ottla server --config FILE`. Flags and OTTLA_* variables override them.\n"
+    let mut text = "# Node settings for `ottla server --config FILE`. Flags and OTTLA_* variables override them.\n\
+                    # Durations and sizes also accept units, in quotes: \"30s\", \"7d\", \"10MB\", \"4GiB\".\n"
         .to_owned();
     for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
         let (Some(name), false) = (flag.get_long(), flag.is_hide_set()) else { continue };

@@ -1,5 +1,6 @@
 //! A list of topic settings in a single value, such as `retention.ms=86400000,cleanup.policy=compact,delete`.
 
+use super::units;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ impl FromStr for TopicSettings {
         for part in text.split(',').filter(|part| !part.is_empty()) {
             match (part.split_once('='), last.and_then(|last| settings.get_mut(last))) {
                 (Some((name, value)), _) => {
-                    settings.insert(name.to_owned(), value.to_owned());
+                    settings.insert(name.to_owned(), units::plain_number(name, value));
                     last = Some(name);
                 }
                 // A value may itself be a comma-separated list.

@@ -1,6 +1,4 @@
 //! Parses the `--batch` option, which gives the size of a request as a record count or in bytes.
-//!
-//! Sizes are in binary units: `64KiB`.
 
 pub(in crate::bench) use crate::cli::size::parse as size;
 use std::fmt;
@@ -63,11 +61,11 @@ mod tests {
         assert_eq!("1000".parse(), Ok(RequestSize::Records(1000)));
         assert_eq!("64KiB".parse(), Ok(RequestSize::Bytes(65_536)));
         assert_eq!("1MiB".parse(), Ok(RequestSize::Bytes(1 << 20)));
-        for invalid in ["", "0", "0B", "KiB", "64kb", "1.5MiB", "-1"] {
+        for invalid in ["", "0", "0B", "KiB", "64k", "1,5MiB", "-1"] {
             assert!(invalid.parse::<RequestSize>().is_err(), "{invalid}");
         }
         assert_eq!((size("4GiB"), size("7B")), (Ok(4 << 30), Ok(7)));
-        for invalid in ["", "4", "4GB", "99999999TiB", "GiB"] {
+        for invalid in ["", "4", "4G", "99999999TiB", "GiB"] {
             size(invalid).unwrap_err();
         }
     }

@@ -56,6 +56,7 @@ const LARGE_BATCH_BYTES: usize = 900 << 10;
 pub(super) struct LoadArgs {
     /// Size of each record's value in bytes (32 to 1048576)
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
+    #[arg(value_parser = crate::cli::size::parse_bytes::<usize>)]
     record_size: usize,
     /// Size of each request, as a record count (1000) or in bytes (64KiB)
     /// [default: 64KiB; with --path single: 1]

@@ -1,5 +1,6 @@
 //! Parses the `name=value` argument of `--set`.
 
+use server::config::units;
 use std::str::FromStr;
 
 /// A setting and its value.
@@ -7,7 +8,8 @@ use std::str::FromStr;
 pub(super) struct Setting {
     /// The name of the setting.
     pub(super) name: String,
-    /// The value of the setting, which may be empty and may contain `=`.
+    /// The value of the setting, which may be empty and may contain `=`. Units are already converted, because
+    /// older brokers reject them.
     pub(super) value: String,
 }
 
@@ -17,7 +19,7 @@ impl FromStr for Setting {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('=') {
             Some((name, value)) if !name.is_empty() => {
-                Ok(Self { name: name.to_owned(), value: value.to_owned() })
+                Ok(Self { name: name.to_owned(), value: units::plain_value(name, value) })
             }
             Some(_) | None => Err(format!("{text:?} is not NAME=VALUE")),
         }

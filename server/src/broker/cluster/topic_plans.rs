@@ -5,7 +5,7 @@ use super::placement_capacity::PlacementCapacity;
 use super::plan::Plan;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
 use super::summary;
-use crate::config::{Config, ConfigError, TopicSettings, check_live};
+use crate::config::{Config, ConfigError, TopicSettings, check_live, units};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::{canonical_changes, canonical_values};
 use crate::metadata::{Command, Image, Origin, Settings, Topic};
@@ -26,6 +26,8 @@ pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
     let mut stored = changes.clone();
     for (name, value) in &mut stored {
         let defaults = check_live(name, value.as_deref()).map_err(invalid)?.new_topic_settings;
+        // An older broker would ignore a value with a unit.
+        *value = value.as_deref().map(|value| units::plain_value(name, value));
         let canonical = topic_settings(image, &defaults.0)?;
         Settings::of(canonical.clone()).check_consistent()?;
         if canonical != defaults.0 {

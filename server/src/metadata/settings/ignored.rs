@@ -4,6 +4,7 @@
 //! promises behaviour which Ottla does not have is rejected.
 
 use super::syntax;
+use crate::config::units;
 use crate::error::{Error, ErrorKind};
 
 /// A setting that is accepted and not stored.
@@ -80,7 +81,8 @@ impl IgnoredSetting {
                 (syntax::boolean(value) == Some(false), format!("only false, because {reason}"))
             }
             IgnoredSettingValues::Integer(min, max) => (
-                syntax::integer(value).is_some_and(|number| (min..=max).contains(&number)),
+                syntax::integer(&units::plain_number(self.name, value))
+                    .is_some_and(|number| (min..=max).contains(&number)),
                 format!("a number from {min} to {max}"),
             ),
             IgnoredSettingValues::Replicas => (

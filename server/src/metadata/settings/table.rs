@@ -2,6 +2,7 @@
 
 use super::syntax;
 use crate::config::nearest;
+use crate::config::units::{self, Quantity};
 use crate::error::{Error, ErrorKind};
 
 /// The definition of a topic setting.
@@ -234,14 +235,19 @@ impl Setting {
         self.canonical(value).map(drop)
     }
 
-    /// Returns the spelling in which a value is stored, such as `compact,delete` for `compact, delete`.
+    /// Returns the spelling in which a value is stored, such as `compact,delete` for `compact, delete`, or `1000` for
+    /// `1s`.
     ///
     /// # Errors
     ///
     /// Fails if the setting does not accept the value. The message names the setting, the value and the bounds.
     pub fn canonical(&self, value: &str) -> Result<String, Error> {
-        self.values.canonical(value).ok_or_else(|| {
-            let message = format!("{}={value:?}: expected {}", self.name, self.values.describe());
+        self.values.canonical(&units::plain_number(self.name, value)).ok_or_else(|| {
+            let units = Quantity::of_setting(self.name).map(|quantity| {
+                format!("; a value may have a unit, as in {}", quantity.examples())
+            });
+            let (expected, units) = (self.values.describe(), units.unwrap_or_default());
+            let message = format!("{}={value:?}: expected {expected}{units}", self.name);
             Error::new(ErrorKind::InvalidSettings, message)
         })
     }
@@ -404,6 +410,17 @@ mod tests {
             let setting = Setting::named(name).unwrap();
             assert_eq!(setting.canonical(value).unwrap(), canonical, "{name}={value:?}");
             assert_eq!(setting.level(canonical), level, "{name}={value:?}");
+        }
+    }
+
+    #[test]
+    fn a_value_with_a_unit_is_stored_as_a_number_within_the_same_bounds() {
+        let canonical = |name, value| Setting::named(name).unwrap().canonical(value);
+        assert_eq!(canonical(RETENTION_MS, "7d").unwrap(), "604800000");
+        assert_eq!(canonical(RETENTION_BYTES, "10GB").unwrap(), "10000000000");
+        for (name, value) in [(MAX_MESSAGE_BYTES, "33MiB"), (SEGMENT_MS, "0s"), (FLUSH_MS, "1MB")] {
+            let error = canonical(name, value).unwrap_err();
+            assert!(error.message.contains(&format!("{name}={value:?}")), "{error}");
         }
     }
 
