@@ -4,26 +4,35 @@ use super::user::user_name;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::Size;
+use crate::cli::size::{self, Size};
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
 use client::{Client, QuotaEntry};
+use std::net::IpAddr;
 
 /// The subcommands of `ottla quota`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the quotas
-    #[command(visible_alias = "ls")]
+    #[command(visible_alias = "ls", alias = "describe")]
     List,
-    /// Set the quota of a user, client id or IP address, replacing its previous limits
+    /// Set limits of a user, client id or IP address, and keep its other limits
+    #[command(after_help = "\
+Examples:
+  ottla quota set --user loader --produce 10MB   limit writes to 10,000,000 bytes per second
+  ottla quota set --user loader --fetch 64MiB    also limit reads
+  ottla quota set --user loader --produce none   remove only the limit on writes")]
     Set {
         #[command(flatten)]
         owner: QuotaEntityArgs,
         #[command(flatten)]
         limits: Limits,
+        /// Remove the limits that are not given, instead of keeping them
+        #[arg(long)]
+        replace: bool,
     },
     /// Remove the quota of a user, client id or IP address, so that the default quota applies
-    #[command(visible_alias = "rm")]
+    #[command(visible_alias = "rm", alias = "delete")]
     Remove(QuotaEntityArgs),
 }
 
@@ -39,28 +48,83 @@ pub(crate) struct QuotaEntityArgs {
     client_id: Option<String>,
     /// A client IP address, or * as the default for addresses without their own quota
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "client_id"])]
+    #[arg(value_parser = parse_ip)]
     ip: Option<String>,
+}
+
+/// Parses `*` or an IP address, and returns it in the canonical form in which quotas are stored.
+fn parse_ip(text: &str) -> Result<String, String> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_canonical().to_string()),
+        Err(_) if text == "*" => Ok(text.to_owned()),
+        Err(_) => Err(format!("{text:?} is neither an IP address nor *")),
+    }
 }
 
 /// The limits of a quota, which each broker enforces separately.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Limits {
-    /// Maximum bytes produced per second
-    #[arg(long, value_name = "BYTES")]
-    produce: Option<u64>,
-    /// Maximum bytes fetched per second
-    #[arg(long, value_name = "BYTES")]
-    fetch: Option<u64>,
-    /// Maximum request processing time, as a percentage of one thread
-    #[arg(long, value_name = "PERCENT")]
-    request_percentage: Option<u64>,
-    /// Maximum partitions created or deleted per second
-    #[arg(long, value_name = "PARTITIONS")]
-    controller_mutation_rate: Option<u64>,
-    /// Maximum new connections per second from the address
-    #[arg(long, value_name = "CONNECTIONS")]
-    connection_creation_rate: Option<u64>,
+    /// Maximum bytes produced per second, such as 10MB, or none
+    #[arg(long, value_name = "BYTES", value_parser = parse_byte_rate)]
+    produce: Option<Limit>,
+    /// Maximum bytes fetched per second, such as 10MB, or none
+    #[arg(long, value_name = "BYTES", value_parser = parse_byte_rate)]
+    fetch: Option<Limit>,
+    /// Maximum request processing time, as a percentage of one thread, or none
+    #[arg(long, value_name = "PERCENT", value_parser = parse_count)]
+    request_percentage: Option<Limit>,
+    /// Maximum partitions created or deleted per second, or none
+    #[arg(long, value_name = "PARTITIONS", value_parser = parse_count)]
+    controller_mutation_rate: Option<Limit>,
+    /// Maximum new connections per second from the address, or none
+    #[arg(long, value_name = "CONNECTIONS", value_parser = parse_count)]
+    connection_creation_rate: Option<Limit>,
+}
+
+impl Limits {
+    /// Changes the given limits of a quota.
+    fn apply_to(&self, quota: &mut QuotaEntry) {
+        for (limit, value) in [
+            (self.produce, &mut quota.produce_bytes_per_second),
+            (self.fetch, &mut quota.fetch_bytes_per_second),
+            (self.request_percentage, &mut quota.request_percentage),
+            (self.controller_mutation_rate, &mut quota.controller_mutation_rate),
+            (self.connection_creation_rate, &mut quota.connection_creation_rate),
+        ] {
+            match limit {
+                Some(Limit::Set(new)) => *value = Some(new),
+                Some(Limit::Remove) => *value = None,
+                None => {}
+            }
+        }
+    }
+}
+
+/// A change to one limit of a quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Limit {
+    Set(u64),
+    Remove,
+}
+
+/// Parses `none`, or a number of bytes with an optional unit and an optional `/s`.
+fn parse_byte_rate(text: &str) -> Result<Limit, String> {
+    match text {
+        "none" => Ok(Limit::Remove),
+        _ => size::parse_bytes(text.strip_suffix("/s").unwrap_or(text)).map(Limit::Set),
+    }
+}
+
+/// Parses `none`, or a whole number.
+fn parse_count(text: &str) -> Result<Limit, String> {
+    match text {
+        "none" => Ok(Limit::Remove),
+        _ => text
+            .parse()
+            .map(Limit::Set)
+            .map_err(|_not_a_number| format!("{text:?} is neither a whole number nor none")),
+    }
 }
 
 /// Runs an `ottla quota` subcommand.
@@ -73,17 +137,14 @@ pub(crate) async fn run(
         QuotaCommand::List => {
             output.result(&client.quotas().await?, |quotas| format_table(quotas))?;
         }
-        QuotaCommand::Set { owner: QuotaEntityArgs { user, client_id, ip }, limits } => {
-            let quota = QuotaEntry {
-                user: user.map(|user| user_name(&user).to_owned()),
-                client_id,
-                ip,
-                produce_bytes_per_second: limits.produce,
-                fetch_bytes_per_second: limits.fetch,
-                request_percentage: limits.request_percentage,
-                controller_mutation_rate: limits.controller_mutation_rate,
-                connection_creation_rate: limits.connection_creation_rate,
-            };
+        QuotaCommand::Set { owner: QuotaEntityArgs { user, client_id, ip }, limits, replace } => {
+            let user = user.map(|user| user_name(&user).to_owned());
+            let mut quota = QuotaEntry { user, client_id, ip, ..QuotaEntry::default() };
+            if !replace {
+                let mut quotas = client.quotas().await?.into_iter();
+                quota = quotas.find(|existing| has_same_entity(existing, &quota)).unwrap_or(quota);
+            }
+            limits.apply_to(&mut quota);
             client.set_quota(&quota).await?;
             output.done(&quota, |quota| format_table(std::slice::from_ref(quota)))?;
         }
