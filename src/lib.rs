@@ -66,7 +66,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// A replicated, partitioned event log over HTTP.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, about, after_help = Exit::HELP, propagate_version = true)]
-#[command(max_term_width = 100)]
+#[command(max_term_width = cli::args::HELP_WIDTH_MAX)]
 pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
@@ -127,32 +127,34 @@ enum Command {
     /// Run one broker
     Server(Box<commands::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
-    #[command(subcommand)]
+    #[command(subcommand, alias = "topics")]
     Topic(topic::TopicCommand),
     /// Append lines from standard input or a file to a topic
+    #[command(aliases = ["pub", "publish"])]
     Produce(commands::produce::ProduceArgs),
     /// Print the records of topics and follow new ones
+    #[command(aliases = ["sub", "subscribe"])]
     Consume(commands::consume::ConsumeArgs),
     /// Print the records of a topic that match a text, key, header or JSON field
     Search(commands::search::SearchArgs),
     /// List, describe, reset and delete consumer groups
-    #[command(subcommand)]
+    #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(commands::group::GroupCommand),
     /// Check the health of the cluster, show its brokers, and run cluster-wide operations
     #[command(subcommand)]
     Cluster(commands::cluster::ClusterCommand),
     /// Show and change cluster-wide broker settings without a restart
-    #[command(subcommand)]
+    #[command(subcommand, alias = "configs")]
     Config(commands::config::ConfigCommand),
     /// Show live broker and topic traffic and consumer group lag
     Top(commands::top::TopArgs),
     /// Show recent events: changes to leaders, brokers, topics, replica moves and disks
     Events(commands::events::EventsArgs),
     /// List, drain, decommission and remove brokers
-    #[command(subcommand)]
+    #[command(subcommand, alias = "brokers")]
     Broker(commands::broker::BrokerCommand),
     /// Move the replicas of partitions to other brokers
-    #[command(subcommand)]
+    #[command(subcommand, alias = "partitions")]
     Partition(commands::partition::PartitionCommand),
     /// Back up a cluster to a directory or a bucket, and restore it
     #[command(subcommand)]
@@ -166,16 +168,16 @@ enum Command {
     #[command(subcommand)]
     Security(commands::security::SecurityCommand),
     /// List, create, alter and delete the users of a secured cluster
-    #[command(subcommand)]
+    #[command(subcommand, alias = "users")]
     User(commands::user::UserCommand),
     /// List, create and delete access tokens for applications
     #[command(subcommand)]
     Token(commands::token::TokenCommand),
     /// Manage and check access control lists (ACLs)
-    #[command(subcommand)]
+    #[command(subcommand, alias = "acls")]
     Acl(commands::user::AclCommand),
     /// Manage rate limits for users, client ids and IP addresses
-    #[command(subcommand)]
+    #[command(subcommand, alias = "quotas")]
     Quota(commands::quota::QuotaCommand),
     /// Manage saved cluster connections and select the current one
     #[command(subcommand)]
@@ -193,6 +195,7 @@ enum Command {
     #[command(subcommand)]
     Generate(commands::generate::GenerateCommand),
     /// Print a shell completion script
+    #[command(alias = "completion")]
     Completions(commands::completions::CompletionsArgs),
     /// Print the version
     Version,

@@ -3,24 +3,27 @@
 use super::exit::Exit;
 use super::failure::Failure;
 use super::output::{Colour, Format, Notes, Output};
+use super::{help, spellings};
 use crate::Cli;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+/// The maximum width of the help, in columns.
+pub(crate) const HELP_WIDTH_MAX: usize = 100;
 /// The footer of each subcommand's help.
 const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 
 /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit code
 /// as the error.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
-    let args: Vec<OsString> = std::env::args_os().collect();
     let mut command = command();
+    let args = spellings::translate(&command, std::env::args_os().collect());
     let matches = command.try_get_matches_from_mut(&args);
     let error = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli),
-        Err(error) => error,
+        Err(error) => with_hint(error, &command, &args),
     };
     let is_help_or_version =
         matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
@@ -33,7 +36,7 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
     Err(if is_help_or_version { Exit::Done } else { Exit::Usage }.into())
 }
 
-/// Builds the clap command, with a pointer to the exit codes in the help of every subcommand.
+/// Builds the clap command, with grouped help and a pointer to the exit codes in the help of every subcommand.
 pub(crate) fn command() -> Command {
     fn with_exit_codes(command: Command) -> Command {
         if command.has_subcommands() {
@@ -42,7 +45,28 @@ pub(crate) fn command() -> Command {
         let help = command.get_after_help().map(|help| format!("{help}\n\n")).unwrap_or_default();
         command.after_help(format!("{help}{EXIT_CODES}"))
     }
-    Cli::command().mut_subcommands(with_exit_codes)
+    help::with_groups(Cli::command().mut_subcommands(with_exit_codes))
+}
+
+/// Replaces clap's suggestions, which go by similar spelling, if the rejected argument is known from another tool.
+fn with_hint(mut error: clap::Error, command: &Command, args: &[OsString]) -> clap::Error {
+    let rejected = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
+    // An invalid value is reported with the name of its flag and a placeholder: `--offset <WHERE>`.
+    let rejected = rejected.map(ToString::to_string).unwrap_or_default();
+    let rejected = rejected.split(' ').next().unwrap_or_default();
+    let is_unknown = matches!(
+        error.kind(),
+        ErrorKind::UnknownArgument
+            | ErrorKind::InvalidSubcommand
+            | ErrorKind::InvalidValue
+            | ErrorKind::ValueValidation
+    );
+    if is_unknown && let Some(hint) = spellings::hint(command, args, rejected) {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+    }
+    error
 }
 
 /// Replaces the usage line of an error with that of the subcommand. The line that clap generates lists every flag that
@@ -122,6 +146,26 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn every_duration_and_size_flag_accepts_units() {
+        fn check(command: &Command) {
+            for flag in command.get_arguments() {
+                let value = match flag.get_value_names().and_then(<[_]>::first) {
+                    Some(name) if name == "BYTES" || name == "SIZE" => "1MB",
+                    // `--until` takes a point in time.
+                    Some(name) if name == "TIME" && flag.get_id() != "until" => "2s",
+                    Some(name) if name == "MS" => "2s",
+                    _ => continue,
+                };
+                let alone = clap::Arg::new("value").value_parser(flag.get_value_parser().clone());
+                let parsed = Command::new("c").arg(alone).try_get_matches_from(["c", value]);
+                assert!(parsed.is_ok(), "{} {}: {parsed:?}", command.get_name(), flag.get_id());
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&command());
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl FromStr for Position {
         };
         let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| invalid());
         match text {
-            "earliest" | "beginning" | "start" => return Ok(Self::Earliest),
+            "earliest" | "beginning" | "start" | "oldest" => return Ok(Self::Earliest),
             "latest" | "end" => return Ok(Self::Latest),
             _ => {}
         }
@@ -44,7 +44,8 @@ impl FromStr for Position {
                 .map(Self::Ago)
                 .map_err(|_too_long| invalid());
         }
-        if let Some(time) = text.strip_prefix('@') {
+        // `s@` is kcat's prefix for a start time.
+        if let Some(time) = text.strip_prefix('@').or(text.strip_prefix("s@")) {
             return timestamp::parse(time)
                 .map(Self::Since)
                 .map_err(|reason| format!("{text:?}: {reason}"));

@@ -22,6 +22,7 @@ pub(crate) enum ClusterCommand {
     /// Check the health of the cluster; if it is unhealthy, print the reasons and exit with code 7
     Health(HealthArgs),
     /// Show the cluster id, the brokers and their versions
+    #[command(aliases = ["status", "metadata", "describe"])]
     Info,
     /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
     SafeToStop(SafeToStopArgs),

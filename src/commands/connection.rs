@@ -28,6 +28,8 @@ pub(crate) struct ConnectionArgs {
         value_name = "HOST:PORT"
     )]
     #[arg(value_delimiter = ',', value_parser = server_address)]
+    #[arg(aliases = ["brokers", "bootstrap-server", "bootstrap-servers", "broker-list"])]
+    #[arg(short_alias = 'b')]
     pub(crate) server: Vec<String>,
     /// CA certificate for verifying the brokers; enables TLS
     #[arg(long, global = true, display_order = 900, env = "OTTLA_CA", value_name = "PATH")]

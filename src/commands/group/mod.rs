@@ -20,8 +20,10 @@ pub(crate) enum GroupCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Show a group's members, their assigned partitions, and its lag
+    #[command(alias = "info")]
     Describe(describe::DescribeArgs),
     /// Reset the committed offsets of a group that has no members; a dry run unless --execute is given
+    #[command(aliases = ["seek", "reset-offsets"])]
     Reset(reset::ResetArgs),
     /// Delete groups that have no members, along with their offsets
     #[command(visible_alias = "rm")]

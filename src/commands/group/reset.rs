@@ -29,17 +29,21 @@ pub(crate) struct ResetArgs {
     /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
     /// RFC 3339, ms since 1970, or -1h)
     #[arg(long, value_name = "WHERE", required_unless_present = "by", conflicts_with = "by")]
-    #[arg(allow_hyphen_values = true)]
+    #[arg(alias = "to-offset", allow_hyphen_values = true)]
     to: Option<Position>,
     /// Shift the offsets by this many records; a negative count moves them back
-    #[arg(long, value_name = "COUNT", allow_hyphen_values = true)]
+    #[arg(long, alias = "shift-by", value_name = "COUNT", allow_hyphen_values = true)]
     by: Option<i64>,
     /// Reset only this topic; repeatable. By default, all partitions with a committed offset are reset
     #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::parse_name)]
+    #[arg(alias = "topics", value_delimiter = ',')]
     topics: Vec<TopicName>,
     /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
+    /// Only preview the reset, which is the default
+    #[arg(long, hide = true, conflicts_with = "execute")]
+    dry_run: bool,
 }
 
 impl From<Position> for ResetTo {
@@ -61,7 +65,8 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let ResetArgs { name, to, by, topics, execute } = args;
+    let ResetArgs { name, to, by, topics, execute, dry_run } = args;
+    let execute = execute && !dry_run;
     let to = match (to, by) {
         (Some(to), _) => to.into(),
         (None, Some(by)) => ResetTo::Shift(by),

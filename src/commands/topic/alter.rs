@@ -19,17 +19,18 @@ pub(crate) struct AlterArgs {
     /// The topic to change
     #[arg(value_parser = super::parse_name)]
     name: TopicName,
-    /// Set a topic setting; repeatable
+    /// Set a topic setting, such as retention.ms=7d or retention.bytes=10GB; repeatable
     #[arg(
         long,
         short = 'c',
         visible_alias = "config",
+        alias = "add-config",
         value_name = "NAME=VALUE",
         group = "changes"
     )]
     set: Vec<Setting>,
     /// Reset a topic setting to its default; repeatable
-    #[arg(long, value_name = "NAME", group = "changes")]
+    #[arg(long, alias = "delete-config", value_name = "NAME", group = "changes")]
     delete: Vec<String>,
     /// Change the number of replicas per partition: 1, 3 or 5
     #[arg(long, value_name = "N", group = "changes")]

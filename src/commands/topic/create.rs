@@ -21,10 +21,11 @@ pub(crate) struct CreateArgs {
     #[arg(long, short, value_name = "N")]
     partitions: Option<u32>,
     /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three brokers
-    #[arg(long, short, value_name = "N")]
+    #[arg(long, short, alias = "replicas", value_name = "N")]
     replication_factor: Option<u32>,
-    /// Set a topic setting; repeatable
+    /// Set a topic setting, such as retention.ms=7d or retention.bytes=10GB; repeatable
     #[arg(long, short = 'c', visible_alias = "config", value_name = "NAME=VALUE")]
+    #[arg(alias = "topic-config")]
     set: Vec<Setting>,
     /// Succeed if the topic already exists; differences are reported but not changed
     #[arg(long)]

@@ -32,7 +32,7 @@ pub(super) async fn run(
             Ok(()) => deleted.push(name.as_str()),
             Err(error) => {
                 output.deleted(&deleted)?;
-                return Err(super::topic_failure(client, name, error).await);
+                return Err(super::removal_failure(client, name, error).await);
             }
         }
     }

@@ -29,8 +29,10 @@ pub(crate) enum TopicCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Show a topic's partitions, replicas, offsets and settings
+    #[command(alias = "info")]
     Describe(describe::DescribeArgs),
     /// Set or reset settings of a topic
+    #[command(alias = "alter-config")]
     Alter(alter::AlterArgs),
     /// Delete topics and all their records
     #[command(visible_alias = "rm")]
@@ -38,6 +40,7 @@ pub(crate) enum TopicCommand {
     /// Increase the number of partitions of a topic
     AddPartitions(add_partitions::AddPartitionsArgs),
     /// Remove the records of a partition before an offset
+    #[command(alias = "trim-prefix")]
     Trim(trim::TrimArgs),
 }
 
@@ -81,12 +84,27 @@ async fn topic_failure(client: &Client, name: &TopicName, error: Error) -> Failu
     if failure.exit != Exit::NotFound {
         return failure;
     }
-    // If the topics cannot be listed, the hint still shows how to create the topic.
-    let topics = client.topics().await.unwrap_or_default();
-    let names = topics.iter().map(|topic| topic.name.as_str());
     let create = format!("create it with `ottla topic create {name}`");
-    failure.hint(match nearest(name.as_str(), names) {
+    failure.hint(match similar_topic(client, name).await {
         Some(suggestion) => format!("did you mean {suggestion}? If not, {create}"),
         None => create,
     })
+}
+
+/// Converts the error of a request that removes a topic or its records. Creating a missing topic would not help.
+async fn removal_failure(client: &Client, name: &TopicName, error: Error) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit != Exit::NotFound {
+        return failure;
+    }
+    match similar_topic(client, name).await {
+        Some(suggestion) => failure.hint(format!("did you mean {suggestion}?")),
+        None => failure.hint("`ottla topic list` shows the existing topics"),
+    }
+}
+
+/// Returns the existing topic whose name is most similar, if the topics can be listed and one is similar enough.
+async fn similar_topic(client: &Client, name: &TopicName) -> Option<String> {
+    let topics = client.topics().await.ok()?;
+    nearest(name.as_str(), topics.iter().map(|topic| topic.name.as_str())).map(str::to_owned)
 }

@@ -19,12 +19,13 @@ pub(crate) struct TrimArgs {
     #[arg(value_parser = super::parse_name)]
     name: TopicName,
     /// The partition to trim
-    #[arg(long, short, value_name = "P")]
+    #[arg(long, short, alias = "partitions", value_name = "P")]
     #[arg(value_parser = position::parse_partition, allow_negative_numbers = true)]
     partition: u32,
     /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or @TIME (a date, RFC
     /// 3339, ms since 1970, or -1h)
-    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    #[arg(long, alias = "offset", short_alias = 'o')]
+    #[arg(value_name = "WHERE", allow_hyphen_values = true)]
     before: Position,
     /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
@@ -38,7 +39,10 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let TrimArgs { name, partition, before, yes } = args;
-    let count = super::describe_existing(client, &name).await?.partitions.len();
+    let count = match client.describe(&name).await {
+        Ok(topic) => topic.partitions.len(),
+        Err(error) => return Err(super::removal_failure(client, &name, error).await),
+    };
     if usize::try_from(partition).map_or(true, |partition| partition >= count) {
         let message = format!("topic {name} has no partition {partition}: it has {count}");
         return Err(Failure::new(Exit::NotFound, message));

@@ -91,7 +91,10 @@ fn documented_commands(
     for line in help.lines() {
         if !line.is_empty() && !line.starts_with(' ') {
             (section, last_flag) = (line, "");
-        } else if section == "Commands:" && line.starts_with("  ") && !line.starts_with("   ") {
+        } else if section.to_lowercase().ends_with("commands:")
+            && line.starts_with("  ")
+            && !line.starts_with("   ")
+        {
             subcommands.extend(line.split_whitespace().next().filter(|name| *name != "help"));
         } else if let Some(captures) = flag.captures(line) {
             last_flag = captures.get(2).unwrap().as_str();
