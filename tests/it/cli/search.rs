@@ -1,0 +1,100 @@
+//! `ottla search`: conditions, positions, exit codes, and searches that take several requests.
+
+use super::selection::{failure, produce, single_node, sorted_lines, words};
+use crate::harness::DEADLINE;
+use client::{Client, PartitionId, SearchEvent, SearchFilter, TopicName};
+use serde_json::json;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
+
+#[test]
+fn a_search_prints_the_matching_records_and_exits_like_grep() {
+    let demo = single_node();
+    demo.stdout_of(&words("topic create t -p 2"));
+    let records = [
+        json!({ "key": "ada", "value": { "user": { "id": 17 } }, "timestamp": 1_700_000_001_000_u64 }),
+        json!({ "key": "bob", "value": "a&b=50%+é", "timestamp": 1_700_000_002_000_u64 }),
+        json!({ "key": "ada", "value": null, "timestamp": 1_700_000_003_000_u64 }),
+        json!({
+            "key": "/2FkYQ==", "key_encoding": "base64", "value": "/w==", "value_encoding": "base64",
+            "headers": [{ "name": "h", "value": "/w==", "encoding": "base64" }, { "name": "s", "value": "web" }],
+        }),
+    ];
+    produce(&demo, "t -p 1 --input json", &records.map(|record| record.to_string()).join("\n"));
+    for (args, offsets) in [
+        ("ada", "0 2 3"),
+        ("a&b=50%+é", "1"),
+        ("--key ada", "0 2"),
+        ("id --key ada", "0"),
+        ("-H s=web", "3"),
+        ("--field user.id=17", "0"),
+        ("--field /user/id=17", "0"),
+        ("ada -n 2", "0 2"),
+        ("ada -o 1 --until 3", "2"),
+        ("ada -o -2 -p 1", "2 3"),
+        ("a -o @1700000002000 --until @1700000003000", "1"),
+    ] {
+        let found = sorted_lines(&demo, &format!("search t {args} -f %o\\n"));
+        assert_eq!(found.join(" "), offsets, "{args}");
+    }
+    let consumed = demo.stdout_of(&words("consume t -e --format json"));
+    assert_eq!(demo.stdout_of(&words("search t a -f json")), consumed);
+    assert_eq!(demo.stdout_of(&words("search t a --format json")), consumed);
+
+    for (args, exit, message) in [
+        ("t ADA", 1, "no match in 4 offsets"),
+        ("t ada -p 0", 1, "no match in 0 offsets"),
+        ("t", 2, "required"),
+        ("t --field id", 2, "FIELD=VALUE"),
+        ("t ada --ca /", 2, "error"),
+        ("missing ada", 3, "missing"),
+        ("t ada -p 2", 3, "has no partition 2"),
+    ] {
+        let (code, stderr) = failure(&demo, &format!("search {args}"));
+        assert!(code == exit && stderr.contains(message), "{args}: {code} {stderr}");
+    }
+}
+
+/// Starts a proxy for `broker` that closes each connection after `bytes` bytes of responses. Returns its address.
+fn start_truncating_proxy(broker: String, bytes: u64) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for client in listener.incoming() {
+            let (mut client, server) = (client.unwrap(), TcpStream::connect(&broker).unwrap());
+            let (mut from, mut to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            thread::spawn(move || std::io::copy(&mut from, &mut to));
+            thread::spawn(move || {
+                drop(std::io::copy(&mut (&server).take(bytes), &mut client).and(client.flush()));
+                drop((client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both)));
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_returns_each_match_once_across_responses() {
+    // More matches than one response holds.
+    const MATCHES: u64 = 10_500;
+    let demo = single_node();
+    demo.stdout_of(&words("topic create t"));
+    produce(&demo, "t", &"hit\nmiss\n".repeat(MATCHES.try_into().unwrap()));
+    let expected: Vec<u64> = (0..MATCHES).map(|index| 2 * index).collect();
+    let printed = demo.stdout_of(&words("search t hit -f %o\\n"));
+    assert!(printed.lines().map(|line| line.parse::<u64>().unwrap()).eq(expected.iter().copied()));
+
+    let proxy = start_truncating_proxy(demo.servers.clone(), 200_000);
+    let client = Client::new(&[proxy], DEADLINE);
+    let filter = SearchFilter { contains: Some("hit".into()), ..SearchFilter::default() };
+    let topic = TopicName::new("t").unwrap();
+    let mut search = client.search(&topic, filter, [(PartitionId(0), 0..2 * MATCHES)]);
+    let mut found = Vec::new();
+    while let Some(event) = search.next().await.unwrap() {
+        if let SearchEvent::Match(record) = event {
+            found.push(record.offset);
+        }
+    }
+    assert!(found == expected, "{} matches", found.len());
+}
