@@ -7,6 +7,7 @@ use client::QuotaEntry;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
+use server::config::units;
 use std::collections::BTreeMap;
 use std::path::Path;
 use textfile::Syntax;
@@ -45,7 +46,7 @@ fn is_in_dotted_header(text: &str, error: &toml::de::Error) -> bool {
 /// Deserializes settings as the text that the cluster expects.
 ///
 /// A value may be a string, a number, a boolean or a list. TOML reads the unquoted key `retention.ms` as a nested table,
-/// so the keys of nested tables are joined with dots.
+/// so the keys of nested tables are joined with dots. Durations and sizes become plain numbers.
 pub(super) fn settings<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
@@ -61,7 +62,7 @@ pub(super) fn settings<'de, D: Deserializer<'de>>(
                 "{name} must be a string, a number, a boolean or a list of those"
             )));
         };
-        if settings.insert(name.clone(), text).is_some() {
+        if settings.insert(name.clone(), units::plain_value(&name, &text)).is_some() {
             return Err(D::Error::custom(format!("{name} is set twice")));
         }
     }
@@ -86,11 +87,16 @@ pub(super) fn quotas<'de, D: Deserializer<'de>>(
 ) -> Result<Vec<QuotaEntry>, D::Error> {
     let known = serde_json::to_value(QuotaEntry::default()).map_err(D::Error::custom)?;
     let names = || known.as_object().into_iter().flat_map(Map::keys).map(String::as_str);
-    let parse = |fields: Map<String, Value>| {
+    let parse = |mut fields: Map<String, Value>| {
         if let Some(unknown) = fields.keys().find(|name| known.get(name).is_none()) {
             let names = names().collect::<Vec<_>>().join(", ");
             let message = format!("a quota has no field `{unknown}`; its fields are {names}");
             return Err(D::Error::custom(message));
+        }
+        for (name, value) in &mut fields {
+            if let Some(size) = value.as_str().filter(|_| name.ends_with("_bytes_per_second")) {
+                *value = units::bytes::<u64>(size).map_err(D::Error::custom)?.into();
+            }
         }
         serde_json::from_value(Value::Object(fields)).map_err(D::Error::custom)
     };
@@ -122,6 +128,18 @@ mod tests {
             parse(r#"{"settings":{"trace-every":7}}"#).unwrap().settings["trace-every"],
             "7"
         );
+    }
+
+    #[test]
+    fn units_are_converted_to_the_numbers_that_the_cluster_returns() {
+        let file = |[retention, slow, rate]: [&str; 3]| {
+            let text = format!(
+                "{TOPIC}retention.ms = {retention}\n[settings]\nslow-request-ms = {slow}\n\
+                 [[quotas]]\nuser = '1MB'\nfetch_bytes_per_second = {rate}"
+            );
+            parse(&text).unwrap()
+        };
+        assert_eq!(file(["'7d'", "'2s'", "'10MB'"]), file(["604800000", "2000", "10000000"]));
     }
 
     #[test]
