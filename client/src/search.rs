@@ -41,6 +41,9 @@ pub struct SearchFilter {
     pub header: Option<String>,
     /// A field of a JSON value, as a JSON pointer (RFC 6901) and the expected value: `/customer/id=17`.
     pub json: Option<String>,
+    /// Whether the conditions apply to the decoded JSON of records that name a schema in the brokers' schema registry.
+    /// Matches are still returned with their original bytes.
+    pub decode: bool,
 }
 
 /// A result of [`Search::next`].
@@ -63,6 +66,7 @@ pub struct Search {
     /// The offsets that remain to be scanned. The start of a range passes its end if the broker scans further.
     ranges: BTreeMap<PartitionId, Range<u64>>,
     response: Option<SearchResponse>,
+    undecoded_records: u64,
 }
 
 /// A response that is being read.
@@ -70,6 +74,8 @@ struct SearchResponse {
     broker: String,
     /// The partitions of the request.
     partitions: Vec<PartitionId>,
+    /// The count in the last progress line.
+    undecoded_records: u64,
     lines: BoxStream<'static, Result<String, LinesCodecError>>,
 }
 
@@ -110,7 +116,14 @@ impl Client {
         offsets: impl IntoIterator<Item = (PartitionId, Range<u64>)>,
     ) -> Search {
         let ranges = offsets.into_iter().collect();
-        Search { client: self.clone(), topic: topic.clone(), filter, ranges, response: None }
+        Search {
+            client: self.clone(),
+            topic: topic.clone(),
+            filter,
+            ranges,
+            response: None,
+            undecoded_records: 0,
+        }
     }
 }
 
@@ -144,6 +157,11 @@ impl Search {
             );
             Err(last_error.unwrap_or(Error::Lost(NoResponse::timed_out(reason))))
         })
+    }
+
+    /// Returns the number of scanned records that name a schema but could not be decoded. See [`SearchFilter::decode`].
+    pub fn undecoded_records(&self) -> u64 {
+        self.undecoded_records
     }
 
     /// Returns the next event from one broker. After a failure that is specific to it, another broker is preferred.
@@ -182,6 +200,9 @@ impl Search {
                     }
                 }
                 Line::Progress(progress) => {
+                    self.undecoded_records +=
+                        progress.undecoded_records.saturating_sub(response.undecoded_records);
+                    response.undecoded_records = progress.undecoded_records;
                     if self.advance(&progress, &response.partitions)? {
                         self.response = Some(response);
                     }
@@ -201,11 +222,12 @@ impl Search {
             .take(REQUEST_PARTITIONS_MAX)
             .map(|(partition, range)| (*partition, format!("{partition}:{}", range.start)))
             .unzip();
-        let SearchFilter { contains, key, header, json } = &self.filter;
+        let SearchFilter { contains, key, header, json, decode } = &self.filter;
         let conditions = [("contains", contains), ("key", key), ("header", header), ("json", json)];
         let query: Vec<String> = conditions
             .into_iter()
             .filter_map(|(name, value)| Some(format!("{name}={}", segment(value.as_ref()?))))
+            .chain(decode.then(|| "decode=schema".to_owned()))
             .chain([format!("max_found={REQUEST_MATCHES_MAX}&offsets={}", offsets.join(","))])
             .collect();
         let target = format!("/v1/topics/{}/search?{}", self.topic, query.join("&"));
@@ -221,7 +243,7 @@ impl Search {
         let body =
             StreamReader::new(response.bytes_stream().map(|it| it.map_err(io::Error::other)));
         let lines = FramedRead::new(body, LinesCodec::new_with_max_length(LINE_BYTES_MAX)).boxed();
-        Ok(SearchResponse { broker: broker.to_owned(), partitions, lines })
+        Ok(SearchResponse { broker: broker.to_owned(), partitions, undecoded_records: 0, lines })
     }
 
     /// Advances past a matching record and returns it, unless it is outside the remaining range of its partition.
@@ -343,6 +365,8 @@ impl Line {
 struct ProgressLine {
     /// The next offset of each partition, as `partition:offset,…`.
     offsets: String,
+    #[serde(default)]
+    undecoded_records: u64,
     /// Why the response ends; present only in its last line.
     end: Option<String>,
 }

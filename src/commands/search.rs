@@ -2,6 +2,7 @@
 //!
 //! The exit code follows `grep`: 0 if a record matched, 1 if none did, and at least 2 after an error.
 
+use super::consume::decode::explain_rejection;
 use super::consume::printer::{PrintArgs, RecordPrinter};
 use super::consume::selection::{Selection, Topics};
 use super::topic;
@@ -29,6 +30,7 @@ Examples:
   ottla search orders timeout                      the key or the value contains this text
   ottla search orders --key ada -f '%p/%o %v\\n'    with the partition and offset of each match
   ottla search orders --field customer.id=17 -n 1  the first match in a field of a JSON value
+  ottla search orders --decode --field paid=false  a field of an Avro or Protobuf value
   ottla search orders -H source=web -o @-2h --until @-1h")]
 pub(crate) struct SearchArgs {
     /// The topic to search
@@ -84,21 +86,21 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let printer = RecordPrinter::new(&args.print, output)?;
+    let mut printer = RecordPrinter::new(&args.print, client, output)?;
     client.discover().await?;
     let ranges = offset_ranges(&args, client).await?;
     let total: u64 = ranges.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
-    let SearchArgs { topic, text, key, header, field, num, .. } = args;
-    let filter = SearchFilter { contains: text, key, header, json: field };
+    let SearchArgs { topic, text, key, header, field, num, print, .. } = args;
+    let filter = SearchFilter { contains: text, key, header, json: field, decode: print.decode };
     let mut search = client.search(&topic, filter, ranges);
     let bar = output.spinner_if_redirected("searching");
     let mut matches = 0;
     while num.is_none_or(|num| matches < num)
-        && let Some(event) = search.next().await?
+        && let Some(event) = search.next().await.map_err(explain_rejection)?
     {
         match event {
             SearchEvent::Match(record) => {
-                printer.print(&record, output)?;
+                printer.print(&record, output).await?;
                 matches += 1;
             }
             SearchEvent::Progress { remaining } => {
@@ -109,6 +111,15 @@ pub(crate) async fn run(
     }
     bar.finish_and_clear();
     output.flush()?;
+    if search.undecoded_records() > 0 {
+        let count = pluralize(search.undecoded_records(), "record");
+        let problem = format!("{count} could not be decoded, so matches may be missing");
+        let hint = format!("`ottla consume {topic} --decode` shows the reason");
+        if matches == 0 {
+            return Err(Failure::new(Exit::Failed, problem).hint(hint));
+        }
+        output.warn(format!("{problem}; {hint}"));
+    }
     if matches > 0 {
         return Ok(Exit::Done);
     }

@@ -16,7 +16,6 @@ use client::{Client, Consumer};
 use protocol::{TopicName, TopicPartition};
 use server::coordinator::GroupName;
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -33,7 +32,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) async fn run(
     args: &ConsumeArgs,
     group: &GroupName,
-    printer: RecordPrinter,
+    mut printer: RecordPrinter,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
@@ -64,9 +63,9 @@ pub(super) async fn run(
             Err(error) => break Err(error.into()),
         };
         remaining -= u64::try_from(records.len()).unwrap_or(remaining).min(remaining);
-        if let Err(error) = print(&records, &printer, output) {
+        if let Err(error) = print(&records, &mut printer, output).await {
             rewind(&mut consumer, &records)?;
-            break Err(error.into());
+            break Err(error);
         }
         let delay = consumer.delay();
         if let Some(delay) = delay.as_ref().filter(|delay| has_timed_out(delay, stall_timeout)) {
@@ -153,12 +152,16 @@ async fn poll_records(
     consumer.poll(POLL_TIMEOUT).await
 }
 
-fn print(records: &[Record], printer: &RecordPrinter, output: &mut Output) -> io::Result<()> {
+async fn print(
+    records: &[Record],
+    printer: &mut RecordPrinter,
+    output: &mut Output,
+) -> Result<(), Failure> {
     for record in records {
-        printer.print(record, output)?;
+        printer.print(record, output).await?;
     }
     // Records count as printed only once they are flushed.
-    output.flush()
+    Ok(output.flush()?)
 }
 
 /// Seeks back to the first of `records` in each partition, so that they are not committed.

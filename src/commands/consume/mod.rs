@@ -10,6 +10,7 @@
 //! Records of different partitions are not ordered. A failed fetch is retried, on another broker if necessary, and the
 //! position advances only after a complete page has arrived.
 
+pub(crate) mod decode;
 mod end_offsets;
 mod member;
 pub(crate) mod printer;
@@ -47,6 +48,7 @@ Examples:
   ottla consume commits -f '%p/%o %k: %v\\n' -n 5
   ottla consume commits builds -f json         two topics, as JSON lines
   ottla consume --topic-pattern 'logs-.*'      every matching topic, including future ones
+  ottla consume commits --decode               Avro or Protobuf records as JSON
   ottla consume commits -g billing             as a group member, from the committed offsets
   ottla consume commits -g billing --no-follow the group's unread records, then exit
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
@@ -113,9 +115,9 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let printer = RecordPrinter::new(&args.print, output)?;
+    let printer = RecordPrinter::new(&args.print, client, output)?;
     match &args.group {
         Some(group) => member::run(&args, group, printer, client, output).await,
-        None => or_interrupt(standalone::run(&args, printer, client, output)).await,
+        None => or_interrupt(Box::pin(standalone::run(&args, printer, client, output))).await,
     }
 }

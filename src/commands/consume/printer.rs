@@ -1,12 +1,13 @@
 //! Turns records into output. `ottla consume`, with or without a group, and `ottla search` print through this module.
 
+use super::decode::Decoder;
 use super::template::OutputTemplate;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::record::{PrintableRecord, RecordAsJson};
 use clap::Args;
-use std::io;
+use client::Client;
 use std::str::FromStr;
 
 /// The flags that control how records are printed.
@@ -15,6 +16,9 @@ pub(crate) struct PrintArgs {
     /// Format string for each record, or json for one JSON object per line [default: %v\n]
     #[arg(long = "output", short = 'f', value_name = "FORMAT")]
     record_format: Option<RecordFormat>,
+    /// Show Avro, Protobuf and JSON Schema records as JSON, using the nodes' --schema-registry
+    #[arg(long)]
+    pub(crate) decode: bool,
 }
 
 /// The representation of a record in the output.
@@ -36,14 +40,14 @@ impl FromStr for RecordFormat {
 }
 
 /// Prints records in the format that the flags select.
-#[derive(Debug)]
 pub(crate) struct RecordPrinter {
     format: RecordFormat,
+    decoder: Option<Decoder>,
 }
 
 impl RecordPrinter {
     /// Creates a printer. Fails if a format string is combined with `--format json`.
-    pub(crate) fn new(args: &PrintArgs, output: &Output) -> Result<Self, Failure> {
+    pub(crate) fn new(args: &PrintArgs, client: &Client, output: &Output) -> Result<Self, Failure> {
         let format = match (args.record_format.clone(), output.format()) {
             (Some(RecordFormat::Text(_)), Format::Json) => {
                 let message = "-f formats text output and cannot be used with --format json";
@@ -61,18 +65,27 @@ impl RecordPrinter {
                  use -f json, or a format string such as '%k %v\\n'",
             );
         }
-        Ok(Self { format })
+        Ok(Self { format, decoder: args.decode.then(|| Decoder::new(client)) })
     }
 
     /// Writes one record to the output buffer.
-    pub(crate) fn print(
-        &self,
+    pub(crate) async fn print(
+        &mut self,
         record: &impl PrintableRecord,
         output: &mut Output,
-    ) -> io::Result<()> {
-        match &self.format {
-            RecordFormat::Json => output.json(&RecordAsJson(record)),
-            RecordFormat::Text(template) => template.print(record, output),
+    ) -> Result<(), Failure> {
+        match (&self.format, &mut self.decoder) {
+            (RecordFormat::Json, None) => output.json(&RecordAsJson(record))?,
+            (RecordFormat::Text(template), None) => template.print(record, output)?,
+            (RecordFormat::Json, Some(decoder)) => {
+                decoder.decode(record).await?.print_json(output)?;
+            }
+            (RecordFormat::Text(template), Some(decoder)) => {
+                let record = decoder.decode(record).await?;
+                record.warn_of_failures(output)?;
+                template.print(&record, output)?;
+            }
         }
+        Ok(())
     }
 }

@@ -327,7 +327,7 @@ impl TopicReader {
     ) -> Result<(), Failure> {
         match event {
             PartitionEvent::Batch { batch, offsets } => {
-                self.print(at, &batch, offsets.start, output)?;
+                self.print(at, &batch, offsets.start, output).await?;
                 // A poll that finds a batch does not yield, so Ctrl-C would go unnoticed during a backlog.
                 yield_now().await;
             }
@@ -389,7 +389,7 @@ impl TopicReader {
     }
 
     /// Prints the records of a batch from offset `from`. An end offset is a high watermark, so no batch crosses it.
-    fn print(
+    async fn print(
         &mut self,
         at: &TopicPartition,
         batch: &RecordBatch,
@@ -410,7 +410,7 @@ impl TopicReader {
                 break;
             }
             let record = BorrowedRecord { topic, partition, record: &record.map_err(corrupt)? };
-            self.printer.print(&record, output)?;
+            self.printer.print(&record, output).await?;
             self.printed += 1;
         }
         self.bar.set_message(format!("{} records", Count(self.printed)));
