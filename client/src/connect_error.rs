@@ -9,6 +9,8 @@ use std::error::Error as StdError;
 pub enum ConnectError {
     /// The host name cannot be resolved.
     UnknownHost,
+    /// The host did not accept or refuse the connection in time.
+    TimedOut,
     /// The broker's certificate was not issued by a trusted CA.
     ServerUntrusted,
     /// The broker's certificate has expired or is not valid yet.
@@ -26,7 +28,8 @@ pub enum ConnectError {
 }
 
 /// The description with which each reason appears in error messages.
-const DESCRIPTIONS: [(ConnectError, &str); 8] = [
+const DESCRIPTIONS: [(ConnectError, &str); 9] = [
+    (ConnectError::TimedOut, "the connection attempt timed out"),
     (ConnectError::UnknownHost, "the host name cannot be resolved"),
     (ConnectError::ServerUntrusted, "the broker's certificate is not from a trusted CA"),
     (ConnectError::ServerExpired, "the broker's certificate has expired or is not valid yet"),
@@ -52,7 +55,7 @@ const ALERTS: [(Alert, ConnectError); 8] = [
 
 impl ConnectError {
     /// Returns the reason that one error of a source chain shows.
-    pub(super) fn of(error: &(dyn StdError + 'static)) -> Option<Self> {
+    pub fn of(error: &(dyn StdError + 'static)) -> Option<Self> {
         match tls_error(error) {
             Some(rustls::Error::AlertReceived(alert)) => {
                 ALERTS.iter().find(|(known, _)| known == alert).map(|(_, reason)| *reason)

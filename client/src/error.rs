@@ -165,7 +165,9 @@ impl Error {
     pub(super) fn from_reqwest(broker: &str, error: &reqwest::Error) -> Self {
         // The outer messages only repeat the URL; the innermost one names the reason.
         let root_cause = source_chain(error).last().map(ToString::to_string).unwrap_or_default();
-        let message = match source_chain(error).find_map(ConnectError::of) {
+        let timed_out =
+            (error.is_connect() && error.is_timeout()).then_some(ConnectError::TimedOut);
+        let message = match source_chain(error).find_map(ConnectError::of).or(timed_out) {
             Some(reason) => format!("{broker}: {}: {root_cause}", reason.description()),
             None => format!("{broker}: {root_cause}"),
         };
@@ -383,6 +385,9 @@ impl fmt::Display for Error {
                 Some(previous) => write!(f, "{previous} ({reason})"),
                 None if reason.obstacle.is_some_and(NoResponseCause::is_handshake_failure) => {
                     write!(f, "the TLS handshake failed: {reason}")
+                }
+                None if reason.obstacle == Some(NoResponseCause::Silence) => {
+                    write!(f, "the request timed out: {reason}")
                 }
                 None => write!(f, "no broker is reachable at {tried} ({reason})"),
             },

@@ -194,6 +194,11 @@ impl Client {
         consumer::ConsumerBuilder::new(Bootstrap::shared(self))
     }
 
+    /// Returns the addresses that the client was created with, separated by commas.
+    pub fn bootstrap_servers(&self) -> &str {
+        &self.bootstrap_servers
+    }
+
     /// Returns the client's credentials and trusted CA certificates.
     pub fn security(&self) -> &Security {
         &self.security
