@@ -258,7 +258,7 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
         Command::Produce(args) => commands::produce::run(args, client, output).await,
-        Command::Consume(args) => commands::consume::run(args, client, output).await,
+        Command::Consume(args) => Box::pin(commands::consume::run(args, client, output)).await,
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
