@@ -27,13 +27,9 @@ function browserPath() {
 
 /** Starts three nodes; `nodes` has their addresses and processes.
  * @param {string} ottla the binary @param {...string} flags further ones of `ottla demo` */
-export const cluster = (ottla, ...flags) => clusterWith({}, ottla, ...flags);
-
-/** Starts a cluster whose nodes have additional environment variables. */
-export async function clusterWith(env, ottla, ...flags) {
+export async function cluster(ottla, ...flags) {
     const data = mkdtempSync(join(tmpdir(), 'ottla-console-'));
     const child = spawn(ottla, ['demo', '--any-port', '--data', join(data, 'nodes'), '--format', 'json', ...flags], {
-        env: { ...process.env, ...env },
         stdio: ['ignore', 'pipe', 'inherit'],
     });
     const ended = new Promise((resolve) => child.on('exit', resolve));
