@@ -125,7 +125,7 @@ fn consume_exits_quietly_on_a_broken_pipe() {
     consumer.stdout.take().unwrap().read_exact(&mut first).unwrap();
     let output = consumer.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    assert!(output.stderr.is_empty(), "{output:?}");
+    assert_eq!(crate::harness::demo::notes(&output), "");
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn consume_skips_trimmed_records_unless_their_offset_was_requested() {
     consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     demo.stdout_of(&["topic", "trim", "t", "-p", "0", "--before", "199"]);
     let output = consumer.wait_with_output().unwrap();
-    let notes = String::from_utf8(output.stderr).unwrap();
+    let notes = crate::harness::demo::notes(&output);
     assert_eq!(output.status.code(), Some(0), "{notes}");
     let printed = String::from_utf8(output.stdout).unwrap();
     let skipped_from = printed.lines().count() - 1;

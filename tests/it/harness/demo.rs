@@ -99,6 +99,12 @@ impl Demo {
     }
 }
 
+/// Returns a command's standard error without the reports of waits, which depend on the speed of the machine.
+pub fn notes(output: &Output) -> String {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    stderr.split_inclusive('\n').filter(|line| !line.starts_with("waiting for ")).collect()
+}
+
 impl Drop for Demo {
     fn drop(&mut self) {
         // The process may already have exited.
