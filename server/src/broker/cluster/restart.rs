@@ -7,13 +7,14 @@
 //! - A node that is asked to stop can first wait until the others have a quorum without it.
 
 use super::Cluster;
+use super::safety::{CATCH_UP_INTERVAL, CATCH_UP_TIMEOUT, last_entry};
 use super::status::pluralize;
-use crate::metadata::Placement;
-use raft::NodeId;
+use raft::{GroupId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The interval between checks of whether this node can stop.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,20 +61,48 @@ impl Cluster {
     async fn count_lagging_replicas(&self) -> usize {
         let (image, node) = (self.image(), self.router.id());
         let status = self.gather_status(&image, None).await;
-        let is_lagging = |placement: &&Placement| {
-            if let Some((_, reported)) = status.leader(placement.group) {
-                return !reported.in_sync.contains(&node);
-            }
-            let alive = placement.replicas.iter().filter(|replica| self.is_alive(**replica));
-            alive.count() > placement.replicas.len() / 2
-        };
         let partitions = image.hosted_by(node).map(|(_, placement)| placement);
-        partitions
-            .chain(image.coordinators_on(node))
+        let (mut lagging, mut leaders) = (0, BTreeMap::new());
+        for placement in partitions.chain(image.coordinators_on(node)) {
             // A replica that a move is still copying is not part of a quorum yet.
-            .filter(|placement| placement.replicas.contains(&node))
-            .filter(is_lagging)
-            .count()
+            if !placement.replicas.contains(&node) {
+                continue;
+            }
+            match status.leader(placement.group) {
+                Some((leader, reported)) if reported.in_sync.contains(&node) => {
+                    leaders.insert(placement.group, leader);
+                }
+                Some(_) => lagging += 1,
+                None => {
+                    let alive = placement.replicas.iter().filter(|it| self.is_alive(**it));
+                    lagging += usize::from(alive.count() > placement.replicas.len() / 2);
+                }
+            }
+        }
+        lagging + self.count_behind_leaders(&leaders).await
+    }
+
+    /// Counts the groups whose local replica does not reach the current end of its leader's log in time.
+    ///
+    /// A leader's list of in-sync replicas is not sufficient, because it may predate this node's restart.
+    async fn count_behind_leaders(&self, leaders: &BTreeMap<GroupId, NodeId>) -> usize {
+        let groups: Vec<GroupId> = leaders.keys().copied().collect();
+        let brokers = leaders.values().copied().collect::<BTreeSet<NodeId>>();
+        let brokers: Vec<NodeId> = brokers.into_iter().collect();
+        let (targets, _) = self.query_log_ends(&brokers, &groups).await;
+        let (node, deadline) = (self.router.id(), Instant::now() + CATCH_UP_TIMEOUT);
+        loop {
+            let (ends, _) = self.query_log_ends(&[node], &groups).await;
+            let is_behind = |(group, leader): &(&GroupId, &NodeId)| {
+                let target = last_entry(&targets, **group, **leader);
+                target.is_none() || last_entry(&ends, **group, node) < target
+            };
+            let behind = leaders.iter().filter(is_behind).count();
+            if behind == 0 || Instant::now() >= deadline {
+                return behind;
+            }
+            sleep(CATCH_UP_INTERVAL).await;
+        }
     }
 
     /// Marks this node as shutting down, and waits for at most `limit` until every group has a quorum without it.

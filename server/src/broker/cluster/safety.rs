@@ -24,9 +24,9 @@ use tokio::time::{Instant, sleep};
 /// The time the controller has to confirm that this node's metadata is current.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time followers have to reach the end of their leader's log.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of the followers' log ends.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A set of replicas of which a minimum number must remain.
 struct Quorum {
@@ -179,7 +179,11 @@ fn connected_count(survey: &Survey, nodes: &[NodeId]) -> usize {
 }
 
 /// Returns the term and index of the last entry of a replica, if the replica is open.
-fn last_entry(ends: &ReplicaLogEnds, group: GroupId, node: NodeId) -> Option<(u64, u64)> {
+pub(super) fn last_entry(
+    ends: &ReplicaLogEnds,
+    group: GroupId,
+    node: NodeId,
+) -> Option<(u64, u64)> {
     ends.get(&group)?.iter().find(|(host, _)| *host == node).map(|(_, end)| end.last)
 }
 
