@@ -8,13 +8,12 @@
     reason = "a test fails by panicking"
 )]
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use storage::{State, Table};
 
 /// Returns the number of flush requests that the device under `dir` has completed (`Documentation/block/stat.rst`).
 fn device_flushes(dir: &Path) -> Option<u64> {
-    let device = std::fs::metadata(dir).unwrap().dev();
+    let device = rustix::fs::stat(dir).unwrap().st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let stat = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
     stat.split_whitespace().nth(15)?.parse().ok()
@@ -40,7 +39,7 @@ fn every_durable_flush_reaches_the_device() {
                 "{FLUSHES} durable flushes caused {flushed} device flushes"
             );
         }
-        // The file system has no block device statistics (tmpfs, overlay). The calls were counted above.
+        // The file system has no block device statistics (tmpfs, overlay, macOS). The calls were counted above.
         _ => println!(
             "{}: no device statistics; only fdatasync calls were counted",
             dir.path().display()

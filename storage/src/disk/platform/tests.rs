@@ -89,12 +89,13 @@ contract!(portable_calls, portable);
 
 #[test]
 fn the_portable_sync_of_a_tree_does_not_follow_links() {
+    use portable::sync_filesystem as sync_tree;
     let dir = tempfile::tempdir().unwrap();
     let inner = dir.path().join("inner");
     std::fs::create_dir(&inner).unwrap();
     std::fs::write(inner.join("file"), b"data").unwrap();
     symlink(dir.path(), inner.join("cycle")).unwrap();
-    portable::sync_filesystem(dir.path()).unwrap();
+    sync_tree(dir.path()).unwrap();
 }
 
 #[test]
