@@ -4,8 +4,10 @@ use super::{pages, read};
 use crate::cluster::moves::options_with_nodes;
 use crate::harness::demo::Demo;
 use crate::harness::{Cluster, eventually};
+use axum::routing::{get, post};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::sync::{Arc, OnceLock};
 
 /// Returns the commands in the shell examples of a page, with continuation lines joined and comments removed.
 fn commands(page: &str) -> Vec<String> {
@@ -225,6 +227,30 @@ async fn the_scaling_and_recovery_examples_work() {
     cluster.start_node(0);
     eventually("the metadata has a leader", async || cluster.get(0, "/v1/topics").await).await;
     assert!(run(&partitions).contains("orders-1"));
+}
+
+/// A stand-in that stores one schema replaces Karapace, which the test machine may not have.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_schema_examples_work() {
+    let registered = Arc::new(OnceLock::new());
+    let stored = Arc::clone(&registered);
+    let register = async move |body: String| registered.set(body).unwrap();
+    let router = axum::Router::new()
+        .route("/subjects/orders-value/versions", post(register))
+        .route("/schemas/ids/1", get(async move || stored.get().cloned().unwrap()));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let registry = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async { axum::serve(listener, router).await });
+
+    let mut options = options_with_nodes(1);
+    options.flags.push(format!("--schema-registry=http://{registry}"));
+    let cluster = Cluster::start(options).await;
+    let server = cluster.nodes[0].http.as_str();
+    let mut commands = script(&["docs/develop/schemas.md"]);
+    commands.retain(|command| !command.ends_with(" ottla demo") && !command.ends_with(" karapace"));
+    let replacements = [("localhost:8081", registry.as_str()), ("localhost:8080", server)];
+    let output = run_script(&commands, "", &replacements, &[("OTTLA_SERVER", server)]);
+    assert_eq!(output.matches(r#"{"tea":"sencha"}"#).count(), 3, "{output}");
 }
 
 #[test]
