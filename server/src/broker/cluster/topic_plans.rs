@@ -4,6 +4,7 @@ use super::assignment::ReplicaAssignment;
 use super::placement_capacity::PlacementCapacity;
 use super::plan::Plan;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
+use super::status::pluralize;
 use super::summary;
 use crate::config::{Config, ConfigError, TopicSettings, check_live, units};
 use crate::error::{Error, ErrorKind};
@@ -213,7 +214,7 @@ fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {
         return invalid("1, 3 and 5 are allowed".into());
     }
     if count(factor) > brokers {
-        return invalid(format!("the cluster has {brokers} brokers"));
+        return invalid(format!("the cluster has {}", pluralize(brokers, "broker", "brokers")));
     }
     Ok(factor)
 }
