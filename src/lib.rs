@@ -66,7 +66,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// A replicated, partitioned event log over HTTP.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, about, after_help = Exit::HELP, propagate_version = true)]
-#[command(max_term_width = cli::args::HELP_WIDTH_MAX)]
+#[command(max_term_width = cli::help::WIDTH_MAX)]
 pub struct Cli {
     #[command(flatten)]
     global: GlobalArgs,

@@ -1,6 +1,6 @@
 //! An HTTP request that can be sent to any broker, and its response.
 
-use super::{CallKind, Error, ErrorBody};
+use super::{Error, ErrorBody};
 use bytes::Bytes;
 use protocol::WriteOutcome;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, IF_MATCH};
@@ -14,6 +14,21 @@ use std::time::Duration;
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The response header that reports the expected sequence number after a gap in a producer's sequence.
 const EXPECTED_SEQUENCE: &str = "producer-expected-seq";
+
+/// What a call waits for, where its method and path do not show that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum CallKind {
+    /// The broker responds as soon as it can.
+    Request,
+    /// The broker holds the request until it has something to return, so a long wait is normal.
+    LongPoll,
+    /// The call creates a topic.
+    CreateTopic {
+        /// The requested number of replicas, or `None` for the cluster's default.
+        replication_factor: Option<u32>,
+    },
+}
 
 /// The maximum number of characters of a plain-text response to include in an error message.
 const TEXT_CHARS_MAX: usize = 200;

@@ -66,13 +66,13 @@ mod users;
 
 pub use address::address;
 pub use brokers::{Handshake, MovePlan, MoveTo};
-pub use call::{Call, CallResponse};
+pub use call::{Call, CallKind, CallResponse};
 pub use connect_error::ConnectError;
 pub use consumer::Consumer;
 pub use error::{Error, ErrorBody, NoResponse, NoResponseCause};
 pub use group_admin::{Reset, ResetTo};
 pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, MemberAssignment, NewMember};
-pub use pending::{CallKind, PendingCall, PendingCalls};
+pub use pending::{PendingCall, PendingCalls};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};

@@ -3,7 +3,7 @@
 //! Attempts with the same method and path count as one call until one of them succeeds or fails permanently. A call is
 //! therefore tracked across retries, whether the client or its caller makes them.
 
-use crate::{Call, Error};
+use crate::{Call, CallKind, Error};
 use parking_lot::Mutex;
 use reqwest::Method;
 use std::collections::HashMap;
@@ -15,21 +15,6 @@ use tokio::time::Instant;
 const CALLS_MAX: usize = 4096;
 /// The longest pause after which an attempt still counts as a retry. It exceeds the maximum backoff.
 const RETRY_GAP_MAX: Duration = Duration::from_millis(1500);
-
-/// What a call waits for, where its method and path do not show that.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum CallKind {
-    /// The broker responds as soon as it can.
-    Request,
-    /// The broker holds the request until it has something to return, so a long wait is normal.
-    LongPoll,
-    /// The call creates a topic.
-    CreateTopic {
-        /// The requested number of replicas, or `None` for the cluster's default.
-        replication_factor: Option<u32>,
-    },
-}
 
 /// A call that has not completed yet.
 #[derive(Debug, Clone)]

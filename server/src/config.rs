@@ -26,7 +26,7 @@ pub use file::SettingsFile;
 pub use listener::KafkaListener;
 pub use live::{ClusterSettings, LIVE, LiveConfig, check_live};
 pub use sample::sample;
-pub use topic_settings::TopicSettings;
+pub use topic_settings::{TopicSettings, plain_value};
 pub use trace_url::TraceUrl;
 pub use web::{ConsoleAccess, ConsoleColour, HostName, WebOrigin};
 
@@ -652,7 +652,7 @@ mod tests {
             };
             let flag = format!("--{name}");
             assert_eq!(parse(&[&flag, with_unit]), parse(&[&flag, plain]), "{name}");
-            assert_eq!(units::plain_value(name, with_unit), plain, "{name}");
+            assert_eq!(plain_value(name, with_unit), plain, "{name}");
         }
     }
 

@@ -10,8 +10,6 @@ use clap::{Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// The maximum width of the help, in columns.
-pub(crate) const HELP_WIDTH_MAX: usize = 100;
 /// The footer of each subcommand's help.
 const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 

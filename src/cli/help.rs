@@ -5,6 +5,8 @@
 use clap::Command;
 use std::fmt::Write as _;
 
+/// The maximum width of the help, in columns.
+pub(crate) const WIDTH_MAX: usize = 100;
 /// The headings of the help, each with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Startup commands", &["tour", "demo", "dev", "server"]),
@@ -45,7 +47,7 @@ fn command_list(root: &Command) -> String {
     let mut list = Command::new("list")
         .subcommands(entries)
         .disable_help_subcommand(true)
-        .max_term_width(super::args::HELP_WIDTH_MAX)
+        .max_term_width(WIDTH_MAX)
         .help_template("{subcommands}");
     list.render_help().ansi().to_string()
 }

@@ -7,7 +7,7 @@ pub(crate) mod duration;
 pub(crate) mod escapes;
 pub mod exit;
 pub mod failure;
-mod help;
+pub(crate) mod help;
 pub(crate) mod hint;
 pub mod output;
 pub(crate) mod position;

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use client::Client;
 use protocol::api::SettingView;
 use serde::Serialize;
-use server::config::{ExplainedSetting, explain, nearest, setting_names, units};
+use server::config::{ExplainedSetting, explain, nearest, plain_value, setting_names};
 use server::metadata::settings::TABLE;
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ pub(crate) async fn run(
         }
         ConfigCommand::Set { name, value } => {
             // Older brokers reject units.
-            let value = units::plain_value(&name, &value);
+            let value = plain_value(&name, &value);
             (name, Some(value))
         }
         ConfigCommand::Reset { name } => (name, None),

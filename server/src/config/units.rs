@@ -128,18 +128,6 @@ impl Quantity {
     }
 }
 
-/// Converts the durations and sizes in the value of a topic or node setting to plain numbers.
-///
-/// Any other value is returned unchanged, and is left to the validation of the setting.
-pub fn plain_value(name: &str, value: &str) -> String {
-    if name == "new-topic-settings"
-        && let Ok(settings) = value.parse::<super::TopicSettings>()
-    {
-        return settings.to_string();
-    }
-    plain_number(name, value)
-}
-
 /// Converts a value that is a single duration or size, according to the name of its setting.
 pub(crate) fn plain_number(name: &str, value: &str) -> String {
     let number = match Quantity::of_setting(name) {
@@ -153,6 +141,7 @@ pub(crate) fn plain_number(name: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::plain_value;
     use proptest::prelude::*;
 
     #[test]

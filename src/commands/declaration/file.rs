@@ -7,6 +7,7 @@ use client::QuotaEntry;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
+use server::config::plain_value;
 use server::config::units;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,7 +63,7 @@ pub(super) fn settings<'de, D: Deserializer<'de>>(
                 "{name} must be a string, a number, a boolean or a list of those"
             )));
         };
-        if settings.insert(name.clone(), units::plain_value(&name, &text)).is_some() {
+        if settings.insert(name.clone(), plain_value(&name, &text)).is_some() {
             return Err(D::Error::custom(format!("{name} is set twice")));
         }
     }

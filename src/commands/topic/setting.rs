@@ -1,6 +1,6 @@
 //! Parses the `name=value` argument of `--set`.
 
-use server::config::units;
+use server::config::plain_value;
 use std::str::FromStr;
 
 /// A setting and its value.
@@ -19,7 +19,7 @@ impl FromStr for Setting {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('=') {
             Some((name, value)) if !name.is_empty() => {
-                Ok(Self { name: name.to_owned(), value: units::plain_value(name, value) })
+                Ok(Self { name: name.to_owned(), value: plain_value(name, value) })
             }
             Some(_) | None => Err(format!("{text:?} is not NAME=VALUE")),
         }

@@ -6,7 +6,7 @@ use super::plan::Plan;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
 use super::status::pluralize;
 use super::summary;
-use crate::config::{Config, ConfigError, TopicSettings, check_live, units};
+use crate::config::{Config, ConfigError, TopicSettings, check_live, plain_value};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::{canonical_changes, canonical_values};
 use crate::metadata::{Command, Image, Origin, Settings, Topic};
@@ -28,7 +28,7 @@ pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Chang
     for (name, value) in &mut stored {
         let defaults = check_live(name, value.as_deref()).map_err(invalid)?.new_topic_settings;
         // An older broker would ignore a value with a unit.
-        *value = value.as_deref().map(|value| units::plain_value(name, value));
+        *value = value.as_deref().map(|value| plain_value(name, value));
         let canonical = topic_settings(image, &defaults.0)?;
         Settings::of(canonical.clone()).check_consistent()?;
         if canonical != defaults.0 {
