@@ -159,7 +159,7 @@ async fn a_restore_preserves_offsets_even_if_a_broker_is_killed() {
     produce(&target, "orders", 0..10).await;
     let (code, stderr) = code_and_stderr(&target, &["backup", "restore", location]).await;
     assert!(code == 5 && stderr.contains("does not match its source"), "{code}: {stderr}");
-    corrupt_record_file(Path::new(location));
+    corrupt_record_files(&Path::new(location).join("records"));
     let (code, stderr) = code_and_stderr(&source, &["backup", "verify", location]).await;
     assert!(code == 74 && stderr.contains("is damaged"), "{code}: {stderr}");
 }
@@ -197,9 +197,15 @@ fn any_record_file(location: &Path) -> PathBuf {
     path
 }
 
-fn corrupt_record_file(location: &Path) {
-    let path = any_record_file(location);
-    let mut bytes = std::fs::read(&path).unwrap();
+/// Corrupts every file below `path`, because some belong only to older backups, which `verify` does not read.
+fn corrupt_record_files(path: &Path) {
+    if path.is_dir() {
+        for entry in std::fs::read_dir(path).unwrap() {
+            corrupt_record_files(&entry.unwrap().path());
+        }
+        return;
+    }
+    let mut bytes = std::fs::read(path).unwrap();
     bytes[100] ^= 1;
     std::fs::write(path, bytes).unwrap();
 }
