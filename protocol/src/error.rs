@@ -196,6 +196,18 @@ rows! {
     Unauthenticated    = 401 40101 SASL_AUTHENTICATION_FAILED final NotAppended;
     /// The principal does not have permission for the operation.
     NotAllowed         = 403 40301 TOPIC_AUTHORIZATION_FAILED final NotAppended;
+    /// The transactional id does not exist or has expired, or it belongs to another producer id.
+    UnknownTransaction = 404 40409 INVALID_PRODUCER_ID_MAPPING final NotAppended;
+    /// The state of the transaction does not allow the operation, such as an abort after a commit.
+    InvalidTransactionState = 409 40948 INVALID_TXN_STATE final NotAppended;
+    /// The transaction timeout is zero or exceeds `transaction-timeout-max-ms`.
+    InvalidTransactionTimeout = 400 40009 INVALID_TRANSACTION_TIMEOUT final NotAppended;
+    /// The transaction was aborted before it could commit. None of its records or offsets take effect.
+    TransactionAborted = 503 50307 TRANSACTION_ABORTABLE retriable NotAppended;
+    /// An earlier transaction of the same producer is still ending.
+    ConcurrentTransactions = 503 50308 CONCURRENT_TRANSACTIONS retriable NotAppended;
+    /// An open transaction has committed offsets for the partition, so the group's position is not known yet.
+    UnstableOffsets    = 503 50309 UNSTABLE_OFFSET_COMMIT retriable NotAppended;
 }
 
 /// The error for an invalid value, such as a topic name that contains a space.

@@ -6,6 +6,7 @@ mod copy;
 mod group;
 mod moves;
 mod topic;
+mod transaction;
 mod user;
 
 pub use activity::{
@@ -24,4 +25,8 @@ pub use group::{
 };
 pub use moves::{MoveView, PlannedMove};
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
+pub use transaction::{
+    AppendedBatch, Isolation, TransactionPage, TransactionPartition, TransactionReceipt,
+    TransactionState, TransactionSummary, TransactionView,
+};
 pub use user::{TokenView, UserView};

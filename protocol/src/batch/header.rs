@@ -34,9 +34,11 @@ const PRODUCER_POSITION: usize = 43;
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 /// The mask of the codec bits in the attributes.
 pub(super) const CODEC_MASK: i16 = 0b111;
-const TRANSACTIONAL: i16 = 1 << 4;
-const CONTROL: i16 = 1 << 5;
-/// The attribute bits that are recognized. A producer may set only the codec; the other bits are reserved for the log.
+/// The attribute bit of a batch that belongs to a transaction.
+pub(super) const TRANSACTIONAL: i16 = 1 << 4;
+/// The attribute bit of a transaction marker.
+pub(super) const CONTROL: i16 = 1 << 5;
+/// The attribute bits that are recognized. A producer may set only the codec and the transactional bit.
 const KNOWN_ATTRIBUTES: i16 = CODEC_MASK | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
 
 /// The header fields, in wire order.
@@ -158,14 +160,11 @@ impl Header {
         if found == self.crc { Ok(()) } else { Err(BatchError::Crc { expected: self.crc, found }) }
     }
 
-    /// Rejects attributes that never occur in an Ottla log.
+    /// Rejects control batches and unknown attributes.
     pub(super) fn check_attributes(&self) -> Result<(), BatchError> {
         let reject = |reason| Err(BatchError::Invalid(reason));
         if self.attributes & CONTROL != 0 {
             return reject("control batch; only the log itself writes those".to_owned());
-        }
-        if self.attributes & TRANSACTIONAL != 0 {
-            return reject("transactional batch; transactions are not supported".to_owned());
         }
         if self.attributes & !KNOWN_ATTRIBUTES != 0 {
             return reject(format!(
@@ -177,9 +176,18 @@ impl Header {
     }
 
     /// Runs the checks that a leader applies to a produced batch's header, in addition to framing and checksum.
-    pub(super) fn check_appendable(&self) -> Result<(), BatchError> {
+    pub(super) fn check_appendable(&self, in_transaction: bool) -> Result<(), BatchError> {
         let reject = |reason| Err(BatchError::Invalid(reason));
         self.check_attributes()?;
+        let is_transactional = self.attributes & TRANSACTIONAL != 0;
+        if is_transactional && !in_transaction {
+            return reject("transactional batch outside a transaction".to_owned());
+        }
+        if in_transaction && !(is_transactional && self.producer_id >= 0) {
+            return reject(
+                "a batch of a transaction needs a producer id and the transactional bit".to_owned(),
+            );
+        }
         if self.attributes & LOG_APPEND_TIME != 0 {
             return reject(
                 "attribute bit 3, log append time; only the log itself sets it".to_owned(),
@@ -368,7 +376,7 @@ mod tests {
         let parsed = Header::read_framed(&bytes).unwrap();
         assert_eq!(parsed, Header { crc: parsed.crc, ..HEADER });
         assert_eq!(parsed.check_crc(&bytes), Ok(()));
-        assert_eq!(parsed.check_appendable(), Ok(()));
+        assert_eq!(parsed.check_appendable(false), Ok(()));
         assert_eq!(summary(&bytes), Ok((5, 7)));
     }
 
@@ -423,11 +431,11 @@ mod tests {
             (Header { producer_epoch: -1, ..HEADER }, "epoch -1 of producer 8"),
         ];
         for (header, expected) in rows {
-            let error = header.check_appendable().unwrap_err().to_string();
+            let error = header.check_appendable(false).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
         let without_producer = Header { producer_id: -1, base_sequence: -1, ..HEADER };
-        assert_eq!(without_producer.check_appendable(), Ok(()));
+        assert_eq!(without_producer.check_appendable(false), Ok(()));
     }
 
     #[test]

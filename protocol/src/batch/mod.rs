@@ -8,6 +8,7 @@
 //!     │     └── RecordRef, Record ── one record, borrowed or owned
 //!     └── Compression ── the codec: bounded decompression in `inflate`, compression in `deflate`, Snappy framing in `xerial`
 //!   BatchBuilder ── builds a batch from records in a single buffer
+//!   marker ── the control batches that end a transaction
 //!   varint ── the zigzag-encoded integers of a record
 //! ```
 //!
@@ -26,6 +27,7 @@ mod deflate;
 mod error;
 mod header;
 mod inflate;
+mod marker;
 mod record;
 mod record_batch;
 mod records;
@@ -36,6 +38,7 @@ pub use build::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
 pub use error::BatchError;
 pub use header::{HEADER_BYTES, Sequenced, is_empty, stamped_prefix, summary};
+pub use marker::{Decision, is_control, is_transactional};
 pub use record::{HeaderRefs, Record, RecordHeader, RecordRef};
 pub use record_batch::RecordBatch;
 pub use records::{RecordIter, Records};

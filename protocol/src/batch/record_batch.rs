@@ -1,6 +1,6 @@
 //! A validated record batch and its operations.
 
-use super::header::{Header, LOG_APPEND_TIME};
+use super::header::{CONTROL, Header, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::{
     BatchBuilder, BatchError, Compression, HEADER_BYTES, Record, RecordRef, Records, Sequenced,
     inflate,
@@ -24,9 +24,18 @@ impl RecordBatch {
     /// some clients omit it, and retention and lookups by timestamp depend on it. For a compressed batch,
     /// [`RecordBatch::validated`] makes this correction.
     pub fn check(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::check_produced(bytes, false)
+    }
+
+    /// Validates an untrusted batch like [`RecordBatch::check`], but requires a producer id and the transactional bit.
+    pub fn check_transactional(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::check_produced(bytes, true)
+    }
+
+    fn check_produced(bytes: Bytes, in_transaction: bool) -> Result<Self, BatchError> {
         let header = Header::read_framed(&bytes)?;
         header.check_crc(&bytes)?;
-        header.check_appendable()?;
+        header.check_appendable(in_transaction)?;
         let batch = Self { header, bytes };
         match header.compression()? {
             Compression::None => batch.validated(0),
@@ -94,6 +103,14 @@ impl RecordBatch {
         let last_delta = i32::try_from(span).expect("the span fits in an i32") - 1;
         assert!(last_delta >= 0, "an empty batch spans at least one offset");
         BatchBuilder::new().hole(base_offset, last_delta)
+    }
+
+    /// Returns a batch without records that has the offsets and the leader epoch of this one.
+    #[must_use]
+    pub fn to_hole(&self) -> Self {
+        let hole = Self::hole(self.base_offset(), self.span());
+        let header = Header { leader_epoch: self.header.leader_epoch, ..hole.header };
+        Self::seal(header, BytesMut::from(hole.bytes))
     }
 
     /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no records at or after
@@ -305,10 +322,42 @@ impl RecordBatch {
         Self::seal(Header { base_offset, ..self.header }, BytesMut::from(self.bytes))
     }
 
-    /// Clears the producer fields. Copies the batch only if it has a producer.
+    /// Clears the producer fields and the transactional bit. Copies the batch only if it has either.
     #[must_use]
     pub fn without_producer(self) -> Self {
-        if self.producer_id() == -1 { self } else { self.with_producer(-1, -1, -1) }
+        if self.producer_id() == -1 && !self.is_transactional() {
+            return self;
+        }
+        let attributes = self.header.attributes & !TRANSACTIONAL;
+        let header = Header {
+            attributes,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            ..self.header
+        };
+        Self::seal(header, BytesMut::from(self.bytes))
+    }
+
+    /// Returns whether the batch belongs to a transaction, as records or as a marker.
+    pub fn is_transactional(&self) -> bool {
+        self.header.attributes & TRANSACTIONAL != 0
+    }
+
+    /// Returns whether the batch is a transaction marker.
+    pub fn is_control(&self) -> bool {
+        self.header.attributes & CONTROL != 0
+    }
+
+    /// Sets the transactional bit. The batch also needs a producer before it can be appended.
+    #[must_use]
+    pub fn into_transactional(self) -> Self {
+        self.with_attribute(TRANSACTIONAL)
+    }
+
+    pub(super) fn with_attribute(self, bits: i16) -> Self {
+        let header = Header { attributes: self.header.attributes | bits, ..self.header };
+        Self::seal(header, BytesMut::from(self.bytes))
     }
 
     fn with_max_timestamp(self, max_timestamp: i64) -> Self {

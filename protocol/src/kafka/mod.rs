@@ -5,7 +5,7 @@
 //!   message    the `Request` trait, and the macro that generates structs from the tables below
 //!   records    produce, fetch, offsets          cluster   versions, metadata, brokers
 //!   topics     topics and settings              groups    consumer groups
-//!   security   authentication, users, ACLs
+//!   security   authentication, users, ACLs      transactions
 //!   consumer   the subscriptions and assignments that group members exchange
 //!   header     request and response headers
 //!   error_code error codes
@@ -23,6 +23,7 @@ mod message;
 mod records;
 mod security;
 mod topics;
+mod transactions;
 mod wire;
 
 pub use cluster::*;
@@ -33,6 +34,7 @@ pub use message::{Request, encode};
 pub use records::*;
 pub use security::*;
 pub use topics::*;
+pub use transactions::*;
 pub use wire::{Batches, Double, ELEMENTS_MAX, Field, Input, Malformed, Nullable, Output};
 
 /// The key, name and version range of a supported API.
@@ -99,6 +101,7 @@ table! {
     alter_user_scram_credentials describe_client_quotas alter_client_quotas
     describe_cluster describe_producers consumer_group_heartbeat consumer_group_describe describe_topic_partitions
     alter_replica_log_dirs list_config_resources
+    add_partitions_to_txn add_offsets_to_txn end_txn txn_offset_commit describe_transactions list_transactions
 }
 
 /// Returns the API with the given key, if it is supported.

@@ -78,7 +78,7 @@ fn invalid_producer_batch_headers_are_rejected() {
     let rows: [(usize, &[u8], &str); 8] = [
         (ATTRIBUTES_POSITION, &[0, 5], "unknown compression codec 5"),
         (ATTRIBUTES_POSITION, &[0, 1 << 5], "control batch; only the log itself writes those"),
-        (ATTRIBUTES_POSITION, &[0, 1 << 4], "transactional batch; transactions are not supported"),
+        (ATTRIBUTES_POSITION, &[0, 1 << 4], "transactional batch outside a transaction"),
         (LAST_DELTA_POSITION, &[0, 0, 0, 3], "last offset delta 3 with record count 3"),
         (LAST_DELTA_POSITION, &[0x7f, 0xff, 0xff, 0xff], "last offset delta 2147483647"),
         (COUNT_POSITION, &[0, 0, 0, 0], "record count 0"),
