@@ -1,5 +1,6 @@
 //! The state machine interface that the upper layer implements for a group.
 
+use protocol::batch::RecordBatch;
 use storage::{Offset, Position};
 
 /// A state machine that applies committed commands. It must be deterministic: the same commands and batches in the same
@@ -11,6 +12,15 @@ pub trait Machine: Send + 'static {
     /// Observes a committed record batch through its header as proposed. The fields that the log stamps, base offset
     /// and leader epoch, may or may not be set. This runs for every batch, so it must be fast.
     fn data(&mut self, _at: Position, _base_offset: Offset, _batch_header: &[u8]) {}
+    /// Applies a committed transaction marker, which is not passed to [`Machine::data`]. An error stops the replica.
+    fn marker(
+        &mut self,
+        _at: Position,
+        _offset: Offset,
+        _marker: &RecordBatch,
+    ) -> std::io::Result<()> {
+        Ok(())
+    }
     /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;
     /// Replaces the state with a checkpoint. An error indicates corruption and stops the group.

@@ -10,6 +10,7 @@ use crate::database::{Database, ROW_BYTES_MAX, from_sled};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ pub enum Table {
     Catalogue,
     /// The node's own rows: identity, cluster id, durable marks, configuration.
     Node,
+    /// Group, offset of the marker → an aborted transaction.
+    Aborts,
 }
 
 /// A key with its new value, or with `None` to delete the row.
@@ -49,6 +52,7 @@ struct Inner {
     checkpoints: sled::Tree,
     catalogue: sled::Tree,
     node: sled::Tree,
+    aborts: sled::Tree,
     database: Database,
     buffer: Mutex<BufferedRows>,
 }
@@ -74,6 +78,7 @@ impl State {
             checkpoints: database.tree("checkpoints")?,
             catalogue: database.tree("catalogue")?,
             node: database.tree("node")?,
+            aborts: database.tree("aborts")?,
             database,
             buffer: Mutex::default(),
         };
@@ -142,6 +147,30 @@ impl State {
             .collect()
     }
 
+    /// Passes the rows with keys in `keys` to `visit` in ascending order, until it breaks or fails.
+    pub fn visit(
+        &self,
+        table: Table,
+        keys: Range<&[u8]>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> io::Result<ControlFlow<()>>,
+    ) -> io::Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        for row in self.tree(table)?.range(keys) {
+            let (key, value) = row.map_err(|error| self.with_context(error))?;
+            if visit(&key, &value)?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the rows with keys in `keys`, one at a time, so that their number is not limited by memory.
+    pub fn delete_range(&self, table: Table, keys: Range<&[u8]>) -> io::Result<()> {
+        self.visit(table, keys, |key, _| self.delete(table, key).map(ControlFlow::Continue))
+    }
+
     /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file. Concurrent callers
     /// share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
@@ -187,6 +216,7 @@ impl State {
             Table::Checkpoints => &self.inner.checkpoints,
             Table::Catalogue => &self.inner.catalogue,
             Table::Node => &self.inner.node,
+            Table::Aborts => &self.inner.aborts,
         })
     }
 

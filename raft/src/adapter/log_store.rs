@@ -39,7 +39,8 @@ impl LogStore {
         Self { replica }
     }
 
-    /// Reads the entries of `range` that exist in the log. Data entries contain only their batch header.
+    /// Reads the entries of `range` that exist in the log. Data entries contain only their batch header, except for
+    /// transaction markers, whose decision is in their record.
     fn headers(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut next = range.start;
@@ -49,10 +50,21 @@ impl LogStore {
             let Some(last) = read.last() else { break };
             next = last.header.position.index.next().get();
             for stored in read {
+                let Some(stored) = self.with_marker_record(stored)? else { return Ok(entries) };
                 entries.push(from_stored(stored)?);
             }
         }
         Ok(entries)
+    }
+
+    /// Reads the whole payload of `entry` if it is a transaction marker. Returns `None` if it has been removed.
+    fn with_marker_record(&self, entry: StoredEntry) -> io::Result<Option<StoredEntry>> {
+        if entry.header.kind != EntryKind::Data || !protocol::batch::is_control(&entry.payload) {
+            return Ok(Some(entry));
+        }
+        let position = entry.header.position;
+        let whole = self.replica.log.entries(position.index..position.index.next(), 1)?.pop();
+        Ok(whole.filter(|whole| whole.header.position == position))
     }
 
     /// Converts `range` to a half-open range and clamps it to the log.

@@ -22,7 +22,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend};
-use protocol::batch::HEADER_BYTES;
+use protocol::batch::{self, HEADER_BYTES, RecordBatch};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -170,7 +170,13 @@ impl StateMachine {
                     );
                 };
                 let machine = self.machine.get_mut().expect(UNPOISONED);
-                machine.data(position, offsets.base_offset, header);
+                if batch::is_control(header) {
+                    let marker = RecordBatch::stored(data.payload.clone());
+                    let marker = marker.map_err(|error| invalid_data(error.to_string()))?;
+                    machine.marker(position, offsets.base_offset, &marker)?;
+                } else {
+                    machine.data(position, offsets.base_offset, header);
+                }
                 self.next_offset = self.next_offset.plus(u64::from(offsets.record_count));
                 Ok(Vec::new())
             }

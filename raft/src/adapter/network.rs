@@ -86,8 +86,14 @@ fn payload_bytes(entry: &Entry) -> usize {
     }
 }
 
+/// Returns whether an entry is a batch that a producer wrote, as opposed to a transaction marker or a command.
+pub(crate) fn has_produced_records(entry: &Entry) -> bool {
+    let is_marker = matches!(&entry.payload, EntryPayload::Normal(data) if protocol::batch::is_control(&data.payload));
+    is_record_batch(entry) && !is_marker
+}
+
 /// Returns whether an entry is a record batch.
-pub(crate) fn is_record_batch(entry: &Entry) -> bool {
+fn is_record_batch(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
 }
 

@@ -313,13 +313,24 @@ impl Group {
     /// Reads committed record batches, starting with the one that contains `from`, up to `bytes_max` bytes. Returns at
     /// least one batch if `from` is below the high watermark, and none if it is below the log start offset.
     pub async fn read(&self, from: Offset, bytes_max: usize) -> io::Result<Vec<RecordBatch>> {
+        self.read_below(from, Offset::new(u64::MAX), bytes_max).await
+    }
+
+    /// Reads as [`Group::read`] does, but returns no batch that ends beyond `below`.
+    pub async fn read_below(
+        &self,
+        from: Offset,
+        below: Offset,
+        bytes_max: usize,
+    ) -> io::Result<Vec<RecordBatch>> {
         let watermark = self.watermark();
-        if from < watermark.log_start || from >= watermark.high_watermark {
+        let below = below.min(watermark.high_watermark);
+        if from < watermark.log_start || from >= below {
             return Ok(Vec::new());
         }
         let log = self.inner.log.clone();
         let is_cached = log.is_offset_cached(from);
-        let read = move || log.read(from, watermark.high_watermark, bytes_max);
+        let read = move || log.read(from, below, bytes_max);
         let payloads = if is_cached { read()? } else { blocking(read).await? };
         let parse = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
         payloads.into_iter().map(parse).collect()

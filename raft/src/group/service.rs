@@ -6,7 +6,7 @@ use crate::NodeId;
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::Types;
 use crate::adapter::log_store::blocking;
-use crate::adapter::network::{catch_up_bytes, is_record_batch};
+use crate::adapter::network::{catch_up_bytes, has_produced_records};
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
 use openraft::raft::{
@@ -107,7 +107,8 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     let raft = &group.raft;
 
     // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata and commits.
-    if request.entries.iter().any(is_record_batch) && !group.log.accepts_records() {
+    // Transaction markers may use it too, because a trim cannot overtake them.
+    if request.entries.iter().any(has_produced_records) && !group.log.accepts_records() {
         return reject("this node's disk is full and accepts no more records");
     }
     let permit = match catch_up_bytes(&request) {

@@ -256,6 +256,8 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
         let rows = state.scan(table, &key)?;
         state.change(table, rows.into_iter().map(|(key, _)| (key, None)).collect())?;
     }
+    let next_group = group.get().saturating_add(1).to_be_bytes();
+    state.delete_range(Table::Aborts, key.as_slice()..next_group.as_slice())?;
     for table in [Table::Votes, Table::Committed, Table::Purged] {
         state.delete(table, &key)?;
     }
