@@ -101,6 +101,21 @@ bugs! {
     CopyAltersRefused   = "copy-alters-refused"   "a topic receives the source's settings although its copy is rejected";
     BackupKeepsLost     = "backup-keeps-lost"     "a backup reuses files of a log that a recovery shortened";
     BackupKeepsDeleted  = "backup-keeps-deleted"  "a backup reuses files of a log that was compacted since";
+    LsoIsHw             = "lso-is-hw"             "committed reads continue past an open transaction";
+    AbortsUnlisted      = "aborts-unlisted"       "a read omits aborted transactions that began before its first offset";
+    AbortsLostOnRestart = "aborts-lost-on-restart" "a replica that restores a checkpoint forgets the aborts before it";
+    OpenNotCheckpointed = "open-not-checkpointed" "checkpoints of a partition leave out its open transactions";
+    GuardIgnored        = "guard-ignored"         "a batch opens a transaction whose marker has already passed the partition";
+    MarkerAnySerial     = "marker-any-serial"     "a marker ends whichever transaction its producer has open";
+    LateEndTaken        = "late-end-taken"        "a delayed EndTxn on an abandoned connection ends the next transaction";
+    MarkersBeforeDecision = "markers-before-decision" "commit markers are written before the decision is replicated";
+    CompleteBeforeMarkers = "complete-before-markers" "a transaction is completed although a marker could not be written";
+    TimeoutKeepsEpoch   = "timeout-keeps-epoch"   "a producer keeps its epoch after its transaction has timed out";
+    OpenProducerEvicted = "open-producer-evicted" "a partition evicts the sequence numbers of a producer with an open transaction";
+    CompactPastLso      = "compact-past-lso"      "compaction covers the records of open transactions";
+    AbortedSupersedes   = "aborted-supersedes"    "compaction lets an aborted record replace a committed one";
+    PendingOffsetsStable = "pending-offsets-stable" "a consumer gets the old offset while a transaction is committing a new one";
+    CopyTakesAborted    = "copy-takes-aborted"    "backups and mirrors copy the records of aborted transactions";
 }
 
 impl Bug {
