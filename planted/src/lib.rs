@@ -107,7 +107,7 @@ bugs! {
     OpenNotCheckpointed = "open-not-checkpointed" "checkpoints of a partition leave out its open transactions";
     GuardIgnored        = "guard-ignored"         "a batch opens a transaction whose marker has already passed the partition";
     MarkerAnySerial     = "marker-any-serial"     "a marker ends whichever transaction its producer has open";
-    LateEndTaken        = "late-end-taken"        "a delayed EndTxn on an abandoned connection ends the next transaction";
+    LateEndTaken        = "late-end-taken"        "a delayed `EndTxn` on an abandoned connection ends the next transaction";
     MarkersBeforeDecision = "markers-before-decision" "commit markers are written before the decision is replicated";
     CompleteBeforeMarkers = "complete-before-markers" "a transaction is completed although a marker could not be written";
     TimeoutKeepsEpoch   = "timeout-keeps-epoch"   "a producer keeps its epoch after its transaction has timed out";

@@ -273,6 +273,22 @@ pub struct Config {
     #[arg(long = "offset-retention-ms", env = "OTTLA_OFFSET_RETENTION_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub offset_retention: Duration,
+    /// Longest transaction timeout that a producer may request, in milliseconds
+    #[arg(
+        long = "transaction-timeout-max-ms",
+        env = "OTTLA_TRANSACTION_TIMEOUT_MAX_MS",
+        value_name = "MS"
+    )]
+    #[arg(value_parser = milliseconds, default_value = "3600000", hide_short_help = true)]
+    pub transaction_timeout_max: Duration,
+    /// Time an unused transactional id is retained, in milliseconds
+    #[arg(
+        long = "transactional-id-expiration-ms",
+        env = "OTTLA_TRANSACTIONAL_ID_EXPIRATION_MS",
+        value_name = "MS"
+    )]
+    #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
+    pub transactional_id_expiration: Duration,
     /// Highest feature level to support; lower it only to test upgrades
     #[arg(long, env = "OTTLA_FEATURE_LEVEL", value_name = "LEVEL", hide = true)]
     #[arg(default_value_t = FEATURE_LEVEL)]
@@ -381,8 +397,9 @@ const DRAIN_MAX: Duration = Duration::from_mins(10);
 const SAFE_STOP_WAIT_MAX: Duration = Duration::from_hours(1);
 /// The minimum interval between retention checks, each of which examines every segment of the node.
 const RETENTION_CHECK_MIN: Duration = Duration::from_millis(10);
-/// The minimum offset retention. Zero is rejected because it means "never" in other settings.
-const OFFSET_RETENTION_MIN: Duration = Duration::from_secs(1);
+/// The minimum time after which offsets, transactions and transactional ids expire. Zero is rejected because it means
+/// "never" in other settings.
+const EXPIRATION_MIN: Duration = Duration::from_secs(1);
 
 /// An invalid configuration that prevents a node from starting. The message names the settings involved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -397,6 +414,21 @@ impl Config {
         } else {
             Bootstrap::Join(self.join.clone())
         }
+    }
+
+    fn check_expiration_times(&self) -> Result<(), ConfigError> {
+        let times = [
+            ("offset-retention-ms", self.offset_retention),
+            ("transaction-timeout-max-ms", self.transaction_timeout_max),
+            ("transactional-id-expiration-ms", self.transactional_id_expiration),
+        ];
+        times.into_iter().find(|(_, time)| *time < EXPIRATION_MIN).map_or(Ok(()), |(name, time)| {
+            Err(ConfigError(format!(
+                "{name} {} is below {}",
+                time.as_millis(),
+                EXPIRATION_MIN.as_millis()
+            )))
+        })
     }
 
     /// Validates the configuration. The error names the invalid or conflicting settings.
@@ -436,11 +468,7 @@ impl Config {
                 RETENTION_CHECK_MIN.as_millis()
             ));
         }
-        if self.offset_retention < OFFSET_RETENTION_MIN {
-            let (actual, min) =
-                (self.offset_retention.as_millis(), OFFSET_RETENTION_MIN.as_millis());
-            return invalid(format!("offset-retention-ms {actual} is below {min}"));
-        }
+        self.check_expiration_times()?;
         if self.drain > DRAIN_MAX {
             let (drain, max) = (self.drain.as_millis(), DRAIN_MAX.as_millis());
             return invalid(format!("drain-ms {drain} is above {max}"));

@@ -44,6 +44,7 @@ pub mod security;
 mod server;
 mod stages;
 pub mod tasks;
+pub mod transaction;
 
 #[cfg(not(fuzzing))]
 pub use server::{Cause, Endpoints, Failure, Server, free_port};

@@ -1,33 +1,51 @@
 //! A partition: the produce and fetch interface on top of a Raft group.
 //!
 //! ```text
-//!   append  ── appends batches, deduplicating those of idempotent producers
-//!   lookup  ── looks up epoch end offsets, the maximum timestamp, and whether records are available
-//!   machine ── replicated state other than records: producer state and compaction goals
+//!   append               ── appends batches, deduplicating those of idempotent producers
+//!   transactional_append ── appends the batches and markers of transactions
+//!   isolation            ── hides markers and aborted batches from readers
+//!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
+//!   machine              ── replicated state other than records: producers, compaction goals and transactions
+//!   transactions, aborts ── the open transactions, and the index of aborted ones
 //! ```
 //!
 //! Invariants: no record at or above the high watermark is ever returned. Only a replica in the `Leading` role serves
 //! requests, so the high watermark that it reports covers every acknowledged record.
 
+mod aborts;
 mod append;
+mod isolation;
 mod lookup;
 mod machine;
+mod transactional_append;
+mod transactions;
 
+pub(crate) use aborts::AbortCursor;
+pub use aborts::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
+pub(crate) use isolation::ReadView;
+pub use isolation::{PartitionRead, StableEnds};
 pub use lookup::EpochEnd;
 pub use machine::{Command, PartitionMachine, ReplicatedState};
+pub(crate) use transactional_append::Enlistment;
+pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};
 
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
+use protocol::api::Isolation;
 use protocol::batch::{BatchError, RecordBatch};
 use raft::{
     FlushPolicy, Group, GroupHealth, NodeId, Offset, Outcome, ReadRefused, Role, Term, Watermark,
 };
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::sync::Arc;
 use storage::planted;
 use tokio::time::{Instant, sleep_until};
+
+/// The maximum size of the batches that one fetch skips before it returns how far it got.
+const SKIPPED_BYTES_MAX: usize = 64 << 20;
 
 /// The start position of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +54,9 @@ pub enum FetchFrom {
     Offset(u64),
     /// At the log start offset.
     Earliest,
-    /// At the high watermark, so that only new records are returned.
+    /// At the end of the readable log, so that only new records are returned.
     Latest,
-    /// This many offsets before the high watermark.
+    /// This many offsets before the end of the readable log.
     Last(u64),
     /// At the first record with this timestamp (ms) or a later one.
     Timestamp(i64),
@@ -149,12 +167,22 @@ pub struct PartitionFetchResult {
 pub struct Partition {
     group: Group,
     node: NodeId,
+    transactions: Arc<PartitionTransactions>,
 }
 
 impl Partition {
-    /// Creates the partition interface for the replica of `group` on `node`.
+    /// Creates the partition interface for the replica of `group` on `node`, whose log has no transactions.
     pub fn new(group: Group, node: NodeId) -> Self {
-        Self { group, node }
+        Self::with_transactions(group, node, Arc::default())
+    }
+
+    /// Creates the partition interface for a replica whose state machine maintains `transactions`.
+    pub fn with_transactions(
+        group: Group,
+        node: NodeId,
+        transactions: Arc<PartitionTransactions>,
+    ) -> Self {
+        Self { group, node, transactions }
     }
 
     /// Returns whether this replica is the leader and ready to serve.
@@ -187,6 +215,15 @@ impl Partition {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<LogEnds, PartitionReadError> {
+        Ok(self.stable_ends(freshness, deadline).await?.ends)
+    }
+
+    /// Returns the offset range and the last stable offset at the requested consistency level.
+    pub async fn stable_ends(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<StableEnds, PartitionReadError> {
         let term = self.leader_term()?;
         let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
         let watermark = match freshness {
@@ -196,64 +233,68 @@ impl Partition {
             }
             Freshness::Linearizable => self.group.linearize(deadline).await?,
         };
-        let mut ends = self.ends_from(term, &watermark);
+        let mut stable = self.ends_from(term, &watermark);
         if planted!(StaleLatest) && freshness == Freshness::Linearizable {
+            let ends = &mut stable.ends;
             ends.high_watermark = ends.high_watermark.saturating_sub(1).max(ends.log_start);
+            stable.last_stable_offset = stable.last_stable_offset.min(ends.high_watermark);
         }
-        Ok(ends)
+        Ok(stable)
     }
 
-    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes.
+    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes. Stops at the last stable
+    /// offset, and returns markers and aborted batches as holes.
     pub async fn fetch(
         &self,
         params: PartitionFetchParams,
     ) -> Result<PartitionFetchResult, PartitionReadError> {
+        Ok(self.read(params, ReadView::COMMITTED).await?.fetched)
+    }
+
+    /// Reads batches in the given view, waiting until `wait_until` for at least `bytes_min` bytes.
+    pub(crate) async fn read(
+        &self,
+        params: PartitionFetchParams,
+        view: ReadView,
+    ) -> Result<PartitionRead, PartitionReadError> {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
-        let from = self.resolve(&params).await?;
-        let mut batches: Vec<RecordBatch> = Vec::new();
-        let (mut next, mut bytes) = (from, 0);
-        // Whether the last batch contains any of the requested records.
-        let mut has_records = true;
-        loop {
+        let from = self.resolve(&params, view.isolation).await?;
+        let mut read = ReadProgress {
+            from,
+            next: from,
+            batches: Vec::new(),
+            bytes: 0,
+            skipped_bytes: 0,
+            has_records: true,
+        };
+        let ends = loop {
             let term = self.leader_term()?;
             watermarks.borrow_and_update();
             roles.borrow_and_update();
-            let previous = next;
-            let read_stage = stages::begin(Stage::Read, Some(self.group.id()));
-            let read = self.group.read(next, params.bytes_max.saturating_sub(bytes)).await?;
-            drop(read_stage);
-            for batch in read {
-                next = end_offset(&batch);
-                // A batch without requested records only marks how far the log was read. It does not count towards
-                // `bytes_min`, and the next batch replaces it.
-                if !has_records {
-                    batches.pop();
-                }
-                has_records = has_record_from(&batch, from).await;
-                bytes += if has_records { batch.bytes().len() } else { 0 };
-                batches.push(batch);
-            }
-            let watermark = self.group.watermark();
-            let ends = self.ends_from(term, &watermark);
-            if batches.is_empty() && next.get() < ends.log_start {
+            let previous = read.next;
+            let below = self.ends_from(term, &self.group.watermark()).end(view.isolation);
+            self.read_more(&mut read, Offset::new(below), params.bytes_max, view).await?;
+            let ends = self.ends_from(term, &self.group.watermark());
+            if read.batches.is_empty() && read.next.get() < ends.ends.log_start {
                 // The log was trimmed after the start offset was resolved.
                 if !params.skips_removed {
-                    return Err(out_of_range(next.get(), &ends));
+                    return Err(out_of_range(read.next.get(), &ends.ends));
                 }
-                next = Offset::new(ends.log_start);
+                read.next = Offset::new(ends.ends.log_start);
                 continue;
             }
-            let has_enough = bytes >= params.bytes_min || bytes >= params.bytes_max;
-            if !has_enough && next > previous && next.get() < ends.high_watermark {
-                // A purge cut the read short, or it found only compacted batches. More records follow.
+            let has_enough = read.bytes >= params.bytes_min.min(params.bytes_max)
+                || read.skipped_bytes >= SKIPPED_BYTES_MAX;
+            if !has_enough && read.next > previous && read.next.get() < ends.end(view.isolation) {
+                // A purge cut the read short, or it found only holes. More records follow.
                 continue;
             }
             if has_enough || Instant::now() >= params.wait_until {
                 // During the wait, a new leader may have accepted records that this one does not know about.
                 let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
                 self.group.renew_lease(params.deadline).await?;
-                return Ok(PartitionFetchResult { from: from.get(), batches, tail: ends });
+                break ends;
             }
             let _wait_stage = stages::begin(Stage::Wait, Some(self.group.id()));
             tokio::select! {
@@ -261,15 +302,54 @@ impl Partition {
                 changed = roles.changed() => if changed.is_err() { return Err(shutting_down()) },
                 () = sleep_until(params.wait_until) => {}
             }
-            if self.leader_term().is_err() && !batches.is_empty() {
+            if self.leader_term().is_err() && !read.batches.is_empty() {
                 // Leadership was lost during the wait, but the batches already read are committed.
-                return Ok(PartitionFetchResult { from: from.get(), batches, tail: ends });
+                break ends;
             }
+        };
+        let mut result = PartitionRead::empty(from.get(), ends);
+        if view == ReadView::raw(Isolation::Committed) {
+            result.aborted = self.aborted_among(&read.batches).await?;
         }
+        result.fetched.batches = read.batches;
+        Ok(result)
+    }
+
+    /// Adds the next batches below the offset `below` to a read.
+    async fn read_more(
+        &self,
+        read: &mut ReadProgress,
+        below: Offset,
+        bytes_max: usize,
+        view: ReadView,
+    ) -> Result<(), PartitionReadError> {
+        let _read_stage = stages::begin(Stage::Read, Some(self.group.id()));
+        let stored =
+            self.group.read_below(read.next, below, bytes_max.saturating_sub(read.bytes)).await?;
+        read.skipped_bytes += stored.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        for batch in self.hide_batches(stored, view).await? {
+            read.next = end_offset(&batch);
+            // A batch without requested records only marks how far the log was read. It does not count towards
+            // `bytes_min`, and the next batch replaces it.
+            if !read.has_records {
+                read.batches.pop();
+            }
+            read.has_records = has_record_from(&batch, read.from).await;
+            if read.has_records {
+                read.bytes += batch.bytes().len();
+                read.skipped_bytes -= batch.bytes().len();
+            }
+            read.batches.push(batch);
+        }
+        Ok(())
     }
 
     /// Resolves the start position of `params` to an offset.
-    async fn resolve(&self, params: &PartitionFetchParams) -> Result<Offset, PartitionReadError> {
+    async fn resolve(
+        &self,
+        params: &PartitionFetchParams,
+        isolation: Isolation,
+    ) -> Result<Offset, PartitionReadError> {
         // `latest` must follow every previously acknowledged record, whichever leader acknowledged it.
         let freshness = match params.from {
             FetchFrom::Latest => Freshness::Linearizable,
@@ -278,16 +358,17 @@ impl Partition {
             | FetchFrom::Last(_)
             | FetchFrom::Timestamp(_) => params.freshness,
         };
-        let ends = self.log_ends(freshness, params.deadline).await?;
+        let stable = self.stable_ends(freshness, params.deadline).await?;
+        let (ends, end) = (stable.ends, stable.end(isolation));
         let offset = match params.from {
             FetchFrom::Offset(offset) => offset,
             FetchFrom::Earliest => ends.log_start,
-            FetchFrom::Latest => ends.high_watermark,
-            FetchFrom::Last(count) => ends.high_watermark.saturating_sub(count).max(ends.log_start),
+            FetchFrom::Latest => end,
+            FetchFrom::Last(count) => end.saturating_sub(count).max(ends.log_start),
             FetchFrom::Timestamp(timestamp) => {
                 let log_start = Offset::new(ends.log_start);
                 let first = self.first_since(timestamp, log_start).await?;
-                first.map_or(ends.high_watermark, |offset| offset.get().min(ends.high_watermark))
+                first.map_or(end, |offset| offset.get().min(end))
             }
         };
         let ends = if offset > ends.high_watermark {
@@ -355,14 +436,30 @@ impl Partition {
         }
     }
 
-    fn ends_from(&self, term: Term, watermark: &Watermark) -> LogEnds {
-        LogEnds {
+    fn ends_from(&self, term: Term, watermark: &Watermark) -> StableEnds {
+        let ends = LogEnds {
             log_start: watermark.log_start.get(),
             high_watermark: watermark.high_watermark.get(),
             leader: self.node,
             leader_epoch: term.get(),
-        }
+        };
+        StableEnds { ends, last_stable_offset: self.transactions.last_stable_offset(watermark) }
     }
+}
+
+/// The state of a read that may take several passes over the log.
+struct ReadProgress {
+    /// The first requested offset.
+    from: Offset,
+    /// The offset after the last batch.
+    next: Offset,
+    batches: Vec<RecordBatch>,
+    /// The size of the batches that have requested records.
+    bytes: usize,
+    /// The stored size of all other batches.
+    skipped_bytes: usize,
+    /// Whether the last batch contains any of the requested records.
+    has_records: bool,
 }
 
 // Method names of earlier releases.

@@ -6,14 +6,19 @@ use super::cluster::{
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
-    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, Join, Leave,
-    ListGroups, MemberHeartbeat, Seek, Subscribe,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
+    GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, ReportDiskUsage, TrimLog,
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail, ReadBatches,
+    ReportDiskUsage, TrimLog,
 };
 use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
+use super::transactions::{
+    AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
+    DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
+};
 use bytes::Bytes;
 use std::io;
 
@@ -76,4 +81,17 @@ pub const CALLS: &[Row] = &[
     codec::<ExportOffsets>(),
     codec::<GetHistory>(),
     codec::<GetMirrors>(),
+    codec::<AbortTransaction>(),
+    codec::<AppendInTransaction>(),
+    codec::<BeginRequest>(),
+    codec::<CommitInTransaction>(),
+    codec::<CommitRequest>(),
+    codec::<DescribeTransaction>(),
+    codec::<EndParticipant>(),
+    codec::<Enlist>(),
+    codec::<GetOrphanDecision>(),
+    codec::<ListTransactions>(),
+    codec::<GetOffsetsWithStability>(),
+    codec::<GetStableEnds>(),
+    codec::<ReadBatches>(),
 ];

@@ -10,6 +10,7 @@
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
+//!     ├── transactions ── transactions and their coordinators
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -32,8 +33,12 @@ mod replicas;
 mod routing;
 mod service;
 mod start;
+mod transactions;
 
-pub use crate::partition::{FetchFrom, Freshness, LogEnds};
+pub use crate::coordinator::transactions::RequestKey;
+pub use crate::partition::{
+    AbortedTransaction, FetchFrom, Freshness, LogEnds, OpenTransaction, PartitionRead, StableEnds,
+};
 pub use access::{
     Access, AccessOptions, AuditOutcome, Credential, Identity, LoginPolicy, Meter, Requester,
     hash_password,
@@ -65,6 +70,10 @@ pub use replicas::{
 };
 pub use routing::{LeaderRequirement, Leaders, NotServed};
 pub use start::{BrokerLimits, BrokerOptions};
+pub use transactions::{
+    AtomicWrite, BlockedPartition, Connection, LISTED_TRANSACTIONS_MAX, ProducerRequest,
+    TransactionFilter, TransactionStats, TransactionalWrite, Transactions,
+};
 
 use crate::tasks::Tasks;
 use maintenance::MemoryGauge;
@@ -84,6 +93,7 @@ struct BrokerComponents {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
+    transactions: Arc<Transactions>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -107,6 +117,11 @@ impl Broker {
     /// Returns the interface for consumer groups.
     pub fn groups(&self) -> &ConsumerGroups {
         &self.components.groups
+    }
+
+    /// Returns the interface for transactions.
+    pub fn transactions(&self) -> &Arc<Transactions> {
+        &self.components.transactions
     }
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.

@@ -8,16 +8,21 @@ use super::cluster::{
 use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
     BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
-    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, Join, Leave,
-    ListGroups, MemberHeartbeat, Seek, Subscribe,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetOffsetsWithStability,
+    GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, ReportDiskUsage, TrimLog,
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail, ReadBatches,
+    ReportDiskUsage, TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
     encode_reply, undecodable, with_stages,
+};
+use super::transactions::{
+    AbortTransaction, AppendInTransaction, BeginRequest, CommitInTransaction, CommitRequest,
+    DescribeTransaction, EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
 };
 use crate::error::{Error, ErrorKind};
 use crate::metadata::METADATA_GROUP;
@@ -59,6 +64,7 @@ impl PeerService {
         let components = self.components().ok_or_else(NotServed::no_leader)?;
         let (replicas, cluster, groups) =
             (&*components.replicas, &*components.cluster, &*components.groups);
+        let transactions = &*components.transactions;
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.contains(from) {
             // Every broker informs a removed node of its removal, because that node's own metadata may be stale. The
@@ -88,6 +94,11 @@ impl PeerService {
                 let _permit = replicas.admission().fetch()?;
                 raw.serve::<FetchBatches>(replicas).await
             }
+            ReadBatches::KIND => {
+                let _permit = replicas.admission().fetch()?;
+                raw.serve::<ReadBatches>(replicas).await
+            }
+            GetStableEnds::KIND => raw.serve::<GetStableEnds>(replicas).await,
             GetTail::KIND => raw.serve::<GetTail>(replicas).await,
             TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,
             ReportDiskUsage::KIND => {
@@ -133,6 +144,17 @@ impl PeerService {
             GetMirrors::KIND => raw.serve::<GetMirrors>(replicas.copies()).await,
             CheckClaim::KIND => raw.serve::<CheckClaim>(replicas.copies()).await,
             CheckPollDelivery::KIND => raw.serve::<CheckPollDelivery>(groups).await,
+            GetOffsetsWithStability::KIND => raw.serve::<GetOffsetsWithStability>(groups).await,
+            AbortTransaction::KIND => raw.serve::<AbortTransaction>(transactions).await,
+            AppendInTransaction::KIND => raw.serve::<AppendInTransaction>(transactions).await,
+            BeginRequest::KIND => raw.serve::<BeginRequest>(transactions).await,
+            CommitInTransaction::KIND => raw.serve::<CommitInTransaction>(transactions).await,
+            CommitRequest::KIND => raw.serve::<CommitRequest>(transactions).await,
+            DescribeTransaction::KIND => raw.serve::<DescribeTransaction>(transactions).await,
+            EndParticipant::KIND => raw.serve::<EndParticipant>(transactions).await,
+            Enlist::KIND => raw.serve::<Enlist>(transactions).await,
+            GetOrphanDecision::KIND => raw.serve::<GetOrphanDecision>(transactions).await,
+            ListTransactions::KIND => raw.serve::<ListTransactions>(transactions).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");

@@ -13,6 +13,7 @@ use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
+use super::transactions::Transactions;
 use super::{Broker, BrokerComponents};
 use crate::config::{Bootstrap, InitialMember, LiveConfig};
 use crate::metadata::settings::Tuning;
@@ -183,7 +184,7 @@ impl Broker {
 }
 
 impl BrokerComponents {
-    /// Creates the components that depend on the cluster: access control, consumer groups and monitoring.
+    /// Creates the components that depend on the cluster: access control, consumer groups, transactions and monitoring.
     fn new(
         router: Arc<Router>,
         replicas: Arc<Replicas>,
@@ -210,6 +211,14 @@ impl BrokerComponents {
             live.clone(),
             tasks.clone(),
         ));
+        let transactions = Arc::new(Transactions::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&groups),
+            live.clone(),
+            tasks.clone(),
+        ));
         let monitor = Arc::new(Monitor::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
@@ -224,6 +233,7 @@ impl BrokerComponents {
             replicas,
             cluster,
             groups,
+            transactions,
             compaction: MemoryGauge::default(),
             replicas_max,
             tasks,
@@ -236,8 +246,15 @@ impl BrokerComponents {
         self.monitor.start(tasks);
         let (router, replicas) = (|| Arc::clone(router), || Arc::clone(replicas));
         let (cluster, groups) = (|| Arc::clone(cluster), Arc::clone(groups));
-        let reconciler =
-            Reconciler { router: router(), replicas: replicas(), cluster: cluster(), groups };
+        let transactions = Arc::clone(&self.transactions);
+        tasks.spawn("orphaned transactions", Arc::clone(&transactions).sweep());
+        let reconciler = Reconciler {
+            router: router(),
+            replicas: replicas(),
+            cluster: cluster(),
+            groups,
+            transactions,
+        };
         tasks.spawn("reconcile", reconciler.run());
         tasks.spawn("register", cluster().keep_registered());
         tasks.spawn("settings", cluster().follow_settings());

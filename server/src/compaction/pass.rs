@@ -9,11 +9,15 @@
 //! After a round, each key has one record below the round's end offset, so the next round gathers keys only from that
 //! offset. A crash between two steps loses progress but never a record. Segments are swept oldest first, so the older
 //! records of a key are removed before its tombstone.
+//!
+//! The goal never passes the last stable offset. Aborted records supersede nothing and are removed. Commit markers are
+//! emptied, so that reads skip them. Abort markers stay, because a replica that is catching up may have received the
+//! aborted records before they were removed.
 
 use super::Goal;
 use super::keys::{KEYS_MAX, LatestKeys};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
-use protocol::batch::{self, RecordBatch};
+use protocol::batch::{self, Decision, RecordBatch};
 use raft::{Index, Offset};
 use std::collections::VecDeque;
 use std::io;
@@ -22,6 +26,9 @@ use storage::{Log, StoredEntry, planted};
 
 /// The number of bytes that one gather step reads.
 const READ_BYTES: usize = 4 << 20;
+
+/// Returns whether a producer's transactional batch at an offset is aborted.
+pub(crate) type AbortLookup = Box<dyn FnMut(i64, u64) -> io::Result<bool> + Send + Sync>;
 
 /// A compaction pass over one log.
 pub struct Pass {
@@ -32,6 +39,7 @@ pub struct Pass {
     keys_max: usize,
     phase: Phase,
     swept: CompactionResult,
+    aborts: AbortLookup,
 }
 
 /// The result of a compaction pass.
@@ -62,7 +70,13 @@ impl Pass {
     pub fn with_keys_max(log: Log, reached: Goal, goal: Goal, keys_max: usize) -> Self {
         let clean = reached.upto;
         let phase = Phase::Gather { next: clean, keys: LatestKeys::new(keys_max) };
-        Self { log, goal, clean, keys_max, phase, swept: CompactionResult::default() }
+        let aborts = Box::new(|_, _| Ok(false));
+        Self { log, goal, clean, keys_max, phase, swept: CompactionResult::default(), aborts }
+    }
+
+    /// Sets how the pass recognizes aborted batches. By default it assumes that the log has none.
+    pub(crate) fn with_aborts(self, aborts: AbortLookup) -> Self {
+        Self { aborts, ..self }
     }
 
     /// Performs the next step. Returns the approximate number of bytes read, or `None` once the pass is complete.
@@ -114,7 +128,11 @@ impl Pass {
             }
             bytes += u64::try_from(payload.len()).unwrap_or(u64::MAX);
             let batch = decode_batch(payload)?;
-            record_keys(&batch, &mut keys);
+            let is_aborted =
+                is_aborted(&mut self.aborts, &batch, batch.base_offset().cast_unsigned())?;
+            if !batch.is_control() && (!is_aborted || planted!(AbortedSupersedes)) {
+                record_keys(&batch, &mut keys);
+            }
             next = Offset::new(u64::try_from(batch.next_offset()).unwrap_or(0)).max(next);
         }
         self.phase = Phase::Gather { next, keys };
@@ -154,6 +172,7 @@ impl Pass {
                 below,
                 tombstones_below: self.goal.tombstones_below,
                 keys: &keys,
+                aborts: &mut self.aborts,
                 first_kept: self.swept.first_kept,
             };
             let removed = self.log.rewrite(end, &mut |entry| {
@@ -180,6 +199,7 @@ struct CompactionFilter<'a> {
     below: Offset,
     tombstones_below: Offset,
     keys: &'a LatestKeys,
+    aborts: &'a mut AbortLookup,
     first_kept: Offset,
 }
 
@@ -195,10 +215,15 @@ impl CompactionFilter<'_> {
             return Ok(None);
         }
         let batch = decode_batch(entry.payload.clone())?;
+        let decision = batch.decision().map_err(io::Error::other)?;
+        if decision == Some(Decision::Abort) {
+            return Ok(None);
+        }
+        let is_void = decision.is_some() || is_aborted(self.aborts, &batch, base.get())?;
         let mut first = None;
         let filtered = batch.retain(DECOMPRESSED_BATCH_BYTES_MAX, |record| {
             let offset = Offset::new(u64::try_from(record.offset).unwrap_or(0));
-            let is_kept = self.keeps(record.key, record.value.is_none(), offset);
+            let is_kept = !is_void && self.keeps(record.key, record.value.is_none(), offset);
             if is_kept {
                 first.get_or_insert(offset);
             }
@@ -224,6 +249,14 @@ impl CompactionFilter<'_> {
         let offset = offset.get().saturating_sub(u64::from(planted!(CompactTooFar)));
         !is_expired && !self.keys.is_superseded(key, offset)
     }
+}
+
+/// Returns whether the batch at `offset` has the records of an aborted transaction.
+fn is_aborted(aborts: &mut AbortLookup, batch: &RecordBatch, offset: u64) -> io::Result<bool> {
+    if !batch.is_transactional() || batch.is_control() {
+        return Ok(false);
+    }
+    aborts(batch.producer_id(), offset)
 }
 
 /// Records the keys of a batch. A record that cannot be decoded supersedes nothing.

@@ -50,6 +50,8 @@ live! {
     "slow-request-ms" slow_request milliseconds;
     "trace-every" trace_every ToString::to_string;
     "trace-url" trace_url ToString::to_string;
+    "transaction-timeout-max-ms" transaction_timeout_max milliseconds;
+    "transactional-id-expiration-ms" transactional_id_expiration milliseconds;
 }
 
 fn milliseconds(time: &Duration) -> String {

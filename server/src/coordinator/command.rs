@@ -6,9 +6,13 @@ use super::member::MemberSpec;
 use super::name::{GroupName, MemberId};
 use super::offsets::{CommitRule, Committer, OffsetCommit};
 use super::partitions::{Partitions, by_topic};
+use super::pending::PendingCommit;
 use super::subscription::Subscription;
 use super::target::Target;
+use super::transactions::TransactionCommand;
+use crate::transaction::TransactionKey;
 use protocol::TopicPartition;
+use protocol::batch::Decision;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -158,6 +162,26 @@ pub enum Command {
         /// An offset that was committed after this time stays.
         committed_by_ms: i64,
     },
+    /// Stores offsets that take effect if their transaction commits. Requires feature level 2.
+    CommitPending {
+        /// The transaction and its offsets.
+        commit: PendingCommit,
+        /// The committer to check against the group's members, if the producer named one.
+        by: Option<Committer>,
+        /// The coordinator's wall-clock time in milliseconds.
+        at_ms: i64,
+    },
+    /// Stores or drops the pending offsets of a transaction. Requires feature level 2.
+    ResolvePending {
+        /// The transaction that has ended.
+        key: TransactionKey,
+        /// The outcome of the transaction.
+        decision: Decision,
+        /// The coordinator's wall-clock time in milliseconds.
+        at_ms: i64,
+    },
+    /// Changes the coordinator's transactions rather than its groups. Requires feature level 2.
+    Transaction(TransactionCommand),
 }
 
 /// A committed offset of a deleted topic.
@@ -190,7 +214,8 @@ impl Command {
             | Self::StoreClassic { group, .. }
             | Self::ReplaceClassic { group, .. }
             | Self::ExpireOffsets { group, .. } => Some(group),
-            Self::DropOffsets { .. } => None,
+            Self::CommitPending { commit, .. } => Some(&commit.group),
+            Self::DropOffsets { .. } | Self::ResolvePending { .. } | Self::Transaction(_) => None,
         }
     }
 
@@ -212,6 +237,9 @@ impl Command {
             | Self::DeleteOffsets { .. }
             | Self::DropOffsets { .. }
             | Self::ExpireOffsets { .. }
+            | Self::CommitPending { .. }
+            | Self::ResolvePending { .. }
+            | Self::Transaction(_)
             | Self::Begin { .. } => false,
         }
     }

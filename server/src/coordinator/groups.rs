@@ -14,8 +14,12 @@ use super::member::MemberSpec;
 use super::name::{GroupName, NAME_BYTES_MAX};
 use super::offsets::{CommitRule, Committed, Committer, OffsetCommit, Offsets};
 use super::partitions::{LENGTH_BYTES_MAX, Partitions};
+use super::pending::{PendingCommit, PendingOffsets};
 use super::target::Topics;
 use crate::error::{Error, ErrorKind};
+use crate::transaction::{TransactionKey, TransactionalId};
+use protocol::TopicPartition;
+use protocol::batch::Decision;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -68,6 +72,9 @@ pub struct Groups {
     /// The number of committed offsets in all entries.
     #[serde(skip)]
     offsets: usize,
+    /// The offsets of open transactions, which the state machine stores next to the groups.
+    #[serde(skip)]
+    pub(super) pending: PendingOffsets,
 }
 
 impl Groups {
@@ -91,16 +98,29 @@ impl Groups {
         self.entries.get(name).map(|entry| &entry.offsets).ok_or_else(|| unknown_group(name))
     }
 
-    /// Returns the time since which a group has had no members and no commits, or `None` if it has members.
+    /// Returns the time since which a group has had no members and no commits, or `None` if it has members or
+    /// pending offsets.
     pub fn idle_since_ms(&self, name: &GroupName) -> Option<i64> {
-        self.entries.get(name).and_then(Entry::idle_since_ms)
+        self.entries.get(name).filter(|_| !self.has_pending(name)).and_then(Entry::idle_since_ms)
+    }
+
+    /// Returns the partitions in which an open transaction has committed an offset for the group.
+    pub fn unstable_partitions(&self, name: &GroupName) -> impl Iterator<Item = &TopicPartition> {
+        self.pending.partitions(name).filter(|_| !planted!(PendingOffsetsStable))
+    }
+
+    /// Returns the transactions that have pending offsets.
+    pub fn pending_transactions(
+        &self,
+    ) -> impl Iterator<Item = (&TransactionKey, &TransactionalId)> {
+        self.pending.transactions()
     }
 
     /// Returns a [`Command::Abandon`] for each group that has been idle for at least `retention_ms`.
     pub fn abandoned(&self, now_ms: i64, retention_ms: i64) -> Vec<Command> {
         let is_old = |since: &i64| now_ms.saturating_sub(*since) >= retention_ms;
-        let idle = self.entries.iter().filter_map(|(name, entry)| {
-            entry.idle_since_ms().filter(is_old).map(|since| (name.clone(), since))
+        let idle = self.entries.keys().filter_map(|name| {
+            self.idle_since_ms(name).filter(is_old).map(|since| (name.clone(), since))
         });
         idle.map(|(group, idle_since_ms)| Command::Abandon { group, idle_since_ms }).collect()
     }
@@ -131,7 +151,7 @@ impl Groups {
 
     /// Returns an upper bound on the encoded size of the groups.
     pub fn encoded_bytes_max(&self) -> usize {
-        self.bytes + 2 * LENGTH_BYTES_MAX
+        self.bytes + self.pending.size().1 + 2 * LENGTH_BYTES_MAX
     }
 
     /// Returns the error with which [`Groups::apply`] would refuse to store a classic group; other commands pass.
@@ -152,7 +172,7 @@ impl Groups {
     /// first.
     pub fn vacant(&self) -> Vec<(i64, &GroupName)> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.offsets.is_empty());
-        let vacant = entries.filter_map(|(name, entry)| Some((entry.idle_since_ms()?, name)));
+        let vacant = entries.filter_map(|(name, _)| Some((self.idle_since_ms(name)?, name)));
         let mut vacant: Vec<_> = vacant.collect();
         vacant.sort_unstable();
         vacant
@@ -187,11 +207,18 @@ impl Groups {
                 self.update_group(&group, |group| Ok(group.expire(&member, attempt, epoch, at_ms)))
             }
             Command::Commit { group, by, offsets, rule, metadata_revision, at_ms } => {
-                let offsets = self.check_commit(&group, &by, offsets)?;
-                self.update_offsets(&group, |stored| {
-                    stored.commit(offsets, rule, metadata_revision, at_ms);
-                });
+                self.check_commit(&group, Some(&by), &offsets)?;
+                self.store_offsets(&group, offsets, rule, metadata_revision, at_ms);
                 Ok(Applied::Done)
+            }
+            Command::CommitPending { commit, by, at_ms } => {
+                self.commit_pending(commit, by.as_ref(), at_ms)
+            }
+            Command::ResolvePending { key, decision, at_ms } => {
+                Ok(self.resolve_pending(key, decision, at_ms))
+            }
+            Command::Transaction(_) => {
+                Err(Error::new(ErrorKind::Internal, "the command does not apply to groups"))
             }
             Command::Begin { group, starts, metadata_revision, at_ms } => {
                 let starts = self.check_starts(&group, starts, metadata_revision)?;
@@ -211,12 +238,7 @@ impl Groups {
                 self.delete_offsets(&group, &partitions)
             }
             Command::DropOffsets { orphans } => Ok(self.drop_orphans(orphans)),
-            Command::DeleteGroup { group } => {
-                self.group(&group)?.check_empty()?;
-                check_no_classic(self.classic(&group)?)?;
-                self.remove(&group);
-                Ok(Applied::Done)
-            }
+            Command::DeleteGroup { group } => self.delete_group(&group),
             Command::Abandon { group, idle_since_ms } => {
                 if self.idle_since_ms(&group) != Some(idle_since_ms) {
                     return Ok(Applied::Stale);
@@ -244,16 +266,80 @@ impl Groups {
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
         };
-        for (name, entry) in &mut groups.entries {
+        groups.rebuild_derived()?;
+        Ok(groups)
+    }
+
+    /// Rebuilds the derived fields after decoding.
+    pub(super) fn rebuild_derived(&mut self) -> io::Result<()> {
+        for (name, entry) in &mut self.entries {
             Arc::make_mut(&mut entry.group)
                 .rebuild_derived()
                 .map_err(|error| io::Error::new(error.kind(), format!("group {name}: {error}")))?;
             entry.offsets.rebuild_derived();
             entry.bytes = entry.encoded_bytes_max(name);
-            groups.bytes += entry.bytes;
-            groups.offsets += entry.offsets.len();
+            self.bytes += entry.bytes;
+            self.offsets += entry.offsets.len();
         }
-        Ok(groups)
+        Ok(())
+    }
+
+    fn has_pending(&self, name: &GroupName) -> bool {
+        self.pending.partitions(name).next().is_some()
+    }
+
+    fn delete_group(&mut self, name: &GroupName) -> ApplyResult {
+        self.group(name)?.check_empty()?;
+        check_no_classic(self.classic(name)?)?;
+        if self.has_pending(name) {
+            let message = "an open transaction has committed offsets for the group";
+            return Err(Error::new(ErrorKind::GroupNotEmpty, message));
+        }
+        self.remove(name);
+        Ok(Applied::Done)
+    }
+
+    fn store_offsets(
+        &mut self,
+        name: &GroupName,
+        offsets: Vec<OffsetCommit>,
+        rule: CommitRule,
+        metadata_revision: u64,
+        at_ms: i64,
+    ) {
+        // An automatic commit may be behind the pending offset, so only an explicit one replaces it.
+        if rule == CommitRule::Explicit {
+            for row in &offsets {
+                self.pending.supersede(name, &row.partition);
+            }
+        }
+        self.update_offsets(name, |stored| stored.commit(offsets, rule, metadata_revision, at_ms));
+    }
+
+    /// Stores the offsets of a transaction, and reserves the space that they need once it commits.
+    fn commit_pending(
+        &mut self,
+        commit: PendingCommit,
+        by: Option<&Committer>,
+        at_ms: i64,
+    ) -> ApplyResult {
+        self.check_commit(&commit.group, by, &commit.offsets)?;
+        self.check_offset_count(commit.offsets.len())?;
+        self.check_bytes(commit.bytes_max() + Entry::default().encoded_bytes_max(&commit.group))?;
+        // This creates the group with a time of last use, so that it expires even if the transaction aborts.
+        self.store_offsets(&commit.group, Vec::new(), CommitRule::Forward, 0, at_ms);
+        self.pending.insert(commit);
+        Ok(Applied::Done)
+    }
+
+    fn resolve_pending(&mut self, key: TransactionKey, decision: Decision, at_ms: i64) -> Applied {
+        let is_commit = decision == Decision::Commit;
+        for (name, row) in self.pending.take(key, is_commit).into_iter().filter(|_| is_commit) {
+            self.update_offsets(&name, |stored| {
+                stored.commit(vec![row.commit], CommitRule::Explicit, row.metadata_revision, at_ms);
+            });
+        }
+        Applied::Done
     }
 
     fn join(&mut self, name: &GroupName, spec: MemberSpec, at_ms: i64) -> ApplyResult {
@@ -271,34 +357,35 @@ impl Groups {
         self.update_group(name, |group| group.join(spec, at_ms).map(Applied::Joined))
     }
 
-    /// Checks that every offset of a commit can be stored.
+    /// Checks that every offset of a commit can be stored. Without a committer, the group's members do not matter.
     fn check_commit(
         &self,
         name: &GroupName,
-        committer: &Committer,
-        commits: Vec<OffsetCommit>,
-    ) -> Result<Vec<OffsetCommit>, Error> {
+        committer: Option<&Committer>,
+        commits: &[OffsetCommit],
+    ) -> Result<(), Error> {
         let empty = Entry::default();
         let entry = match (self.entries.get(name), committer) {
             (Some(entry), _) => entry,
-            (None, Committer::Member { .. } | Committer::Classic { .. }) => {
+            (None, Some(Committer::Member { .. } | Committer::Classic { .. })) => {
                 return Err(unknown_group(name));
             }
-            (None, Committer::Nobody | Committer::Operator) => {
+            (None, None | Some(Committer::Nobody | Committer::Operator)) => {
                 self.check_group_capacity(name)?;
                 self.check_bytes(empty.encoded_bytes_max(name))?;
                 &empty
             }
         };
-        match committer {
-            Committer::Classic { generation } => entry.check_generation(*generation)?,
-            Committer::Member { .. } | Committer::Nobody | Committer::Operator => {
-                check_no_classic(&entry.classic)?;
+        if let Some(committer) = committer {
+            match committer {
+                Committer::Classic { generation } => entry.check_generation(*generation)?,
+                Committer::Member { .. } | Committer::Nobody | Committer::Operator => {
+                    check_no_classic(&entry.classic)?;
+                }
             }
+            entry.group.check_commit(committer, commits.iter().map(|row| &row.partition))?;
         }
-        entry.group.check_commit(committer, commits.iter().map(|row| &row.partition))?;
-        self.check_offset_capacity(name, &entry.offsets, &commits)?;
-        Ok(commits)
+        self.check_offset_capacity(name, &entry.offsets, commits)
     }
 
     /// Checks that a classic group can be stored if that frees `replaced_bytes`.
@@ -385,13 +472,18 @@ impl Groups {
         commits: &[OffsetCommit],
     ) -> Result<(), Error> {
         let (count, bytes) = stored.growth(commits);
-        let count = self.offsets + count;
+        self.check_offset_count(count)?;
+        self.check_bytes(bytes + Entry::default().encoded_bytes_max(name))
+    }
+
+    fn check_offset_count(&self, additional: usize) -> Result<(), Error> {
+        let count = self.offsets + self.pending.size().0 + additional;
         if count > OFFSETS_MAX {
             let message =
                 format!("{count} committed offsets; a coordinator holds at most {OFFSETS_MAX}");
             return Err(Error::new(ErrorKind::GroupFull, message));
         }
-        self.check_bytes(bytes + Entry::default().encoded_bytes_max(name))
+        Ok(())
     }
 
     fn delete_offsets(&mut self, name: &GroupName, partitions: &Partitions) -> ApplyResult {
@@ -420,7 +512,7 @@ impl Groups {
     }
 
     fn check_bytes(&self, additional: usize) -> Result<(), Error> {
-        let bytes = self.bytes + additional;
+        let bytes = self.bytes + self.pending.size().1 + additional;
         if bytes <= STATE_BYTES_MAX {
             return Ok(());
         }

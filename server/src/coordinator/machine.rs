@@ -9,6 +9,7 @@ use super::command::Command;
 use super::group::Group;
 use super::groups::Groups;
 use super::name::GroupName;
+use super::transactions::{TransactionCommand, TransactionResult, Transactions};
 use crate::error::Error;
 use parking_lot::RwLock;
 use raft::{Machine, Position};
@@ -16,11 +17,36 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The state machine that applies commands. It is the only writer of the groups.
+/// The version of a checkpoint that has the groups, their pending offsets and the transactions. A coordinator without
+/// transactions stores only the groups, which nodes below feature level 2 can read.
+const VERSION_WITH_TRANSACTIONS: u8 = 3;
+
+/// The state machine that applies commands. It is the only writer of the groups and the transactions.
 #[derive(Debug)]
 pub struct CoordinatorMachine {
     groups: Arc<RwLock<Groups>>,
     changes: watch::Sender<u64>,
+    transactions: Arc<RwLock<Transactions>>,
+    transaction_changes: watch::Sender<()>,
+}
+
+/// A read handle to the transactions of a [`CoordinatorMachine`]. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct TransactionsReader {
+    transactions: Arc<RwLock<Transactions>>,
+    changes: watch::Receiver<()>,
+}
+
+impl TransactionsReader {
+    /// Calls `f` under the read lock. This blocks the state machine, so `f` should only copy what it needs.
+    pub fn with<T>(&self, f: impl FnOnce(&Transactions) -> T) -> T {
+        f(&self.transactions.read())
+    }
+
+    /// Returns a receiver that is notified after each change, and closed when the replica is.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.clone()
+    }
 }
 
 /// A read handle to the state of a [`CoordinatorMachine`]. Cheap to clone.
@@ -36,7 +62,20 @@ impl CoordinatorMachine {
         let groups = Arc::new(RwLock::new(Groups::default()));
         let (sender, receiver) = watch::channel(0);
         let reader = GroupsReader { groups: Arc::clone(&groups), changes: receiver };
-        (Self { groups, changes: sender }, reader)
+        let (transactions, transaction_changes) = (Arc::default(), watch::Sender::new(()));
+        (Self { groups, changes: sender, transactions, transaction_changes }, reader)
+    }
+
+    /// Returns a reader of the transactions.
+    pub fn transactions(&self) -> TransactionsReader {
+        let changes = self.transaction_changes.subscribe();
+        TransactionsReader { transactions: Arc::clone(&self.transactions), changes }
+    }
+
+    fn apply_transaction(&self, at: Position, command: TransactionCommand) -> TransactionResult {
+        let result = self.transactions.write().apply(at.index.get(), command);
+        self.transaction_changes.send_replace(());
+        result
     }
 
     fn apply_command(&self, command: Command) -> ApplyResult {
@@ -50,18 +89,38 @@ impl CoordinatorMachine {
 }
 
 impl Machine for CoordinatorMachine {
-    fn apply(&mut self, _at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
-        Ok(storage::codec::encode(&self.apply_command(storage::codec::decode(command)?)))
+    fn apply(&mut self, at: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+        let command = storage::codec::decode(command)?;
+        if let Command::Transaction(command) = command {
+            return Ok(storage::codec::encode(&self.apply_transaction(at, command)));
+        }
+        Ok(storage::codec::encode(&self.apply_command(command)))
     }
 
     fn checkpoint(&self) -> Vec<u8> {
-        let groups = self.groups.read();
-        groups.encode()
+        let (groups, transactions) = (self.groups.read(), self.transactions.read());
+        if groups.pending.is_empty() && transactions.is_empty() {
+            return groups.encode();
+        }
+        let state = (&*groups, &groups.pending, &*transactions);
+        storage::codec::encode_versioned(VERSION_WITH_TRANSACTIONS, &state)
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let restored = Groups::decode(state)?;
-        *self.groups.write() = restored;
+        let (groups, transactions) =
+            if storage::codec::version_of(state) == VERSION_WITH_TRANSACTIONS {
+                let (mut groups, pending, mut transactions): (Groups, _, Transactions) =
+                    storage::codec::decode(state)?;
+                groups.pending = pending;
+                groups.rebuild_derived()?;
+                transactions.rebuild_derived();
+                (groups, transactions)
+            } else {
+                (Groups::decode(state)?, Transactions::default())
+            };
+        *self.groups.write() = groups;
+        *self.transactions.write() = transactions;
+        self.transaction_changes.send_replace(());
         self.changes.send_modify(|changes| *changes += 1);
         Ok(())
     }

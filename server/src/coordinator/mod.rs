@@ -15,6 +15,8 @@
 //!
 //! Older Kafka clients compute the assignment themselves; see [`classic`].
 //!
+//! A coordinator also holds a share of the [`transactions`], and the [`pending`] offsets that they commit.
+//!
 //! The module is pure: it reads no clock and performs no disk or network I/O.
 
 pub mod applied;
@@ -32,18 +34,22 @@ pub mod member;
 pub mod name;
 pub mod offsets;
 pub mod partitions;
+pub mod pending;
 pub mod planner;
 pub mod retention;
 pub mod sessions;
 pub mod starts;
 pub mod subscription;
 pub mod target;
+pub mod transactions;
 pub mod visibility;
 
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]
 mod invariant_tests;
+#[cfg(test)]
+mod pending_tests;
 
 pub use applied::{Applied, ApplyResult};
 pub use classic::{ClassicGroup, ClassicMember, ClassicState, Rebalancer};
@@ -53,11 +59,12 @@ pub use deliveries::{Advance, Denied, PollStart, Received, Unsettled};
 pub use group::{Group, GroupState, HeartbeatOutcome};
 pub use groups::Groups;
 pub use leadership::{Leadership, MemberReader};
-pub use machine::{CoordinatorMachine, GroupsReader};
+pub use machine::{CoordinatorMachine, GroupsReader, TransactionsReader};
 pub use member::{Delivery, Member, MemberAssignment, MemberSpec};
 pub use name::{GroupName, InstanceId, MemberId};
 pub use offsets::{CommitRule, Committed, Committer, OffsetCommit, Offsets};
 pub use partitions::Partitions;
+pub use pending::PendingCommit;
 pub use retention::RetentionPolicy;
 pub use sessions::{Due, Sessions};
 pub use starts::Starts;

@@ -98,19 +98,21 @@ impl Partition {
         batch: Sequenced,
         producers: &Arc<ProducerStateManager>,
     ) -> Receipt {
-        self.append_sequenced(append, batch, producers, None).await
+        self.append_sequenced(append, batch, producers, None, None).await
     }
 
     /// Appends a batch of an idempotent producer at most once.
     ///
     /// A caller that passes `connection` submits batches one at a time: it holds back the next batch until `connection` is
     /// notified that the log has this one. A missing batch cannot arrive in the meantime, so a gap is rejected at once.
+    /// If `required_term` is set, the batch is appended in no other term.
     pub(crate) async fn append_sequenced(
         &self,
         append: BatchAppend,
         batch: Sequenced,
         producers: &Arc<ProducerStateManager>,
         connection: Option<Arc<dyn ProposalObserver>>,
+        required_term: Option<Term>,
     ) -> Receipt {
         let deadline = append.deadline;
         let mut roles = self.group.watch_role();
@@ -121,7 +123,7 @@ impl Partition {
         let mut is_twin = false;
         loop {
             roles.borrow_and_update();
-            let term = match self.group.leading(deadline).await {
+            let term = match self.leading_in(required_term, deadline).await {
                 Ok(term) => term,
                 Err(_) if is_twin => return twin_outcome_unknown(),
                 Err(reason) => return reason.into(),
@@ -193,6 +195,19 @@ impl Partition {
         deadline: Instant,
     ) -> Outcome {
         self.group.propose_sequence(batches, base_offset, deadline).await
+    }
+
+    /// Returns the term that this replica leads, which must be `required` if that is set.
+    async fn leading_in(
+        &self,
+        required: Option<Term>,
+        deadline: Instant,
+    ) -> Result<Term, NotAppended> {
+        let term = self.group.leading(deadline).await?;
+        if required.is_some_and(|required| required != term) {
+            return Err(NotAppended::NotLeader { leader: None });
+        }
+        Ok(term)
     }
 
     /// Confirms leadership, which rules out a newer leader with more recent producer state.

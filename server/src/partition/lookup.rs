@@ -1,10 +1,10 @@
 //! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records are available.
 
-use super::{Freshness, LogEnds, Partition, PartitionReadError};
+use super::{Freshness, LogEnds, Partition, PartitionReadError, StableEnds};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
-use protocol::api::EpochStart;
+use protocol::api::{EpochStart, Isolation};
 use raft::{Index, Offset};
 use std::io;
 use storage::planted;
@@ -33,9 +33,20 @@ impl Partition {
         offset: u64,
         deadline: Instant,
     ) -> Result<Option<LogEnds>, PartitionReadError> {
+        let ends = self.ends_if_nothing_to_read(offset, Isolation::Uncommitted, deadline).await?;
+        Ok(ends.map(|stable| stable.ends))
+    }
+
+    /// Checks as [`Partition::ends_if_caught_up`] does, for a reader that stops at the end that `isolation` sets.
+    pub(crate) async fn ends_if_nothing_to_read(
+        &self,
+        offset: u64,
+        isolation: Isolation,
+        deadline: Instant,
+    ) -> Result<Option<StableEnds>, PartitionReadError> {
         let term = self.leader_term()?;
         let ends = self.ends_from(term, &self.group.watermark());
-        let is_at_end = ends.high_watermark == offset;
+        let is_at_end = (ends.end(isolation)..=ends.ends.high_watermark).contains(&offset);
         if !(is_at_end && self.group.is_unchallenged()) {
             let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
             self.group.renew_lease(deadline).await?;
@@ -45,12 +56,18 @@ impl Partition {
 
     /// Waits until the high watermark exceeds `end` or this replica is no longer the leader.
     pub async fn wait_for_records(self, end: u64) {
+        self.wait_for_readable(end, Isolation::Uncommitted).await;
+    }
+
+    /// Waits until a reader with this isolation can read beyond `end`, or this replica is no longer the leader.
+    pub(crate) async fn wait_for_readable(self, end: u64, isolation: Isolation) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
         loop {
             roles.borrow_and_update();
-            let has_grown = watermarks.borrow_and_update().high_watermark.get() > end;
-            if has_grown || self.leader_term().is_err() {
+            let watermark = *watermarks.borrow_and_update();
+            let Ok(term) = self.leader_term() else { return };
+            if self.ends_from(term, &watermark).end(isolation) > end {
                 return;
             }
             // An error means that the group is shutting down, so this replica no longer leads.

@@ -1,19 +1,29 @@
 //! The state machine of a partition, which holds the replicated state other than the records.
 
+use super::transactions::{OpenTransaction, PartitionTransactions, TransactionsCheckpoint};
 use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::batch::Sequenced;
+use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 
-/// A command in a partition's log. Add new variants at the end, because logs store the variant index.
+/// A command that a partition's maintenance proposes. It is encoded like the variant of `Entry` with the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Advances the compaction goal.
     Compact(Compact),
+}
+
+/// A command in a partition's log. Add new variants at the end, because logs store the variant index.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Entry {
+    /// Advances the compaction goal.
+    Compact(Compact),
+    /// Admits a transaction to the partition. Requires feature level 2.
+    Open(OpenTransaction),
 }
 
 /// A handle to a replica's state machine data, for use by the append path. Clones share the same state.
@@ -23,6 +33,8 @@ pub struct ReplicatedState {
     pub producers: Arc<ProducerStateManager>,
     /// The partition's compaction decisions.
     pub compactions: CompactionDecisions,
+    /// The partition's open and aborted transactions.
+    pub transactions: Arc<PartitionTransactions>,
 }
 
 /// A partition's compaction decisions as of the last applied entry. Clones share the same state.
@@ -63,13 +75,16 @@ impl CompactionDecisions {
     }
 }
 
-/// The state machine of a partition, which tracks producer state and compaction decisions.
+/// The state machine of a partition, which tracks producer state, compaction decisions and transactions.
 pub struct PartitionMachine {
     state: ReplicatedState,
 }
 
-/// The serialized state of the state machine. Add new fields at the end.
-#[derive(Serialize, Deserialize)]
+/// The version of a checkpoint that is a [`Checkpoint`] followed by a [`TransactionsCheckpoint`].
+const VERSION_WITH_TRANSACTIONS: u8 = 2;
+
+/// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
+#[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
     producers: ProducerCheckpoint,
     compactions: Compactions,
@@ -83,36 +98,70 @@ impl PartitionMachine {
 }
 
 impl Machine for PartitionMachine {
-    fn apply(&mut self, _position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
+    fn apply(&mut self, position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
         match storage::codec::decode(command)? {
-            Command::Compact(compact) => self.state.compactions.lock().apply(compact),
+            Entry::Compact(compact) => self.state.compactions.lock().apply(compact),
+            Entry::Open(open) => {
+                self.state.producers.set_in_transaction(open.producer.id, true);
+                self.state.transactions.apply_open(position.term, open);
+            }
         }
         Ok(Vec::new())
     }
 
     fn data(&mut self, position: Position, base_offset: Offset, batch_header: &[u8]) {
-        if let Some(batch) = Sequenced::of(batch_header) {
-            self.state.producers.applied(position, &batch, base_offset);
+        let Some(sequenced) = Sequenced::of(batch_header) else { return };
+        if batch::is_transactional(batch_header) {
+            self.state.transactions.apply_batch(sequenced.producer_id, base_offset.get());
         }
+        self.state.producers.applied(position, &sequenced, base_offset);
+    }
+
+    fn marker(
+        &mut self,
+        position: Position,
+        offset: Offset,
+        marker: &RecordBatch,
+    ) -> io::Result<()> {
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        let Some(decision) = marker.decision().map_err(invalid)? else { return Ok(()) };
+        let producer_id = marker.producer_id();
+        self.state.producers.set_in_transaction(producer_id, false);
+        self.state.transactions.apply_marker(position.term, producer_id, offset.get(), decision)
     }
 
     fn checkpoint(&self) -> Vec<u8> {
-        storage::codec::encode(&Checkpoint {
+        let checkpoint = Checkpoint {
             producers: self.state.producers.checkpoint(),
             compactions: self.state.compactions.snapshot(),
-        })
+        };
+        let transactions = self.state.transactions.checkpoint();
+        if transactions == TransactionsCheckpoint::default() {
+            return storage::codec::encode(&checkpoint);
+        }
+        storage::codec::encode_versioned(VERSION_WITH_TRANSACTIONS, &(checkpoint, transactions))
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let (table, compactions) = if state.is_empty() {
+        let (checkpoint, transactions) = match storage::codec::version_of(state) {
             // The checkpoint predates partition state.
-            (Table::default(), Compactions::default())
-        } else {
-            let Checkpoint { producers, compactions } = storage::codec::decode(state)?;
-            (Table::from_checkpoint(producers)?, compactions)
+            _ if state.is_empty() => Default::default(),
+            1 => (storage::codec::decode(state)?, TransactionsCheckpoint::default()),
+            VERSION_WITH_TRANSACTIONS => storage::codec::decode(state)?,
+            version => {
+                let message = format!(
+                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_TRANSACTIONS}"
+                );
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+            }
         };
-        self.state.producers.restore(table);
+        let Checkpoint { producers, compactions } = checkpoint;
+        self.state.producers.restore(Table::from_checkpoint(producers)?);
+        for open in &transactions.open {
+            self.state.producers.set_in_transaction(open.producer.id, true);
+        }
         *self.state.compactions.lock() = compactions;
+        self.state.transactions.restore(transactions);
         Ok(())
     }
 }

@@ -1,8 +1,9 @@
-//! Producer ids. One number space with three disjoint kinds:
+//! Producer ids. One number space with four disjoint kinds:
 //!
 //! | bits 62, 61 | kind | source |
 //! |---|---|---|
-//! | 0 – | allocated | `POST /v1/producers`, unique in the cluster |
+//! | 0 0 | allocated | `POST /v1/producers`, unique in the cluster |
+//! | 0 1 | transactional | random, and valid only in transactions |
 //! | 1 0 | named | the hash of a name that the client chose |
 //! | 1 1 | one-shot | the hash of an `Idempotency-Key`, valid for a single batch per partition |
 
@@ -15,6 +16,8 @@ pub const KEY_BYTES_MAX: usize = 256;
 
 const HASHED: i64 = 1 << 62;
 const ONE_SHOT: i64 = 1 << 61;
+/// The bit that marks a transactional producer among the ids that are not hashed.
+const TRANSACTIONAL: i64 = 1 << 61;
 /// The bits of an id that hold the hash.
 const HASH_MASK: i64 = ONE_SHOT - 1;
 
@@ -45,7 +48,18 @@ impl ProducerId {
 
     /// Returns whether the id is in the range that the cluster allocates.
     pub fn is_allocated(self) -> bool {
-        self.0 & HASHED == 0
+        self.0 & (HASHED | TRANSACTIONAL) == 0
+    }
+
+    /// Returns a random id for a transactional producer. Unlike a counter, it is not reused after a coordinator has lost
+    /// entries in a recovery.
+    pub fn random_transactional() -> Self {
+        Self(TRANSACTIONAL | (rand::random::<i64>() & HASH_MASK))
+    }
+
+    /// Returns whether the id belongs to a transactional producer.
+    pub fn is_transactional(self) -> bool {
+        self.0 & (HASHED | TRANSACTIONAL) == TRANSACTIONAL
     }
 
     /// Returns whether the id was derived from an `Idempotency-Key`.
@@ -87,7 +101,9 @@ mod tests {
 
     #[test]
     fn allocated_named_and_one_shot_producer_ids_never_overlap() {
-        let allocated = ProducerId::new(HASHED - 1).unwrap();
+        let allocated = ProducerId::new(TRANSACTIONAL - 1).unwrap();
+        let random = ProducerId::random_transactional();
+        assert!(random.is_transactional() && !random.is_allocated() && !random.is_one_shot());
         assert!(allocated.is_allocated() && !allocated.is_one_shot());
         for text in [&b"a"[..], b"orders-service-1", b"", &[0xff; 300]] {
             let (named, keyed) = (ProducerId::named(text), ProducerId::one_shot(text));

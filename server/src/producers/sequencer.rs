@@ -194,6 +194,22 @@ impl ProducerStateManager {
         }
     }
 
+    /// Returns whether a batch of the producer is in the table or in flight.
+    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+        let inner = self.lock();
+        ProducerId::new(producer_id).is_some_and(|id| {
+            inner.table.contains(id)
+                || inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty())
+        })
+    }
+
+    /// Records whether a producer has an open transaction, which exempts it from eviction.
+    pub(crate) fn set_in_transaction(&self, producer_id: i64, is_open: bool) {
+        if let Some(id) = ProducerId::new(producer_id) {
+            self.lock().table.set_pinned(id, is_open);
+        }
+    }
+
     /// Returns the memory usage of the table.
     pub fn memory_usage(&self) -> ProducerMemoryUsage {
         self.lock().table.memory_usage()

@@ -19,12 +19,13 @@
 //! - It also holds older producers until they have been idle for [`PRODUCER_EXPIRATION`], up to [`PRODUCERS_MAX`] in total.
 //!   Each replica measures that time by its own clock, from when it applied the batch or loaded the checkpoint. Replicas may
 //!   therefore evict a producer at different times. The log cannot diverge, because only the leader consults the table.
+//! - A producer with an open transaction is never evicted.
 //! - An evicted producer counts as new, so a retry that arrives after the eviction is appended again.
 
 use super::ProducerId;
 use protocol::batch::Sequenced;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io;
 use std::time::Duration;
@@ -176,6 +177,8 @@ pub struct Table {
     /// Each producer with the time of its last batch, oldest first.
     producers_by_age: BTreeMap<u64, (ProducerId, Instant)>,
     one_shots_by_age: BTreeMap<u64, ProducerId>,
+    /// The producers that have an open transaction.
+    pinned: BTreeSet<ProducerId>,
 }
 
 /// The checkpoint format of the table, with the oldest entries first.
@@ -201,6 +204,7 @@ impl Table {
             one_shots: BTreeMap::new(),
             producers_by_age: BTreeMap::new(),
             one_shots_by_age: BTreeMap::new(),
+            pinned: BTreeSet::new(),
         }
     }
 
@@ -372,15 +376,32 @@ impl Table {
         let now = Instant::now();
         self.producers_by_age.insert(entry.last_write, (id, now));
         self.producers.insert(id, entry);
-        while let Some(oldest) = self.producers_by_age.first_entry() {
-            let (id, last_write) = *oldest.get();
+        while let Some((age, (id, last_write))) = self.oldest_unpinned() {
             let has_expired = self.producers.len() > PRODUCERS_RETAINED
                 && now - last_write >= PRODUCER_EXPIRATION;
             if !has_expired && self.producers.len() <= self.limits.producers_max {
                 break;
             }
-            oldest.remove();
+            self.producers_by_age.remove(&age);
             self.producers.remove(&id);
+        }
+    }
+
+    /// Returns the entry of `producers_by_age` that is evicted next, if the table is large enough to evict any.
+    fn oldest_unpinned(&self) -> Option<(u64, (ProducerId, Instant))> {
+        if self.producers.len() <= PRODUCERS_RETAINED.min(self.limits.producers_max) {
+            return None;
+        }
+        let mut entries = self.producers_by_age.iter().map(|(age, entry)| (*age, *entry));
+        entries.find(|(_, (id, _))| !self.pinned.contains(id) || planted!(OpenProducerEvicted))
+    }
+
+    /// Sets whether a producer is exempt from eviction.
+    pub(super) fn set_pinned(&mut self, id: ProducerId, is_pinned: bool) {
+        if is_pinned {
+            self.pinned.insert(id);
+        } else {
+            self.pinned.remove(&id);
         }
     }
 

@@ -368,3 +368,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_producer_with_an_open_transaction_is_not_evicted() {
+    let mut table = Table::bounded(2, 2);
+    let id = |producer_id| ProducerId::new(producer_id).unwrap();
+    table.set_pinned(id(1), true);
+    for producer_id in 1..=3 {
+        table.apply(&Sequenced { producer_id, epoch: 0, first: 0, last: 0 }, Offset::ZERO);
+    }
+    assert_eq!([1, 2, 3].map(|it| table.contains(id(it))), [true, false, true]);
+    table.set_pinned(id(1), false);
+    table.apply(&Sequenced { producer_id: 4, epoch: 0, first: 0, last: 0 }, Offset::ZERO);
+    assert!(!table.contains(id(1)));
+}

@@ -56,7 +56,7 @@ mod tests {
     fn producer_id_blocks_of_different_revisions_do_not_overlap() {
         assert_eq!(block(7).unwrap(), 7000..8000);
         assert_eq!(block(8).unwrap().start, block(7).unwrap().end);
-        assert!(block(1 << 52).is_ok());
-        assert!(block(1 << 53).is_err() && block(u64::MAX).is_err());
+        assert!(block(1 << 51).is_ok());
+        assert!(block(1 << 52).is_err() && block(u64::MAX).is_err());
     }
 }

@@ -56,6 +56,7 @@ calls! {
     // Kinds 40 and 41 are retired: they were these two calls without support for classic groups.
     48 ListGroups => GroupList, Safe;
     49 DescribeGroup => DescribeGroupReply, Safe;
+    56 GetOffsetsWithStability => Vec<(TopicPartition, Option<Committed>, bool)>, Safe;
 }
 
 plain_messages!(
@@ -64,6 +65,7 @@ plain_messages!(
     GroupList,
     DescribeGroupReply,
     Vec<(TopicPartition, Option<Committed>)>,
+    Vec<(TopicPartition, Option<Committed>, bool)>,
     Vec<(TopicPartition, Option<u64>)>,
     Result<(), Unsettled>,
     Result<BeginPollReply, Unsettled>,
@@ -174,6 +176,13 @@ pub(in crate::broker) struct DescribeGroupReply {
 /// Requests a group's committed offsets for the given partitions, or for all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetCommitted {
+    pub(super) group: GroupName,
+    pub(super) partitions: Option<Vec<TopicPartition>>,
+}
+
+/// Requests offsets like [`GetCommitted`], each with whether a transaction is replacing it. Needs feature level 2.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetOffsetsWithStability {
     pub(super) group: GroupName,
     pub(super) partitions: Option<Vec<TopicPartition>>,
 }

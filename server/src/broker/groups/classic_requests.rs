@@ -241,6 +241,33 @@ impl ConsumerGroups {
         })
     }
 
+    /// Checks the member that a transactional producer names with its offsets, and returns the group's coordinator and
+    /// the committer. A producer may name no member, and may commit during a rebalance.
+    pub(in crate::broker) async fn transactional_committer(
+        &self,
+        name: &GroupName,
+        ClassicSession { id, instance, generation }: ClassicSession<'_>,
+    ) -> Result<(Target, Option<Committer>), ClassicError> {
+        let context = self.classic_context(name).await?;
+        let native =
+            context.coordinator.members(name).ok().filter(|group| group.members().len() > 0);
+        let committer = if id.is_empty() && instance.is_none() && generation < 0 {
+            None
+        } else if let Some(group) = native {
+            let member = group.members().find(|(member, _)| member.as_str() == id);
+            let (id, _) = member.ok_or(ClassicRejection::UnknownMember)?;
+            Some(Committer::Member { id: id.clone(), generation: u32::try_from(generation).ok() })
+        } else {
+            match context.with_group(|group, now| group.check_commit(id, instance, generation, now))
+            {
+                Ok(()) | Err(ClassicRejection::Rebalancing) => {}
+                Err(rejection) => return Err(rejection.into()),
+            }
+            (generation >= 0).then_some(Committer::Classic { generation })
+        };
+        Ok((context.target, committer))
+    }
+
     /// Returns the subscription of a member of a native group, according to the local replica.
     pub(crate) fn local_subscription(&self, name: &GroupName, id: &str) -> Option<Subscription> {
         let group_id = self.router.image().coordinator_of(name.as_str())?.1.group;

@@ -11,17 +11,18 @@ use crate::coordinator::clock::CONFIRM_INTERVAL;
 use crate::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use crate::coordinator::{
     Applied, ApplyResult, Catalog, Command, CoordinatorMachine, Group as Members, GroupName,
-    Groups, GroupsReader, Leadership, Moment, RetentionPolicy, Topics,
+    Groups, GroupsReader, Leadership, Moment, RetentionPolicy, Topics, TransactionsReader,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage, propose};
+use crate::transaction::Gate;
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
-use raft::{Group, GroupId, GroupSpec, Proposal, Role};
+use raft::{Group, GroupId, GroupSpec, Ordered, Proposal, Role};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -48,6 +49,8 @@ pub(super) struct Coordinator {
     leadership: Mutex<Leadership>,
     /// The in-memory state of the classic groups, used while this node is the leader.
     pub(super) classics: ClassicGroups,
+    /// Orders the offsets of transactions and their ends.
+    pub(super) gate: Arc<Gate>,
     /// Has one permit, held by the request that evicts empty groups.
     eviction_lock: Semaphore,
     /// Counts the rounds of evictions.
@@ -58,7 +61,8 @@ impl Coordinator {
     fn new(group: Group, groups: GroupsReader, first_delay: Duration) -> Self {
         let classics = ClassicGroups::new(groups.clone(), first_delay);
         let (eviction_lock, evictions) = (Semaphore::new(1), AtomicU64::new(0));
-        Self { group, groups, leadership: Mutex::default(), classics, eviction_lock, evictions }
+        let (leadership, gate) = (Mutex::default(), Arc::default());
+        Self { group, groups, leadership, classics, gate, eviction_lock, evictions }
     }
 
     /// Returns a group with its current members, or an error if the group is unknown.
@@ -199,9 +203,18 @@ impl CoordinatorContext<'_> {
     }
 
     async fn propose(&self, command: &Command) -> Result<Applied, NotServed> {
+        self.propose_ordered(command, None).await
+    }
+
+    /// Proposes a command once, in the given order relative to other proposals.
+    pub(super) async fn propose_ordered(
+        &self,
+        command: &Command,
+        ordered: Option<Ordered>,
+    ) -> Result<Applied, NotServed> {
         self.coordinator.groups.with_groups(|groups| groups.check_proposal(command))?;
         let proposal = Proposal::command(storage::codec::encode(command));
-        let outcome = propose(&self.coordinator.group, proposal, None, self.deadline).await;
+        let outcome = propose(&self.coordinator.group, proposal, ordered, self.deadline).await;
         let appended = self.groups.router.check_appended(self.target, outcome)?;
         let response: ApplyResult = storage::codec::decode(&appended.answer).map_err(|error| {
             let message = format!("{}: cannot decode its response: {error}", self.target.name);
@@ -238,18 +251,23 @@ impl CoordinatorContext<'_> {
 }
 
 impl ConsumerGroups {
-    /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed.
-    pub(in crate::broker) async fn open(self: &Arc<Self>, spec: GroupSpec) -> io::Result<()> {
+    /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed. Returns the replica and its
+    /// transactions.
+    pub(in crate::broker) async fn open(
+        self: &Arc<Self>,
+        spec: GroupSpec,
+    ) -> io::Result<(Group, TransactionsReader)> {
         let id = spec.id;
         let (machine, groups) = CoordinatorMachine::new();
+        let transactions = machine.transactions();
         let group = self.router.node().open(spec, Box::new(machine)).await?;
-        let coordinator = Arc::new(Coordinator::new(group, groups, self.rebalance_delay));
+        let coordinator = Arc::new(Coordinator::new(group.clone(), groups, self.rebalance_delay));
         let mut coordinators = self.coordinators.lock();
         coordinators.insert(id, Arc::clone(&coordinator));
         drop(coordinators);
         self.tasks.spawn("coordinator sessions", Arc::clone(&coordinator).run_session_clock());
         self.tasks.spawn("coordinator", Arc::clone(self).run_timers(coordinator));
-        Ok(())
+        Ok((group, transactions))
     }
 
     /// Drops a coordinator whose replica was removed from this node.

@@ -27,6 +27,7 @@ mod coordinator;
 mod delivery_outcome;
 mod describe;
 mod origin;
+mod pending;
 mod poll;
 mod receipts;
 mod request;
@@ -37,13 +38,14 @@ mod start_offsets;
 pub(super) use bulk::{CommitForward, ExportOffsets};
 pub(super) use calls::{
     BeginPoll, CheckPollDelivery, Commit, CommitReceived, DeleteGroup, DeleteOffsets,
-    DescribeGroup, EndPoll, GetCommitted, GetPositions, Join, Leave, ListGroups, MemberHeartbeat,
-    Seek, Subscribe,
+    DescribeGroup, EndPoll, GetCommitted, GetOffsetsWithStability, GetPositions, Join, Leave,
+    ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 pub use classic::CurrentGroup;
 pub(crate) use classic_requests::FIRST_EPOCH;
 pub use classic_requests::{ClassicError, ClassicSession};
 pub(crate) use origin::member_host;
+pub(super) use pending::TransactionOffsets;
 pub use receipts::Receipt;
 pub use request::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Delivered, Heartbeat, JoinGroup, Joined,
@@ -228,6 +230,8 @@ impl ConsumerGroups {
 
     /// Returns a group's committed offsets for `partitions` in the given order, or for all partitions. The result
     /// includes every commit that was acknowledged before the call. An unknown group has no offsets.
+    ///
+    /// Waits briefly for offsets that an open transaction has committed, and then fails with `UnstableOffsets`.
     pub async fn committed_offsets(
         &self,
         group: &GroupName,
@@ -343,6 +347,13 @@ impl ConsumerGroups {
         offsets: Vec<NewOffset>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        let (offsets, metadata_revision) = self.bind_offsets(offsets)?;
+        let commit = Commit { group: group.clone(), by: committer, offsets, metadata_revision };
+        self.call_coordinator(group, commit, deadline).await
+    }
+
+    /// Validates offsets and binds them to the current IDs of their topics. Also returns the metadata revision.
+    fn bind_offsets(&self, offsets: Vec<NewOffset>) -> Result<(Vec<OffsetCommit>, u64), Error> {
         let image = self.router.image();
         let mut rows = Vec::with_capacity(offsets.len());
         for NewOffset { at, offset, metadata, leader_epoch } in offsets {
@@ -356,10 +367,7 @@ impl ConsumerGroups {
             });
         }
         crate::coordinator::offsets::check(&rows)?;
-        let (group, metadata_revision) = (group.clone(), image.revision());
-        let commit =
-            Commit { group: group.clone(), by: committer, offsets: rows, metadata_revision };
-        self.call_coordinator(&group, commit, deadline).await
+        Ok((rows, image.revision()))
     }
 
     /// Sends a call to the leader of the group's coordinator.
@@ -379,9 +387,18 @@ impl ConsumerGroups {
 
     /// Returns the coordinator of a group, and creates all coordinators on first use.
     async fn coordinator_of(&self, group: &GroupName, deadline: Instant) -> Result<Target, Error> {
+        self.coordinator_for(group.as_str(), deadline).await
+    }
+
+    /// Returns the coordinator that a name hashes to, and creates all coordinators on first use.
+    pub(super) async fn coordinator_for(
+        &self,
+        key: &str,
+        deadline: Instant,
+    ) -> Result<Target, Error> {
         let known = || {
             let image = self.router.image();
-            let (name, placement) = image.coordinator_of(group.as_str())?;
+            let (name, placement) = image.coordinator_of(key)?;
             Some(Target::from_placement(name, placement))
         };
         if let Some(known) = known() {

@@ -107,13 +107,17 @@ impl ConsumerGroups {
         to: ResetTo,
         now_ms: i64,
     ) -> Result<u64, Error> {
-        let ends = self.replicas.tail(&tp.topic, tp.partition, Freshness::Linearizable).await?;
+        let stable =
+            self.replicas.stable_ends(&tp.topic, tp.partition, Freshness::Linearizable).await?;
         match to {
-            ResetTo::Earliest
-            | ResetTo::Latest
-            | ResetTo::Offset(_)
-            | ResetTo::Shift(_)
-            | ResetTo::Last(_) => Ok(resolve_in_range(ends, from, to)),
+            ResetTo::Earliest | ResetTo::Offset(_) | ResetTo::Shift(_) => {
+                Ok(resolve_in_range(stable.ends, from, to))
+            }
+            // The records of open transactions are still to come for a consumer.
+            ResetTo::Latest | ResetTo::Last(_) => {
+                let ends = LogEnds { high_watermark: stable.last_stable_offset, ..stable.ends };
+                Ok(resolve_in_range(ends, from, to))
+            }
             ResetTo::Timestamp(since) => self.find_offset(tp, FetchFrom::Timestamp(since)).await,
             ResetTo::Duration(ago) => {
                 let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);

@@ -4,11 +4,13 @@ use super::ConsumerGroups;
 use super::bulk::CommitForward;
 use super::calls::{
     BeginPoll, BeginPollReply, CheckPollDelivery, Commit, CommitReceived, DeleteGroup,
-    DeleteOffsets, DescribeGroup, DescribeGroupReply, EndPoll, GetCommitted, GetPositions,
-    GroupList, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
+    DeleteOffsets, DescribeGroup, DescribeGroupReply, EndPoll, GetCommitted,
+    GetOffsetsWithStability, GetPositions, GroupList, Join, Leave, ListGroups, MemberHeartbeat,
+    Seek, Subscribe,
 };
 use super::coordinator::{COALESCE_INTERVAL, CoordinatorContext, now_ms};
 use super::describe::{GroupListingRow, GroupSnapshot};
+use super::pending::unstable_offset;
 use super::request::{AUTO_COMMIT, OffsetReset, reset_policy, starts_at_latest};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::coordinator::{
@@ -20,16 +22,19 @@ use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
 use protocol::{TopicName, TopicPartition};
 use raft::Offset;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 /// The minimum interval between auto-commits for a member.
 const AUTO_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum heartbeat interval, which bounds how long a member takes to learn of a rebalance.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
+/// How long a read of offsets waits for the transactions that have committed newer ones.
+const STABILITY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Returns a member's heartbeat interval: at most a third of the session timeout, so that two heartbeats can be lost.
 pub(super) fn heartbeat_interval(session_timeout_ms: u32) -> Duration {
@@ -72,6 +77,7 @@ serve! {
     DeleteGroup => delete,
     DescribeGroup => describe,
     GetCommitted => committed,
+    GetOffsetsWithStability => committed_with_stability,
     BeginPoll => begin_poll,
     EndPoll => end_poll,
     Seek => seek,
@@ -324,18 +330,40 @@ impl GroupCallContext<'_> {
         Ok(DescribeGroupReply { leader: self.context.groups.router.id(), group })
     }
 
-    /// Returns the group's committed offsets. An unknown group has none.
+    /// Returns the group's committed offsets once no transaction is replacing them. An unknown group has none.
     async fn committed(
         &self,
         call: &GetCommitted,
     ) -> Result<Vec<(TopicPartition, Option<Committed>)>, NotServed> {
         self.context.confirm_leadership().await?;
-        let partitions = call.partitions.as_deref();
-        Ok(self
-            .context
-            .coordinator
-            .groups
-            .with_groups(|groups| committed_offsets(groups, self.name, partitions)))
+        let wait_until = self.context.deadline.min(Instant::now() + STABILITY_WAIT_MAX);
+        let groups = &self.context.coordinator.groups;
+        let mut rows = groups
+            .with_groups(|groups| committed_offsets(groups, self.name, call.partitions.as_deref()));
+        // Each partition is read until it is stable once. A busy group may never be stable in all at the same time.
+        for row in &mut rows {
+            while row.2 {
+                let partition = std::slice::from_ref(&row.0);
+                match groups
+                    .with_groups(|groups| committed_offsets(groups, self.name, Some(partition)))
+                    .pop()
+                {
+                    Some(current) if !current.2 => *row = current,
+                    _ if Instant::now() < wait_until => sleep(COALESCE_INTERVAL).await,
+                    _ => return Err(unstable_offset(self.name, &row.0).into()),
+                }
+            }
+        }
+        Ok(rows.into_iter().map(|(partition, stored, _)| (partition, stored)).collect())
+    }
+
+    async fn committed_with_stability(
+        &self,
+        call: &GetOffsetsWithStability,
+    ) -> Result<Vec<(TopicPartition, Option<Committed>, bool)>, NotServed> {
+        self.context.confirm_leadership().await?;
+        let (groups, partitions) = (&self.context.coordinator.groups, call.partitions.as_deref());
+        Ok(groups.with_groups(|groups| committed_offsets(groups, self.name, partitions)))
     }
 
     async fn store_offsets(
@@ -488,14 +516,26 @@ impl GroupCallContext<'_> {
             Due::Acknowledge => self.acknowledge(member, group.generation()).await?,
         };
         let topics = self.topic_ids(&assignment.assigned);
-        let mut stored = self.stored_offsets(&assignment.assigned);
-        if stored.len() < assignment.assigned.len() && starts_at_latest(spec) {
+        // A partition whose offset is not stable yet is left for a later poll, unless the member has a position in it.
+        let mut readable = assignment.assigned.clone();
+        let unstable: Vec<_> = self
+            .context
+            .coordinator
+            .groups
+            .with_groups(|groups| groups.unstable_partitions(self.name).cloned().collect());
+        self.with_reader(term, spec, |reader| {
+            reader.deliveries.update_topic_ids(topics);
+            for partition in unstable.iter().filter(|tp| reader.deliveries.position(tp).is_none()) {
+                readable.remove(partition);
+            }
+        });
+        let mut stored = self.stored_offsets(&readable);
+        if stored.len() < readable.len() && starts_at_latest(spec) {
             self.store_start_offsets(spec, 0).await;
-            stored = self.stored_offsets(&assignment.assigned);
+            stored = self.stored_offsets(&readable);
         }
         let start = self.with_reader(term, spec, |reader| {
-            reader.deliveries.update_topic_ids(topics);
-            reader.deliveries.begin_poll(&assignment.assigned, |tp| stored.get(tp).copied())
+            reader.deliveries.begin_poll(&readable, |tp| stored.get(tp).copied())
         });
         let (reset, interval) = (reset_policy(spec), heartbeat_interval(spec.session_timeout_ms));
         Ok(Ok(BeginPollReply { assignment, start, reset, beat_every: interval }))
@@ -591,22 +631,20 @@ fn check_owned<'a>(
     }
 }
 
-/// Returns a group's committed offsets. An unknown group has none.
+/// Returns a group's committed offsets, each with whether a transaction is replacing it. An unknown group has none.
 fn committed_offsets(
     groups: &Groups,
     name: &GroupName,
     partitions: Option<&[TopicPartition]>,
-) -> Vec<(TopicPartition, Option<Committed>)> {
+) -> Vec<(TopicPartition, Option<Committed>, bool)> {
     let offsets = groups.offsets(name).ok();
+    let unstable: BTreeSet<_> = groups.unstable_partitions(name).collect();
+    let row = |tp: &TopicPartition| {
+        (tp.clone(), offsets.and_then(|it| it.get(tp)).cloned(), unstable.contains(tp))
+    };
     match partitions {
-        None => {
-            let rows = offsets.into_iter().flat_map(Offsets::iter);
-            rows.map(|(tp, stored)| (tp.clone(), Some(stored.clone()))).collect()
-        }
-        Some(partitions) => {
-            let stored = |tp: &TopicPartition| offsets?.get(tp).cloned();
-            partitions.iter().map(|tp| (tp.clone(), stored(tp))).collect()
-        }
+        None => offsets.into_iter().flat_map(Offsets::iter).map(|(tp, _)| row(tp)).collect(),
+        Some(partitions) => partitions.iter().map(row).collect(),
     }
 }
 

@@ -37,18 +37,18 @@ impl ConsumerGroups {
         Topics::of(&self.router.image())
     }
 
-    /// Returns a partition's high watermark, or `None` if its leader does not respond in time.
-    async fn high_watermark(&self, tp: &TopicPartition) -> Option<u64> {
+    /// Returns a partition's last stable offset, or `None` if its leader does not respond in time.
+    async fn stable_end(&self, tp: &TopicPartition) -> Option<u64> {
         let deadline = Instant::now() + LOG_END_TIMEOUT;
         let tail =
-            self.replicas.tail_with_deadline(&tp.topic, tp.partition, Freshness::Leader, deadline);
+            self.replicas.stable_ends_by(&tp.topic, tp.partition, Freshness::Leader, deadline);
         Box::pin(tail)
             .await
             .inspect_err(
-                |error| tracing::debug!(partition = %tp, %error, "cannot get the high watermark"),
+                |error| tracing::debug!(partition = %tp, %error, "cannot get the end of the log"),
             )
             .ok()
-            .map(|tail| tail.high_watermark)
+            .map(|tail| tail.last_stable_offset)
     }
 }
 
@@ -78,7 +78,7 @@ impl CoordinatorContext<'_> {
             first.into_iter().map(|tp| (tp, 0)).collect();
         let mut ends = stream::iter(end)
             .map(|tp| async move {
-                let end = self.groups.high_watermark(&tp).await?;
+                let end = self.groups.stable_end(&tp).await?;
                 Some((tp, end))
             })
             .buffer_unordered(LOOKUPS_IN_FLIGHT_MAX);

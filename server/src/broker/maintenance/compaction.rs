@@ -12,7 +12,7 @@ use crate::compaction::{
 };
 use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
-use crate::partition::{Command, ReplicatedState};
+use crate::partition::{AbortCursor, Command, ReplicatedState};
 use crate::retention::Extent;
 use crate::tasks::blocking;
 use futures::future::join_all;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use storage::MemoryPart;
+use storage::{MemoryPart, planted};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -161,16 +161,23 @@ impl Compactor {
         }
         let watermark = group.watermark();
         let (sealed, active) = group.log().segment_ends();
+        // The records of an open transaction must not supersede anything, because it may still abort.
+        let stable = if planted!(CompactPastLso) {
+            watermark.high_watermark
+        } else {
+            Offset::new(state.transactions.last_stable_offset(&watermark))
+        };
         let log = Extent {
             sealed: &sealed,
             active,
             log_start: watermark.log_start,
-            high_watermark: watermark.high_watermark,
+            high_watermark: stable,
         };
         // The leader's next check is one interval away, and a follower may start its pass one interval later.
         let margin = 2 * check_interval(&self.live.now());
         let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
         let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
+        let overdue = overdue.map(|overdue| overdue.min(stable));
         let due = cleaning.due_with_lag(log, &state.compactions.snapshot(), *lag, overdue, now_ms);
         let Some(compact) = due else { return };
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
@@ -194,7 +201,11 @@ impl Compactor {
         }
         let partition = self.router.name_of(group.id());
         let started_at = Instant::now();
-        let pass = Pass::new(group.log().clone(), reached, goal);
+        let mut pass = Pass::new(group.log().clone(), reached, goal);
+        if let Some(mut cursor) = replica.state.transactions.aborts().map(AbortCursor::new) {
+            pass = pass
+                .with_aborts(Box::new(move |producer, offset| cursor.is_aborted(producer, offset)));
+        }
         let outcome = run_pass(pass, &self.memory, &self.stopping).await;
         self.memory.set(0);
         match outcome {

@@ -5,6 +5,7 @@ use crate::broker::cluster::Cluster;
 use crate::broker::groups::ConsumerGroups;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
+use crate::broker::transactions::Transactions;
 use crate::metadata::Image;
 use crate::metadata::reconcile::{LocalReplicaState, Plan};
 use crate::metadata::settings::Tuning;
@@ -28,6 +29,7 @@ pub(in crate::broker) struct Reconciler {
     pub(in crate::broker) replicas: Arc<Replicas>,
     pub(in crate::broker) cluster: Arc<Cluster>,
     pub(in crate::broker) groups: Arc<ConsumerGroups>,
+    pub(in crate::broker) transactions: Arc<Transactions>,
 }
 
 impl Reconciler {
@@ -84,7 +86,8 @@ impl Reconciler {
             return false;
         }
         let opened = if image.is_coordinator(group) {
-            self.groups.open(spec).await
+            let opened = self.groups.open(spec).await;
+            opened.map(|(replica, state)| self.transactions.add_coordinator(replica, state))
         } else {
             self.replicas.open(spec).await
         };
@@ -99,6 +102,7 @@ impl Reconciler {
     /// Removes a replica. Returns `false` if the attempt must be retried.
     async fn remove(&self, group: GroupId) -> bool {
         self.groups.remove_coordinator(group);
+        self.transactions.remove_coordinator(group);
         let removed = self.replicas.remove(group).await;
         if let Err(error) = &removed {
             tracing::warn!(%group, %error, "cannot delete the files of a removed replica");

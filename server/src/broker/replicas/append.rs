@@ -84,6 +84,14 @@ pub struct Append<'a> {
     locations: Vec<RecordLocation>,
 }
 
+/// The finished batches of a request for one partition.
+pub(in crate::broker) struct PartitionBatches {
+    pub(in crate::broker) topic: TopicName,
+    pub(in crate::broker) partition: u32,
+    pub(in crate::broker) target: Target,
+    pub(in crate::broker) batches: Vec<RecordBatch>,
+}
+
 /// The records for one partition.
 #[derive(Default)]
 struct PartitionAppend {
@@ -279,52 +287,58 @@ impl<'a> Append<'a> {
     }
 
     /// Sends all batches to their partition leaders.
-    pub async fn send(self, options: AppendOptions) -> Result<AppendResult, Error> {
-        let Self {
-            replicas,
-            name,
-            topic,
-            partitions,
-            locations,
-            compression,
-            idempotence,
-            slot,
-            ..
-        } = self;
-        let batch_bytes_max = topic.settings.batch_bytes_max();
+    pub async fn send(mut self, options: AppendOptions) -> Result<AppendResult, Error> {
+        let (replicas, topic) = (self.replicas, Arc::clone(&self.topic));
+        let locations = std::mem::take(&mut self.locations);
         if locations.is_empty() {
             return Err(Error::new(
                 ErrorKind::InvalidRequest,
                 "no records: at least one is needed",
             ));
         }
-        let seal = |queue: PartitionAppend| queue.seal(compression, &idempotence, batch_bytes_max);
-        let partitions: Vec<_> =
-            partitions.into_iter().map(|(partition, queue)| (partition, seal(queue))).collect();
-        let sizes = partitions.iter().flat_map(|(_, queue)| queue).map(|batch| batch.bytes().len());
-        let bytes = sizes.clone().sum();
-        if let Some(slot) = &slot {
-            slot.add_bytes(bytes);
-        }
-        if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
-            let subject =
-                format!("a batch has {bytes} bytes after compression and cannot be split");
-            return Err(too_large(&name, &subject, batch_bytes_max));
-        }
-        if options.expected_end.is_some() && partitions.iter().any(|(_, queue)| queue.len() > 1) {
+        let partitions = self.seal()?;
+        let bytes =
+            partitions.iter().flat_map(|it| &it.batches).map(|batch| batch.bytes().len()).sum();
+        if options.expected_end.is_some() && partitions.iter().any(|it| it.batches.len() > 1) {
             let message = "a conditional append must fit in one batch, but these records exceed the \
             topic's max.message.bytes";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
-        let appends = partitions.into_iter().map(|(partition, batches)| {
-            let locations =
-                usize::try_from(partition).ok().and_then(|index| topic.partitions.get(index));
-            let locations = locations.expect("the partition was checked");
-            let target = Target::from_placement(format!("{name}-{partition}"), locations);
-            let results = replicas.append_in_order(&topic, target, batches, options).boxed();
-            results.map(move |results| (partition, results))
-        });
+        let appends = partitions.into_iter().map(
+            |PartitionBatches { partition, target, batches, .. }| {
+                let results = replicas.append_in_order(&topic, target, batches, options).boxed();
+                results.map(move |results| (partition, results))
+            },
+        );
         Ok(AppendResult { partitions: join_all(appends).await, locations, bytes })
+    }
+
+    /// Finishes the batches without sending them.
+    pub(in crate::broker) fn into_batches(mut self) -> Result<Vec<PartitionBatches>, Error> {
+        self.seal()
+    }
+
+    /// Finishes the batches of all partitions, in ascending order, and checks their sizes.
+    fn seal(&mut self) -> Result<Vec<PartitionBatches>, Error> {
+        let (name, batch_bytes_max) = (&self.name, self.topic.settings.batch_bytes_max());
+        let sealed = std::mem::take(&mut self.partitions).into_iter().map(|(partition, queue)| {
+            let placement =
+                self.topic.partition(PartitionId(partition)).expect("the partition was checked");
+            let target = Target::from_placement(format!("{name}-{partition}"), placement);
+            let batches = queue.seal(self.compression, &self.idempotence, batch_bytes_max);
+            PartitionBatches { topic: name.clone(), partition, target, batches }
+        });
+        let sealed: Vec<_> = sealed.collect();
+        let sizes = sealed.iter().flat_map(|it| &it.batches).map(|batch| batch.bytes().len());
+        if let Some(slot) = &self.slot {
+            slot.add_bytes(sizes.clone().sum());
+        }
+        if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
+            let subject =
+                format!("a batch has {bytes} bytes after compression and cannot be split");
+            return Err(too_large(name, &subject, batch_bytes_max));
+        }
+        Ok(sealed)
     }
 
     /// Chooses a record's partition. In order of precedence: the request's partition, the record's partition, the hash

@@ -3,8 +3,9 @@
 use super::{Fetched, Produced};
 use crate::broker::routing::{Call, Message, RetrySafety, plain_messages, reject_trailing_bytes};
 use crate::error::{Error, ExpectedProducerState};
-use crate::partition::{FetchFrom, Freshness, LogEnds};
+use crate::partition::{FetchFrom, Freshness, LogEnds, PartitionRead, StableEnds};
 use bytes::Bytes;
+use protocol::api::Isolation;
 use protocol::batch::RecordBatch;
 use raft::{Acks, Offset};
 use serde::{Deserialize, Serialize};
@@ -112,6 +113,68 @@ impl Message for Fetched {
     }
 }
 
+/// Reads batches like [`FetchBatches`] with an isolation level, and also returns the last stable offset. Needs feature
+/// level 2.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct ReadBatches {
+    pub(super) fetch: FetchBatches,
+    pub(super) isolation: Isolation,
+}
+
+impl Call for ReadBatches {
+    type Reply = PartitionRead;
+    const KIND: u8 = 9;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+
+    fn wait(&self) -> Duration {
+        self.fetch.wait
+    }
+
+    fn without_wait(&self) -> Option<Self> {
+        Some(Self { fetch: self.fetch.without_wait()?, ..*self })
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+/// The leader has already skipped the aborted transactions of a read that is sent to another broker.
+impl Message for PartitionRead {
+    type Control = (<Fetched as Message>::Control, u64);
+
+    fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
+        let (control, batches) = self.fetched.into_parts();
+        ((control, self.last_stable_offset), batches)
+    }
+
+    fn from_parts((control, last_stable_offset): Self::Control, rest: Bytes) -> io::Result<Self> {
+        Ok(Self {
+            fetched: Fetched::from_parts(control, rest)?,
+            last_stable_offset,
+            aborted: Vec::new(),
+        })
+    }
+}
+
+/// Requests the offset range and the last stable offset. Needs feature level 2.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct GetStableEnds {
+    pub(super) freshness: Freshness,
+}
+
+impl Call for GetStableEnds {
+    type Reply = StableEnds;
+    const KIND: u8 = 10;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
 /// Requests the log start offset and the high watermark.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::broker) struct GetTail {
@@ -170,6 +233,7 @@ impl Call for ReportDiskUsage {
 }
 
 plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
+plain_messages!(ReadBatches, GetStableEnds, StableEnds);
 
 fn decode_batch(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

@@ -5,11 +5,12 @@ use crate::error::{Error, ErrorKind};
 use crate::metadata::identity::{self, Arrival};
 use crate::metadata::reconcile::{LocalReplicaState, LocalReplicas};
 use crate::metadata::{Image, METADATA_GROUP};
-use crate::partition::PartitionMachine;
+use crate::partition::{PartitionMachine, PartitionTransactions, ReplicatedState};
 use parking_lot::Mutex;
 use raft::{GroupId, GroupSpec, NodeId, Role};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use storage::Store;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -84,7 +85,11 @@ impl Replicas {
         let group = spec.id;
         // Reuse the state while the group is open, because a node that already has the group discards the new state
         // machine.
-        let replicated = self.all_replicated().entry(group).or_default().clone();
+        let empty = || {
+            let transactions = PartitionTransactions::new(self.store.state().clone(), group);
+            ReplicatedState { transactions: Arc::new(transactions), ..ReplicatedState::default() }
+        };
+        let replicated = self.all_replicated().entry(group).or_insert_with(empty).clone();
         let machine = Box::new(PartitionMachine::new(replicated));
         let opened = self.router.node().open(spec, machine).await;
         if opened.is_err() {

@@ -54,8 +54,8 @@ impl Idempotence {
             }
             if !id.is_allocated() {
                 let message = format!(
-                    "batch {number} has producer ID {id}: IDs are allocated by the cluster, and those from 2^62 up are \
-                    reserved for producer names and idempotency keys"
+                    "batch {number} has producer ID {id}: IDs are allocated by the cluster, and those from 2^61 up are \
+                    reserved for transactions, producer names and idempotency keys"
                 );
                 return Err(invalid_request(message));
             }

@@ -2,16 +2,22 @@
 //! node's partition is not forwarded, but fails with an error that names the leader.
 
 use super::normalize::validate_batch;
-use super::{AppendBatch, FetchBatches, Fetched, GetTail, Produced, READ_TIMEOUT, Replicas};
+use super::{
+    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, READ_TIMEOUT, Replicas,
+};
 use crate::broker::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use crate::error::Error;
 use crate::metadata::{Placement, Topic};
-use crate::partition::{EpochEnd, FetchFrom, Freshness, LogEnds, Partition};
+use crate::partition::{
+    Enlistment, EpochEnd, FetchFrom, Freshness, LogEnds, Partition, PartitionRead, ReadView,
+    StableEnds,
+};
 use crate::stages::{self, Stage};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, ProposalObserver, Role};
 use std::sync::Arc;
@@ -89,37 +95,60 @@ impl Replicas {
         partition: &LocalPartition,
         produce: LocalProduce,
     ) -> Result<LocalAppendResult, NotServed> {
-        let LocalProduce { records, acks, deadline, observer } = produce;
-        let (target, settings) = (&partition.target, &partition.topic.settings);
-        super::check_batch_size(&target.name, records.len(), settings.batch_bytes_max())?;
-        let _permit = self.admission.produce(records.len())?;
-        let batch = validate_batch(&target.name, records).await?;
-        super::check_acks(&batch, acks)?;
-        let append = AppendBatch { batch, acks, expected_end: None };
-        self.append_local(target, append, observer, deadline).await
+        self.produce_to(&partition.target, produce, None).await
     }
 
-    /// Reads partitions that this node leads, without spawning a task for each. The results are in the order of
-    /// `reads`.
+    /// Validates a batch and appends it, within its transaction if `enlistment` names one.
+    pub(in crate::broker) async fn produce_to(
+        &self,
+        target: &Target,
+        produce: LocalProduce,
+        enlistment: Option<Enlistment<'_>>,
+    ) -> Result<LocalAppendResult, NotServed> {
+        let LocalProduce { records, acks, deadline, observer } = produce;
+        if let Some((_, _, topic, _)) = self.router.image().group(target.group) {
+            super::check_batch_size(&target.name, records.len(), topic.settings.batch_bytes_max())?;
+        }
+        let _permit = self.admission.produce(records.len())?;
+        let batch = validate_batch(&target.name, records, enlistment.is_some()).await?;
+        super::check_acks(&batch, acks)?;
+        let append = AppendBatch { batch, acks, expected_end: None };
+        self.append_local(target, append, observer, enlistment, deadline).await
+    }
+
+    /// Reads partitions that this node leads up to their high watermarks, with markers and aborted records.
     pub async fn fetch_local(
         &self,
         reads: &[LocalRead],
         limits: ReadLimits,
     ) -> Result<Vec<Result<Fetched, NotServed>>, Error> {
+        let results = self.read_local(reads, limits, Isolation::Uncommitted).await?;
+        Ok(results.into_iter().map(|result| result.map(|read| read.fetched)).collect())
+    }
+
+    /// Reads partitions that this node leads, without spawning a task for each. The results are in the order of
+    /// `reads`. They include markers and aborted records, which the reader must skip as a Kafka client does.
+    pub async fn read_local(
+        &self,
+        reads: &[LocalRead],
+        limits: ReadLimits,
+        isolation: Isolation,
+    ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
         let _permit = self.admission.fetch()?;
         let wait_deadline = Instant::now() + limits.wait;
         loop {
-            let results = self.read_local(reads, limits.bytes_max).await;
+            let results = self.read_available(reads, limits.bytes_max, isolation).await;
             let batches = results.iter().flatten().flat_map(|results| &results.batches);
             let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
             let is_done = bytes >= limits.bytes_min || results.iter().any(Result::is_err);
             if is_done || reads.is_empty() || Instant::now() >= wait_deadline {
                 return Ok(results);
             }
-            let await_growth = |(read, results): (&LocalRead, &Result<Fetched, NotServed>)| {
-                let end = results.as_ref().map_or(0, |results| results.tail.high_watermark);
-                Some(self.replica(&read.at)?.wait_for_records(end))
-            };
+            let await_growth =
+                |(read, results): (&LocalRead, &Result<PartitionRead, NotServed>)| {
+                    let end = results.as_ref().map_or(0, |results| results.end(isolation));
+                    Some(self.replica(&read.at)?.wait_for_readable(end, isolation))
+                };
             let mut growth: FuturesUnordered<_> =
                 reads.iter().zip(&results).filter_map(await_growth).collect();
             let _stage = stages::begin(Stage::Wait, None);
@@ -128,15 +157,16 @@ impl Replicas {
         }
     }
 
-    async fn read_local(
+    async fn read_available(
         &self,
         reads: &[LocalRead],
         mut bytes_left: usize,
-    ) -> Vec<Result<Fetched, NotServed>> {
+        isolation: Isolation,
+    ) -> Vec<Result<PartitionRead, NotServed>> {
         let mut results = Vec::with_capacity(reads.len());
         let mut has_batch = false;
         // Run these concurrently, because each may wait for a round of heartbeats.
-        let early = join_all(reads.iter().map(|read| self.try_empty_fetch(read))).await;
+        let early = join_all(reads.iter().map(|read| self.try_empty_fetch(read, isolation))).await;
         for (LocalRead { at, offset, bytes_max }, early) in reads.iter().zip(early) {
             if let Some(result) = early {
                 results.push(result);
@@ -150,11 +180,13 @@ impl Replicas {
                 freshness: Freshness::Leader,
             };
             let deadline = Instant::now() + READ_TIMEOUT;
-            let mut read = Box::pin(self.serve(&at.target, call, deadline)).await;
+            let mut read =
+                Box::pin(self.read_log(&at.target, call, ReadView::raw(isolation), deadline)).await;
             if let Ok(read) = &mut read {
                 if bytes_left == 0 && has_batch {
                     // A read returns its first batch regardless of the limit, but the response already has a batch.
-                    read.batches.clear();
+                    read.fetched.batches.clear();
+                    read.aborted.clear();
                 }
                 has_batch |= !read.batches.is_empty();
                 let bytes = read.batches.iter().map(|batch| batch.bytes().len()).sum();
@@ -166,12 +198,16 @@ impl Replicas {
     }
 
     /// Returns the result without reading the log if the leader has no new records or has lost its quorum.
-    async fn try_empty_fetch(&self, read: &LocalRead) -> Option<Result<Fetched, NotServed>> {
+    async fn try_empty_fetch(
+        &self,
+        read: &LocalRead,
+        isolation: Isolation,
+    ) -> Option<Result<PartitionRead, NotServed>> {
         let group = self.router.node().group(read.at.target.group)?;
         let Role::Leading { .. } = group.role() else { return None };
-        let replica = Partition::new(group, self.router.id());
-        match replica.ends_if_caught_up(read.offset, Instant::now() + READ_TIMEOUT).await {
-            Ok(ends) => Some(Ok(Fetched { from: read.offset, batches: Vec::new(), tail: ends? })),
+        let (replica, deadline) = (self.partition_of(group)?, Instant::now() + READ_TIMEOUT);
+        match replica.ends_if_nothing_to_read(read.offset, isolation, deadline).await {
+            Ok(ends) => Some(Ok(PartitionRead::empty(read.offset, ends?))),
             Err(error) => Some(Err(self.router.read_error(&read.at.target, error))),
         }
     }
@@ -182,12 +218,31 @@ impl Replicas {
         self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
     }
 
+    /// Returns the offset range and the last stable offset of a partition that this node leads.
+    pub async fn local_stable_ends(
+        &self,
+        partition: &LocalPartition,
+    ) -> Result<StableEnds, NotServed> {
+        let call = GetStableEnds { freshness: Freshness::Linearizable };
+        self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
+    }
+
     /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a partition that this node
     /// leads. Returns its offset and its batch, or no batch if there is no such record.
     pub async fn find_by_timestamp(
         &self,
         partition: &LocalPartition,
         timestamp: i64,
+    ) -> Result<Fetched, NotServed> {
+        self.find_local_by_timestamp(partition, timestamp, Isolation::Uncommitted).await
+    }
+
+    /// Searches as [`Replicas::find_by_timestamp`] does, below the end that `isolation` sets.
+    pub async fn find_local_by_timestamp(
+        &self,
+        partition: &LocalPartition,
+        timestamp: i64,
+        isolation: Isolation,
     ) -> Result<Fetched, NotServed> {
         let call = FetchBatches {
             from: FetchFrom::Timestamp(timestamp),
@@ -196,7 +251,8 @@ impl Replicas {
             wait: Duration::ZERO,
             freshness: Freshness::Linearizable,
         };
-        self.serve(&partition.target, call, Instant::now() + READ_TIMEOUT).await
+        let (view, deadline) = (ReadView::raw(isolation), Instant::now() + READ_TIMEOUT);
+        Ok(self.read_log(&partition.target, call, view, deadline).await?.fetched)
     }
 
     /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is empty.
@@ -260,8 +316,7 @@ impl Replicas {
     }
 
     fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
-        let group = self.router.node().group(partition.target.group)?;
-        Some(Partition::new(group, self.router.id()))
+        self.partition_of(self.router.node().group(partition.target.group)?)
     }
 }
 
@@ -341,6 +396,10 @@ impl Replicas {
 }
 
 impl LocalPartition {
+    pub(in crate::broker) fn target(&self) -> &Target {
+        &self.target
+    }
+
     /// Returns the topic that this partition belongs to.
     pub fn topic(&self) -> &Topic {
         &self.topic

@@ -8,6 +8,7 @@
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
 //!     ├── leader_local ── leader-only requests, for clients that locate leaders themselves
+//!     ├── transactions ── markers, and the open transactions of the local replicas
 //!     ├── traffic ── produced and fetched totals per topic on this node
 //!     ├── normalize ── validates and converts batches according to the topic's settings
 //!     ├── admission, disks ── concurrency limits and disk space checks
@@ -28,10 +29,14 @@ mod request;
 mod serve;
 mod sticky_partitioner;
 mod traffic;
+mod transactions;
 
 pub(super) use admission::Admission;
+pub(super) use append::PartitionBatches;
 pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
-pub(super) use calls::{AppendBatch, FetchBatches, GetTail, ReportDiskUsage, TrimLog};
+pub(super) use calls::{
+    AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReportDiskUsage, TrimLog,
+};
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe_disk;
 pub(super) use history::GetHistory;
@@ -44,10 +49,11 @@ use super::copies::Copies;
 use super::routing::{Router, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
-use crate::partition::{Freshness, LogEnds, ReplicatedState};
+use crate::partition::{Freshness, LogEnds, PartitionRead, ReplicatedState, StableEnds};
 use disks::Disks;
 use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
+use protocol::api::Isolation;
 use protocol::batch::{Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId};
@@ -141,8 +147,13 @@ impl Replicas {
         self.router.route(self, target, append, deadline).await
     }
 
-    /// Reads one partition from its leader.
+    /// Reads one partition from its leader, up to its last stable offset and without aborted records.
     pub async fn fetch(&self, fetch: Fetch) -> Result<Fetched, Error> {
+        Ok(self.read(fetch, Isolation::Committed).await?.fetched)
+    }
+
+    /// Reads one partition from its leader. Markers, and the batches that `isolation` excludes, are returned as holes.
+    pub async fn read(&self, fetch: Fetch, isolation: Isolation) -> Result<PartitionRead, Error> {
         let Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness } = fetch;
         let target = self.router.partition(&topic, partition)?;
         // While the leader waits for `bytes_min`, it may add one more batch of the largest size.
@@ -162,7 +173,15 @@ impl Replicas {
         };
         let _permit = self.admission.fetch()?;
         let deadline = Instant::now() + wait + READ_TIMEOUT + transfer_time;
-        self.router.route(self, &target, call, deadline).await
+        if self.router.image().has_level(2) {
+            return self
+                .router
+                .route(self, &target, ReadBatches { fetch: call, isolation }, deadline)
+                .await;
+        }
+        let fetched = Box::pin(self.router.route(self, &target, call, deadline)).await?;
+        let last_stable_offset = fetched.tail.high_watermark;
+        Ok(PartitionRead { fetched, last_stable_offset, aborted: Vec::new() })
     }
 
     /// Counts a shared fetch result as traffic of one more reader.
@@ -177,19 +196,35 @@ impl Replicas {
         partition: PartitionId,
         freshness: Freshness,
     ) -> Result<LogEnds, Error> {
-        self.tail_with_deadline(topic, partition, freshness, Instant::now() + READ_TIMEOUT).await
+        let target = self.router.partition(topic, partition)?;
+        self.router.route(self, &target, GetTail { freshness }, Instant::now() + READ_TIMEOUT).await
     }
 
-    /// Returns the log start offset and the high watermark of a partition, or fails at `deadline`.
-    pub(super) async fn tail_with_deadline(
+    /// Returns the offset range and the last stable offset of a partition.
+    pub async fn stable_ends(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+        freshness: Freshness,
+    ) -> Result<StableEnds, Error> {
+        self.stable_ends_by(topic, partition, freshness, Instant::now() + READ_TIMEOUT).await
+    }
+
+    /// Returns the offset range and the last stable offset of a partition, or fails at `deadline`.
+    pub(super) async fn stable_ends_by(
         &self,
         topic: &TopicName,
         partition: PartitionId,
         freshness: Freshness,
         deadline: Instant,
-    ) -> Result<LogEnds, Error> {
+    ) -> Result<StableEnds, Error> {
         let target = self.router.partition(topic, partition)?;
-        self.router.route(self, &target, GetTail { freshness }, deadline).await
+        if self.router.image().has_level(2) {
+            return self.router.route(self, &target, GetStableEnds { freshness }, deadline).await;
+        }
+        let ends =
+            Box::pin(self.router.route(self, &target, GetTail { freshness }, deadline)).await?;
+        Ok(StableEnds { ends, last_stable_offset: ends.high_watermark })
     }
 
     /// Advances the log start offset of a partition to `offset`.

@@ -70,10 +70,14 @@ impl BatchRequirements {
 }
 
 /// Validates a batch from a client or another broker, including each of its records.
-pub(super) async fn validate_batch(name: &str, bytes: Bytes) -> Result<RecordBatch, Error> {
+pub(super) async fn validate_batch(
+    name: &str,
+    bytes: Bytes,
+    in_transaction: bool,
+) -> Result<RecordBatch, Error> {
+    let check = if in_transaction { RecordBatch::check_transactional } else { RecordBatch::check };
     if bytes.len() <= INLINE_DECODE_BYTES_MAX {
-        let batch =
-            RecordBatch::check(bytes.clone()).map_err(|error| invalid_batch(name, &error))?;
+        let batch = check(bytes.clone()).map_err(|error| invalid_batch(name, &error))?;
         if batch.compression() == Compression::None {
             return Ok(batch);
         }
@@ -82,7 +86,7 @@ pub(super) async fn validate_batch(name: &str, bytes: Bytes) -> Result<RecordBat
     let _permit = DECOMPRESSION_PERMITS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
     let validation = blocking(move || {
-        let batch = RecordBatch::check(bytes).and_then(|batch| match batch.compression() {
+        let batch = check(bytes).and_then(|batch| match batch.compression() {
             Compression::None => Ok(batch),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
                 batch.validated(DECOMPRESSED_BATCH_BYTES_MAX)

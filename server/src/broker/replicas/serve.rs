@@ -2,19 +2,22 @@
 
 use super::leader_local::LocalAppendResult;
 use super::normalize::{normalize_batch, validate_batch};
-use super::{AppendBatch, Durability, FetchBatches, Fetched, GetTail, Produced, Replicas, TrimLog};
+use super::{
+    AppendBatch, Durability, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, ReadBatches,
+    Replicas, TrimLog,
+};
 use crate::broker::routing::{NotServed, Serve, Target, outcome_unknown, stopped_error};
 use crate::error::{Error, ErrorKind, ExpectedProducerState};
 use crate::metadata::settings::TimestampType;
 use crate::metadata::{METADATA_GROUP, Topic};
 use crate::partition::{
-    BatchAppend, Freshness, LogEnds, Partition, PartitionFetchParams, PartitionReadError, Receipt,
-    is_durable,
+    BatchAppend, Enlistment, Freshness, LogEnds, Partition, PartitionFetchParams, PartitionRead,
+    PartitionReadError, ReadView, Receipt, StableEnds, is_durable,
 };
-use crate::producers::{ProducerStateManager, SequenceRejection};
+use crate::producers::{ProducerId, ProducerStateManager, SequenceRejection};
 use crate::stages::{self, Stage};
 use protocol::batch::Sequenced;
-use raft::{Acks, FlushPolicy, GroupId, Offset, ProposalObserver, Term};
+use raft::{Acks, FlushPolicy, Group, GroupId, Offset, ProposalObserver, Term};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
@@ -33,7 +36,7 @@ impl Serve<AppendBatch> for Replicas {
         call: AppendBatch,
         deadline: Instant,
     ) -> Result<Produced, NotServed> {
-        Ok(self.append_local(target, call, None, deadline).await?.produced)
+        Ok(self.append_local(target, call, None, None, deadline).await?.produced)
     }
 }
 
@@ -44,6 +47,7 @@ impl Replicas {
         target: &Target,
         call: AppendBatch,
         observer: Option<Arc<dyn ProposalObserver>>,
+        enlistment: Option<Enlistment<'_>>,
         deadline: Instant,
     ) -> Result<LocalAppendResult, NotServed> {
         let AppendBatch { batch, acks, expected_end } = call;
@@ -68,13 +72,9 @@ impl Replicas {
         let append = BatchAppend { batch, acks, expected_end, batch_bytes_max, deadline };
         let receipt = match sequenced {
             None => Receipt::Outcome(partition.append(append, observer).await),
-            Some(sequenced) => {
-                let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
-                let producers = &replicated.producers;
-                if observer.is_some() {
-                    self.check_first_batch(target, producers, &sequenced)?;
-                }
-                partition.append_sequenced(append, sequenced, producers, observer).await
+            Some(batch) => {
+                self.append_sequenced((target, &partition), append, batch, observer, enlistment)
+                    .await?
             }
         };
         let (base_offset, term, duplicate) = match receipt {
@@ -102,6 +102,35 @@ impl Replicas {
             duplicate,
         };
         Ok(LocalAppendResult { produced, append_time_ms })
+    }
+
+    /// Appends the batch of an idempotent producer, within its transaction if `enlistment` names one.
+    async fn append_sequenced(
+        &self,
+        (target, partition): (&Target, &Partition),
+        append: BatchAppend,
+        batch: Sequenced,
+        observer: Option<Arc<dyn ProposalObserver>>,
+        enlistment: Option<Enlistment<'_>>,
+    ) -> Result<Receipt, NotServed> {
+        let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
+        let producers = &replicated.producers;
+        if observer.is_some() {
+            self.check_first_batch(target, producers, &batch)?;
+        }
+        if let Some(enlistment) = enlistment {
+            let appended =
+                partition.append_transactional(append, batch, producers, observer, enlistment);
+            return Ok(Box::pin(appended).await?);
+        }
+        if ProducerId::new(batch.producer_id).is_some_and(ProducerId::is_transactional) {
+            let message = format!(
+                "{}: producer {} may write only in transactions",
+                target.name, batch.producer_id
+            );
+            return Err(Error::new(ErrorKind::InvalidTransactionState, message).into());
+        }
+        Ok(partition.append_sequenced(append, batch, producers, observer, None).await)
     }
 
     /// Rejects a batch with a retriable error if the first batch of its producer may still be in flight to the previous leader.
@@ -133,6 +162,43 @@ impl Serve<FetchBatches> for Replicas {
         call: FetchBatches,
         deadline: Instant,
     ) -> Result<Fetched, NotServed> {
+        Ok(self.read_log(target, call, ReadView::COMMITTED, deadline).await?.fetched)
+    }
+}
+
+impl Serve<ReadBatches> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: ReadBatches,
+        deadline: Instant,
+    ) -> Result<PartitionRead, NotServed> {
+        self.read_log(target, call.fetch, ReadView::filtered(call.isolation), deadline).await
+    }
+}
+
+impl Serve<GetStableEnds> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        call: GetStableEnds,
+        deadline: Instant,
+    ) -> Result<StableEnds, NotServed> {
+        let (partition, _) = self.partition(target)?;
+        let ends = partition.stable_ends(call.freshness, deadline).await;
+        ends.map_err(|error| self.router.read_error(target, error))
+    }
+}
+
+impl Replicas {
+    /// Reads a partition that this node leads.
+    pub(super) async fn read_log(
+        &self,
+        target: &Target,
+        call: FetchBatches,
+        view: ReadView,
+        deadline: Instant,
+    ) -> Result<PartitionRead, NotServed> {
         let wait_until = (Instant::now() + call.wait).min(deadline);
         let (partition, topic) = self.partition(target)?;
         let request = PartitionFetchParams {
@@ -144,7 +210,7 @@ impl Serve<FetchBatches> for Replicas {
             deadline,
             skips_removed: topic.settings.is_compacted_only(),
         };
-        match partition.fetch(request).await {
+        match partition.read(request, view).await {
             Ok(found) => {
                 self.traffic.record_fetched(topic.id, &found.batches);
                 Ok(found)
@@ -205,7 +271,7 @@ impl Replicas {
         target: &Target,
         call: AppendBatch,
     ) -> Result<AppendBatch, Error> {
-        let batch = validate_batch(&target.name, call.batch.into_bytes()).await?;
+        let batch = validate_batch(&target.name, call.batch.into_bytes(), false).await?;
         Ok(AppendBatch { batch, ..call })
     }
 
@@ -221,12 +287,20 @@ impl Replicas {
         };
         let id = self.router.id();
         match self.router.node().group(target.group) {
-            Some(group) => Ok((Partition::new(group, id), Arc::clone(topic))),
+            Some(group) => {
+                Ok((self.partition_of(group).ok_or_else(NotServed::no_leader)?, Arc::clone(topic)))
+            }
             None if placement.replicas == [id] && self.is_broken(target.group) => {
                 Err(stopped_error(target, "its only replica cannot be opened").into())
             }
             None => Err(NotServed::no_leader()),
         }
+    }
+
+    /// Returns the partition interface of a local replica, or `None` if the replica is being reopened.
+    pub(super) fn partition_of(&self, group: Group) -> Option<Partition> {
+        let transactions = Arc::clone(&self.all_replicated().get(&group.id())?.transactions);
+        Some(Partition::with_transactions(group, self.router.id(), transactions))
     }
 
     /// Handles a read that failed because the local log is damaged. Another replica takes over if the group can do

@@ -9,8 +9,8 @@
 //! and the stages are the serving broker's timing breakdown. Record batches follow exactly as they are stored in the
 //! log.
 //!
-//! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups, and from 64 to
-//! backups and mirrors. A call whose messages change gets a new kind, so that two versions of Ottla never misinterpret
+//! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups, from 64 to
+//! backups and mirrors, and from 80 to transactions. A call whose messages change gets a new kind, so that two versions of Ottla never misinterpret
 //! each other.
 
 use crate::error::{Error, ErrorKind};

@@ -1,0 +1,250 @@
+//! The transactions of a partition, derived from its committed entries.
+//!
+//! An `Open` command admits a transaction, its first batch holds back the last stable offset, and its marker ends it.
+//!
+//! The state machine runs ahead of the published watermark. A reader therefore takes the watermark first, then the last
+//! stable offset, and then the aborts. An abort enters the index before its transaction stops being open.
+
+use super::aborts::{AbortIndex, AbortedTransaction};
+use crate::transaction::{Admitted, Gate, GateChange, ProducerEpoch, Ticket, TransactionalId};
+use parking_lot::Mutex;
+use protocol::batch::Decision;
+use raft::{GroupId, Term, Watermark};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use storage::{State, planted};
+
+/// The maximum number of open transactions in a partition.
+pub const OPEN_TRANSACTIONS_MAX: usize = 1024;
+
+/// A transaction that has written to a partition, or is about to, and has no marker there yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    /// The transactional id of the producer.
+    pub id: TransactionalId,
+    /// The producer and the epoch that may write.
+    pub producer: ProducerEpoch,
+    /// The serial of the transaction at its coordinator.
+    pub serial: u64,
+    /// When the partition admitted the transaction, in milliseconds since the Unix epoch.
+    pub opened_at_ms: i64,
+    /// The offset of the transaction's first record, once it has one.
+    pub first_offset: Option<u64>,
+}
+
+/// The transactions of one replica, shared between its state machine and the request paths.
+#[derive(Default)]
+pub struct PartitionTransactions {
+    applied: Mutex<Applied>,
+    /// Where the index of aborts is stored.
+    store: Option<(State, GroupId)>,
+    pub(super) gate: Arc<Gate>,
+}
+
+#[derive(Default)]
+struct Applied {
+    open: BTreeMap<i64, OpenTransaction>,
+    /// The first offsets of `open`.
+    first_offsets: BTreeSet<u64>,
+    /// The offset after the last abort marker.
+    aborts_end: u64,
+}
+
+/// The checkpoint format of a partition's transactions.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TransactionsCheckpoint {
+    pub(super) open: Vec<OpenTransaction>,
+    aborts_end: u64,
+}
+
+impl PartitionTransactions {
+    /// Creates the empty state of a replica that keeps its index of aborts in `state`.
+    pub fn new(state: State, group: GroupId) -> Self {
+        Self { store: Some((state, group)), ..Self::default() }
+    }
+
+    /// Returns the offset below which all transactions have ended. Retention may pass an open transaction, so the
+    /// result is at least the log start offset.
+    pub fn last_stable_offset(&self, watermark: &Watermark) -> u64 {
+        let end = watermark.high_watermark.get();
+        let first_open = self.applied.lock().first_offsets.first().copied();
+        let first_open = first_open.filter(|_| !planted!(LsoIsHw));
+        first_open.map_or(end, |first| first.clamp(watermark.log_start.get(), end))
+    }
+
+    /// Returns the open transactions.
+    pub fn open(&self) -> Vec<OpenTransaction> {
+        self.applied.lock().open.values().cloned().collect()
+    }
+
+    /// Returns the index of aborts as of now, or `None` if no transaction was ever aborted.
+    pub(crate) fn aborts(&self) -> Option<AbortIndex> {
+        self.abort_index().filter(|index| index.end > 0)
+    }
+
+    /// Returns the transaction that a producer has open once all entries in the leader's log are applied.
+    pub(super) fn admitted(&self, ticket: &Ticket, producer_id: i64) -> Option<Admitted> {
+        match ticket.latest() {
+            Some(GateChange::Opened(admitted)) => Some(admitted),
+            Some(GateChange::Ended) => None,
+            None => self.applied.lock().open.get(&producer_id).map(|open| Admitted {
+                id: open.id.clone(),
+                epoch: open.producer.epoch,
+                serial: open.serial,
+            }),
+        }
+    }
+
+    /// Returns whether the producer's committed batch at `offset` belongs to its open transaction.
+    pub(super) fn is_open_at(&self, producer_id: i64, offset: u64) -> bool {
+        let applied = self.applied.lock();
+        let first_offset = applied.open.get(&producer_id).and_then(|open| open.first_offset);
+        first_offset.is_some_and(|first| first <= offset)
+    }
+
+    /// Returns whether the partition can admit another transaction.
+    pub(super) fn has_room(&self) -> bool {
+        let unapplied = self.gate.unapplied();
+        self.applied.lock().open.len() + unapplied < OPEN_TRANSACTIONS_MAX
+    }
+
+    /// Applies an `Open` command that was proposed in `term`.
+    pub(super) fn apply_open(&self, term: Term, open: OpenTransaction) {
+        let producer_id = open.producer.id;
+        self.applied.lock().open.entry(producer_id).or_insert(open);
+        self.gate.applied(term, producer_id);
+    }
+
+    /// Applies a transactional batch.
+    pub(super) fn apply_batch(&self, producer_id: i64, base_offset: u64) {
+        let Applied { open, first_offsets, .. } = &mut *self.applied.lock();
+        if let Some(open) = open.get_mut(&producer_id).filter(|open| open.first_offset.is_none()) {
+            open.first_offset = Some(base_offset);
+            first_offsets.insert(base_offset);
+        }
+    }
+
+    /// Applies a marker that was proposed in `term`.
+    pub(super) fn apply_marker(
+        &self,
+        term: Term,
+        producer_id: i64,
+        marker_offset: u64,
+        decision: Decision,
+    ) -> io::Result<()> {
+        let first_offset =
+            self.applied.lock().open.get(&producer_id).and_then(|it| it.first_offset);
+        let aborted_from = first_offset.filter(|_| decision == Decision::Abort);
+        if let Some(first_offset) = aborted_from {
+            let applied = self.applied.lock();
+            let other = applied.first_offsets.iter().copied().find(|it| *it != first_offset);
+            drop(applied);
+            let index = self.abort_index().ok_or_else(|| io::Error::other("no index of aborts"))?;
+            let aborted = AbortedTransaction { producer_id, first_offset, marker_offset };
+            index.append(aborted, other.unwrap_or(marker_offset + 1))?;
+        }
+        let mut applied = self.applied.lock();
+        if aborted_from.is_some() {
+            applied.aborts_end = marker_offset + 1;
+        }
+        applied.open.remove(&producer_id);
+        if let Some(first_offset) = first_offset {
+            applied.first_offsets.remove(&first_offset);
+        }
+        drop(applied);
+        self.gate.applied(term, producer_id);
+        Ok(())
+    }
+
+    pub(super) fn checkpoint(&self) -> TransactionsCheckpoint {
+        let open = if planted!(OpenNotCheckpointed) { Vec::new() } else { self.open() };
+        TransactionsCheckpoint { open, aborts_end: self.applied.lock().aborts_end }
+    }
+
+    pub(super) fn restore(&self, checkpoint: TransactionsCheckpoint) {
+        let TransactionsCheckpoint { open, aborts_end } = checkpoint;
+        *self.applied.lock() = Applied {
+            first_offsets: open.iter().filter_map(|open| open.first_offset).collect(),
+            open: open.into_iter().map(|open| (open.producer.id, open)).collect(),
+            aborts_end: if planted!(AbortsLostOnRestart) { 0 } else { aborts_end },
+        };
+    }
+
+    fn abort_index(&self) -> Option<AbortIndex> {
+        let (state, group) = self.store.as_ref()?;
+        Some(AbortIndex {
+            state: state.clone(),
+            group: *group,
+            end: self.applied.lock().aborts_end,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::aborts::AbortCursor;
+    use super::*;
+    use raft::Offset;
+
+    const TERM: Term = Term::new(1);
+
+    fn write(transactions: &PartitionTransactions, producer_id: i64, offset: u64) {
+        let open = OpenTransaction {
+            id: TransactionalId::new("t").unwrap(),
+            producer: ProducerEpoch { id: producer_id, epoch: 0 },
+            serial: offset,
+            opened_at_ms: 0,
+            first_offset: None,
+        };
+        transactions.apply_open(TERM, open);
+        transactions.apply_batch(producer_id, offset);
+    }
+
+    fn stable(transactions: &PartitionTransactions, log_start: u64, end: u64) -> u64 {
+        let watermark = Watermark::new(Offset::new(log_start), Offset::new(end), None);
+        transactions.last_stable_offset(&watermark)
+    }
+
+    fn first_offsets(transactions: &PartitionTransactions, from: u64, end: u64) -> Vec<u64> {
+        let aborted = transactions.aborts().unwrap().overlapping(from..end).unwrap();
+        aborted.iter().map(|aborted| aborted.first_offset).collect()
+    }
+
+    #[test]
+    fn the_last_stable_offset_stays_between_the_log_start_and_the_watermark() {
+        let transactions = PartitionTransactions::default();
+        write(&transactions, 1, 5);
+        write(&transactions, 2, 7);
+        write(&transactions, 1, 8);
+        assert_eq!([(0, 9), (0, 3), (6, 9)].map(|(a, b)| stable(&transactions, a, b)), [5, 3, 6]);
+        transactions.apply_marker(TERM, 1, 9, Decision::Commit).unwrap();
+        assert_eq!(stable(&transactions, 0, 10), 7);
+    }
+
+    #[test]
+    fn nested_aborts_are_found_from_every_offset_and_lost_ones_are_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(dir.path()).unwrap();
+        let transactions = PartitionTransactions::new(state, GroupId::new(4));
+        write(&transactions, 1, 0);
+        write(&transactions, 2, 1);
+        transactions.apply_marker(TERM, 2, 2, Decision::Abort).unwrap();
+        let checkpoint = transactions.checkpoint();
+        transactions.apply_marker(TERM, 1, 3, Decision::Abort).unwrap();
+        assert_eq!(first_offsets(&transactions, 0, 1), [0]);
+        assert_eq!(first_offsets(&transactions, 0, 4), [0, 1]);
+        assert_eq!(first_offsets(&transactions, 3, 4), [0]);
+
+        // The log lost the second abort, and the transaction commits instead.
+        transactions.restore(checkpoint);
+        assert_eq!((stable(&transactions, 0, 3), first_offsets(&transactions, 0, 4)), (0, vec![1]));
+        transactions.apply_marker(TERM, 1, 3, Decision::Commit).unwrap();
+        write(&transactions, 1, 4);
+        transactions.apply_marker(TERM, 1, 5, Decision::Abort).unwrap();
+        let mut cursor = AbortCursor::new(transactions.aborts().unwrap());
+        let batches = [(1, 0), (2, 1), (1, 4)];
+        assert_eq!(batches.map(|(id, at)| cursor.is_aborted(id, at).unwrap()), [false, true, true]);
+    }
+}
