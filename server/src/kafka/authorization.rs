@@ -7,6 +7,7 @@ use crate::coordinator::GroupName;
 use crate::metadata::Image;
 use crate::security::rule::CLUSTER;
 use crate::security::{Operation, Permissions, ResourceKind, UserName};
+use crate::transaction::TransactionalId;
 use protocol::TopicName;
 use protocol::kafka::ErrorCode;
 use std::sync::Arc;
@@ -91,5 +92,17 @@ impl Client {
             return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         }
         GroupName::new(name).map_err(|_invalid| ErrorCode::INVALID_GROUP_ID)
+    }
+
+    /// Checks that the client may perform `operation` on a transactional id, and returns the validated id.
+    pub(super) fn authorize_transactional_id(
+        &self,
+        id: &str,
+        operation: Operation,
+    ) -> Result<TransactionalId, ErrorCode> {
+        if !self.may(operation, ResourceKind::TransactionalId, id) {
+            return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+        }
+        TransactionalId::new(id).map_err(|_invalid| ErrorCode::INVALID_REQUEST)
     }
 }

@@ -5,8 +5,9 @@
 //! from the response handlers of the Java client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
 
 use super::api::versions::SUPPORTED_APIS;
-use super::errors;
+use super::errors::{self, TransactionApi};
 use crate::broker::{ClassicError, NotServed};
+use crate::coordinator::classic::ClassicRejection;
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::{ErrorCode, find_api};
 
@@ -23,6 +24,9 @@ const STORAGE: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 const FENCED_EPOCH: ErrorCode = ErrorCode::FENCED_LEADER_EPOCH;
 const UNKNOWN_EPOCH: ErrorCode = ErrorCode::UNKNOWN_LEADER_EPOCH;
 const THROTTLED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+
+/// A request version that knows every code.
+const NEWEST: i16 = i16::MAX;
 
 /// The codes whose Java exception extends `RetriableException`. `BROKER_NOT_AVAILABLE` is not among them.
 #[rustfmt::skip]
@@ -54,6 +58,11 @@ enum ErrorCodeMapper {
     Group,
     /// Any node serves the request, so `NOT_COORDINATOR` does not occur.
     Coordinator,
+    TransactionalProduce,
+    /// The request goes to a transaction coordinator.
+    Transaction(TransactionApi),
+    TransactionalOffsets,
+    TransactionList,
 }
 
 /// APIs that the clients handle alike. `None` means that the client never retries these APIs by error code, whatever the
@@ -162,6 +171,54 @@ const TABLE: &[ApiRetryRow] = &[
         librdkafka: None,
         franz_go: None,
     },
+    ApiRetryRow {
+        apis: &["AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn"],
+        mapping: ErrorCodeMapper::Transaction(TransactionApi::AddOrEnd),
+        // These are also the only codes that sarama retries in all transactional APIs.
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: Some(COORDINATOR_CHANGE),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    ApiRetryRow {
+        apis: &["TxnOffsetCommit"],
+        mapping: ErrorCodeMapper::TransactionalOffsets,
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: Some(COORDINATOR_CHANGE),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    ApiRetryRow {
+        apis: &["DescribeTransactions"],
+        mapping: ErrorCodeMapper::Transaction(TransactionApi::Describe),
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: None,
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    ApiRetryRow {
+        apis: &["ListTransactions"],
+        mapping: ErrorCodeMapper::TransactionList,
+        java: Some(&[LOADING]),
+        librdkafka: None,
+        franz_go: None,
+    },
+];
+
+/// The APIs of [`TABLE`] that use another mapping when the request has a transactional id.
+#[rustfmt::skip]
+const WITH_TRANSACTIONAL_ID: &[ApiRetryRow] = &[
+    ApiRetryRow {
+        apis: &["Produce"],
+        mapping: ErrorCodeMapper::TransactionalProduce,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    ApiRetryRow {
+        apis: &["InitProducerId"],
+        mapping: ErrorCodeMapper::Transaction(TransactionApi::Init),
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: Some(COORDINATOR_CHANGE),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
 ];
 
 /// Admin APIs that wait for the controller until the request's timeout. They then return `REQUEST_TIMED_OUT`, as Kafka does.
@@ -197,12 +254,28 @@ fn temporary_codes(mapping: ErrorCodeMapper) -> Vec<(String, ErrorCode)> {
         ErrorCodeMapper::AutoCreation => errors::of_auto_creation(&error),
         ErrorCodeMapper::Group => errors::of_group(&ClassicError::Failed(error)),
         ErrorCodeMapper::Coordinator => errors::of_coordinator(&error),
+        ErrorCodeMapper::TransactionalProduce => {
+            errors::of_transactional_produce(&error.into(), NEWEST)
+        }
+        ErrorCodeMapper::Transaction(api) => errors::of_transaction(&error.into(), api, NEWEST),
+        ErrorCodeMapper::TransactionalOffsets => {
+            errors::of_transactional_offsets(&ClassicError::Failed(error), NEWEST)
+        }
+        ErrorCodeMapper::TransactionList => errors::of_transaction_list(&error.into()),
     };
     let not_leader = NotServed::NotLeader { leader: None, address: None };
     let leader_change = match mapping {
         ErrorCodeMapper::Produce => Some(errors::of_produce(&not_leader)),
         ErrorCodeMapper::Partition => Some(errors::of_not_served(&not_leader)),
         ErrorCodeMapper::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
+        ErrorCodeMapper::TransactionalProduce => {
+            Some(errors::of_transactional_produce(&not_leader, NEWEST))
+        }
+        ErrorCodeMapper::Transaction(api) => Some(errors::of_transaction(&not_leader, api, NEWEST)),
+        ErrorCodeMapper::TransactionalOffsets => {
+            Some(errors::of_transactional_offsets(&ClassicError::NotCoordinator, NEWEST))
+        }
+        ErrorCodeMapper::TransactionList => Some(errors::of_transaction_list(&not_leader)),
         ErrorCodeMapper::AutoCreation | ErrorCodeMapper::Coordinator => None,
     };
     let errors = temporary_errors().chain(stopped);
@@ -223,7 +296,7 @@ fn every_served_api_is_classified_once() {
 
 #[test]
 fn all_three_clients_retry_every_temporary_condition() {
-    for row in TABLE {
+    for row in TABLE.iter().chain(WITH_TRANSACTIONAL_ID) {
         let clients =
             [("Java", row.java), ("librdkafka", row.librdkafka), ("franz-go", row.franz_go)];
         for (condition, code) in temporary_codes(row.mapping) {
@@ -251,4 +324,12 @@ fn a_write_with_an_unknown_outcome_is_not_reported_as_rejected() {
     // librdkafka and franz-go treat `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not appended.
     let unknown = Error::new(ErrorKind::OutcomeUnknown, "the deadline passed");
     assert_eq!(errors::of_produce(&unknown.into()), TIMED_OUT);
+}
+
+#[test]
+fn a_lost_assignment_aborts_a_transaction_and_does_not_stop_its_producer() {
+    let not_owner = ClassicError::Failed(Error::new(ErrorKind::NotOwner, "reassigned"));
+    for error in [ClassicError::StaleEpoch, ClassicRejection::Rebalancing.into(), not_owner] {
+        assert_eq!(errors::of_transactional_offsets(&error, 3), ErrorCode::ILLEGAL_GENERATION);
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::api::{
     acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
-    reassignments, sasl, topics, versions,
+    reassignments, sasl, topics, transactions, versions,
 };
 use super::close_reason::CloseReason;
 use super::frames::Frame;
@@ -143,6 +143,12 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         delete_records => offsets::delete_records,
         init_producer_id => produce::init_producer,
         describe_producers => produce::describe_producers,
+        add_partitions_to_txn => transactions::producer::add_partitions,
+        add_offsets_to_txn => transactions::producer::add_offsets,
+        end_txn => transactions::producer::end,
+        txn_offset_commit => transactions::offsets::commit,
+        describe_transactions => transactions::describe::describe,
+        list_transactions => transactions::describe::list,
         metadata => metadata::metadata,
         describe_topic_partitions => metadata::describe_partitions,
         describe_cluster => cluster::describe,

@@ -9,6 +9,26 @@ use crate::coordinator::classic::ClassicRejection;
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::ErrorCode;
 
+/// The first version of `InitProducerId` that knows `PRODUCER_FENCED` (KIP-588).
+const FENCED_INIT_VERSION_MIN: i16 = 4;
+/// The first version of `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn` that knows `PRODUCER_FENCED`.
+const FENCED_ADD_OR_END_VERSION_MIN: i16 = 2;
+/// The first version of `Produce` that knows `TRANSACTION_ABORTABLE` (KIP-890).
+const ABORTABLE_PRODUCE_VERSION_MIN: i16 = 11;
+/// The first version of `TxnOffsetCommit` that knows `TRANSACTION_ABORTABLE`.
+const ABORTABLE_OFFSETS_VERSION_MIN: i16 = 4;
+
+/// The requests to a transaction coordinator, grouped by the codes that they use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TransactionApi {
+    /// `InitProducerId`.
+    Init,
+    /// `AddPartitionsToTxn`, `AddOffsetsToTxn` and `EndTxn`.
+    AddOrEnd,
+    /// `DescribeTransactions`.
+    Describe,
+}
+
 /// Returns whether an error resolves without user action: an election, a timeout, overload or a full disk.
 pub(super) fn is_temporary(kind: ErrorKind) -> bool {
     // HTTP clients may retry `GroupFull`, but it lasts until members leave or groups are deleted.
@@ -29,6 +49,20 @@ pub(super) fn of_produce(failure: &NotServed) -> ErrorCode {
             of_not_served(failure)
         }
     }
+}
+
+/// Returns the code of an error of a `Produce` request in a transaction.
+pub(super) fn of_transactional_produce(failure: &NotServed, version: i16) -> ErrorCode {
+    let NotServed::Failed(error) = failure else { return of_produce(failure) };
+    if matches!(error.kind, ErrorKind::ConcurrentTransactions | ErrorKind::NotReady) {
+        // Clients retry this code without looking for another leader, which would not help.
+        return ErrorCode::NOT_ENOUGH_REPLICAS;
+    }
+    if error.kind == ErrorKind::InvalidTransactionState && version >= ABORTABLE_PRODUCE_VERSION_MIN
+    {
+        return ErrorCode::TRANSACTION_ABORTABLE;
+    }
+    of_produce(failure)
 }
 
 /// Returns the code of an error of a request to a partition other than `Produce`.
@@ -77,6 +111,55 @@ pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
         return ErrorCode::COORDINATOR_NOT_AVAILABLE;
     }
     error.kind.into()
+}
+
+/// Returns the code of a failed request to a transaction coordinator.
+///
+/// Every temporary condition gives `COORDINATOR_NOT_AVAILABLE`. For sarama, `CONCURRENT_TRANSACTIONS` is fatal in
+/// `InitProducerId` and `REQUEST_TIMED_OUT` in `EndTxn`.
+pub(super) fn of_transaction(failure: &NotServed, api: TransactionApi, version: i16) -> ErrorCode {
+    let (NotServed::Failed(error) | NotServed::Removed(error)) = failure else {
+        return ErrorCode::NOT_COORDINATOR;
+    };
+    let knows_fenced = match api {
+        TransactionApi::Init => version >= FENCED_INIT_VERSION_MIN,
+        TransactionApi::AddOrEnd => version >= FENCED_ADD_OR_END_VERSION_MIN,
+        TransactionApi::Describe => false,
+    };
+    if error.kind == ErrorKind::ProducerFenced && knows_fenced {
+        return ErrorCode::PRODUCER_FENCED;
+    }
+    if error.kind == ErrorKind::UnknownTransaction && api == TransactionApi::Describe {
+        return ErrorCode::TRANSACTIONAL_ID_NOT_FOUND;
+    }
+    of_coordinator(error)
+}
+
+/// Returns the code of a failed `ListTransactions` request, which addresses a node and not one coordinator.
+pub(super) fn of_transaction_list(failure: &NotServed) -> ErrorCode {
+    // The Java admin client retries only this code.
+    let retry = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+    let (NotServed::Failed(error) | NotServed::Removed(error)) = failure else { return retry };
+    let code = of_coordinator(error);
+    if code == ErrorCode::COORDINATOR_NOT_AVAILABLE { retry } else { code }
+}
+
+/// Returns the code of a failed `TxnOffsetCommit` request.
+pub(super) fn of_transactional_offsets(error: &ClassicError, version: i16) -> ErrorCode {
+    let code = of_group(error);
+    let not_current = [
+        ErrorCode::STALE_MEMBER_EPOCH,
+        ErrorCode::REBALANCE_IN_PROGRESS,
+        ErrorCode::GROUP_ID_NOT_FOUND,
+    ];
+    if not_current.contains(&code) {
+        // Producers treat these as fatal. After this code, they abort the transaction and go on.
+        return ErrorCode::ILLEGAL_GENERATION;
+    }
+    if code == ErrorCode::INVALID_TXN_STATE && version >= ABORTABLE_OFFSETS_VERSION_MIN {
+        return ErrorCode::TRANSACTION_ABORTABLE;
+    }
+    code
 }
 
 /// Returns the code of a request that a classic group rejected.

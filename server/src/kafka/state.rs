@@ -5,7 +5,7 @@ use super::login::Login;
 use super::memory::{REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
-use crate::broker::Broker;
+use crate::broker::{Broker, Connection};
 use crate::client_limits::{Budget, Caller, CallerLimits, Callers};
 use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
@@ -88,6 +88,8 @@ pub(super) struct Client {
     /// The API key of the request being handled. Only produce requests run concurrently.
     pub(super) current_api: AtomicI16,
     pub(super) caller: Caller,
+    /// Identifies the connection to transaction coordinators, which use it to reject a delayed `EndTxn`.
+    pub(super) connection: Connection,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
     /// The client id from the connection's first request.
@@ -124,7 +126,7 @@ impl Client {
         });
     }
 
-    /// Returns the error code that reports that transactions are not supported.
+    /// Returns the error code that reports that the feature level of the cluster has no transactions.
     ///
     /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its caller's timeout, and the
     /// caller never sees the reason. Other clients get `UNSUPPORTED_VERSION` and display the accompanying message.

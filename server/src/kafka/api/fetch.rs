@@ -1,17 +1,20 @@
 //! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
 //! response indicates that no session was created, so the client lists its partitions in every request.
 
-use crate::broker::{Fetched, LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits};
+use super::transactions;
+use crate::broker::{LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
 use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::metadata::Placement;
+use crate::partition::PartitionRead;
 use crate::security::Operation;
 use crate::security::quota::QuotaKind;
+use protocol::api::Isolation;
 use protocol::kafka::fetch::{
-    LeaderIdAndEpoch, NodeEndpoint, Partition, PartitionData, Request, Response, Topic,
-    TopicResponse,
+    AbortedTransaction, LeaderIdAndEpoch, NodeEndpoint, Partition, PartitionData, Request,
+    Response, Topic, TopicResponse,
 };
 use protocol::kafka::{Batches, ErrorCode};
 use raft::NodeId;
@@ -34,7 +37,7 @@ enum PartitionValidation {
 struct FetchReadResults {
     validations: Vec<PartitionValidation>,
     reads: Vec<LocalRead>,
-    results: Vec<Result<Fetched, NotServed>>,
+    results: Vec<Result<PartitionRead, NotServed>>,
 }
 
 /// Reads the requested partitions. Returns `None` if the client lost the permission to read one of them while it waited.
@@ -65,10 +68,11 @@ async fn read_partitions(client: &Client, request: &Request) -> Option<FetchRead
         // Errors are returned without waiting.
         wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
     };
+    let isolation = transactions::isolation(request.isolation_level);
     let results = tokio::select! {
         biased;
         () = client.until_unreadable(&image, &topics) => return None,
-        results = client.broker().replicas().fetch_local(&reads, limits) => results,
+        results = client.broker().replicas().read_local(&reads, limits, isolation) => results,
     };
     let results = results.unwrap_or_else(|busy| {
         reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
@@ -87,6 +91,7 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
             break read;
         }
     };
+    let isolation = transactions::isolation(request.isolation_level);
     let mut results = results.into_iter();
     let mut validations = validations.iter();
     let mut moved = Vec::new();
@@ -95,7 +100,7 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
             let (handle, data) = match validations.next() {
                 Some(PartitionValidation::Valid(read)) => {
                     let handle = reads.get(*read).map(|read| &read.at);
-                    let data = results.next().map(partition_data);
+                    let data = results.next().map(|read| partition_data(read, isolation));
                     (handle, data.unwrap_or_else(|| error_data(ErrorCode::UNKNOWN_SERVER_ERROR)))
                 }
                 Some(PartitionValidation::Invalid(error, handle)) => {
@@ -181,19 +186,24 @@ fn validation_error_data(
     PartitionData { current_leader: leadership.map(leader_id_and_epoch), ..error_data(error) }
 }
 
-fn partition_data(fetched: Result<Fetched, NotServed>) -> PartitionData {
-    let fetched = match fetched {
-        Ok(fetched) => fetched,
+fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) -> PartitionData {
+    let PartitionRead { fetched, last_stable_offset, aborted } = match read {
+        Ok(read) => read,
         Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
             // Return no records and no error. The client will fetch again.
             return PartitionData { high_watermark: -1, ..PartitionData::default() };
         }
         Err(error) => return error_data(errors::of_not_served(&error)),
     };
-    let high_watermark = lookup::offset(fetched.tail.high_watermark);
+    let aborted = aborted.iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer_id,
+        first_offset: lookup::offset(transaction.first_offset),
+    });
     PartitionData {
-        high_watermark,
-        last_stable_offset: high_watermark,
+        high_watermark: lookup::offset(fetched.tail.high_watermark),
+        last_stable_offset: lookup::offset(last_stable_offset),
+        // Some clients drop the listed transactions whatever their isolation level.
+        aborted_transactions: (isolation == Isolation::Committed).then(|| aborted.collect()),
         log_start_offset: lookup::offset(fetched.tail.log_start),
         records: Batches(
             fetched.batches.into_iter().map(protocol::batch::RecordBatch::into_bytes).collect(),

@@ -14,4 +14,5 @@ pub(super) mod reassignments;
 pub(super) mod record_errors;
 pub(super) mod sasl;
 pub(super) mod topics;
+pub(super) mod transactions;
 pub(super) mod versions;

@@ -2,6 +2,7 @@
 
 use super::fetch::check_epoch;
 use super::topics::{distinct, find_duplicates};
+use super::transactions;
 use crate::broker::{LocalPartition, NotServed};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::kafka::errors;
@@ -11,6 +12,7 @@ use crate::security::Operation;
 use crate::tasks::blocking;
 use futures::future::join_all;
 use protocol::TopicPartition;
+use protocol::api::Isolation;
 use protocol::kafka::{ErrorCode, delete_records, list_offsets, offset_for_leader_epoch};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,6 +47,7 @@ pub(in crate::kafka) async fn list_offsets(
 ) -> list_offsets::Response {
     use list_offsets::{PartitionResponse, Response, Topic, TopicResponse};
     let image = client.broker().cluster().metadata();
+    let isolation = transactions::isolation(request.isolation_level);
     let duplicates = &find_duplicates(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|requested| (topic.name.as_str(), requested.partition_index))
     }));
@@ -57,7 +60,7 @@ pub(in crate::kafka) async fn list_offsets(
                 let result = if duplicates.contains(&(name.as_str(), requested.partition_index)) {
                     Err(ErrorCode::INVALID_REQUEST)
                 } else {
-                    resolve_offset(client, version, resolved.as_ref(), requested).await
+                    resolve_offset(client, version, isolation, resolved.as_ref(), requested).await
                 };
                 let error_code = result.as_ref().err().map_or(0, |error| error.0);
                 let ResolvedOffset { offset, timestamp, epoch } = result.unwrap_or(NO_OFFSET);
@@ -80,6 +83,7 @@ pub(in crate::kafka) async fn list_offsets(
 async fn resolve_offset(
     client: &Client,
     version: i16,
+    isolation: Isolation,
     resolved: Result<&ResolvedTopic, &ErrorCode>,
     requested: &list_offsets::Partition,
 ) -> Result<ResolvedOffset, ErrorCode> {
@@ -95,10 +99,10 @@ async fn resolve_offset(
         EARLIEST_LOCAL if version < 8 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         MAX_TIMESTAMP if version < 7 => return Err(ErrorCode::UNSUPPORTED_VERSION),
         LATEST | EARLIEST | EARLIEST_LOCAL => {
-            let bounds = replicas.local_log_ends(&handle).await.map_err(to_code)?;
+            let bounds = replicas.local_stable_ends(&handle).await.map_err(to_code)?;
             let is_latest = requested.timestamp == LATEST;
-            let offset = if is_latest { bounds.high_watermark } else { bounds.log_start };
-            let epoch = lookup::epoch(bounds.leader_epoch);
+            let offset = if is_latest { bounds.end(isolation) } else { bounds.ends.log_start };
+            let epoch = lookup::epoch(bounds.ends.leader_epoch);
             return Ok(ResolvedOffset { offset: lookup::offset(offset), timestamp: -1, epoch });
         }
         LATEST_TIERED if version >= 9 => return Ok(NO_OFFSET),
@@ -110,7 +114,8 @@ async fn resolve_offset(
         since if since >= 0 => since,
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
-    let fetched = replicas.find_by_timestamp(&handle, since).await.map_err(to_code)?;
+    let fetched =
+        replicas.find_local_by_timestamp(&handle, since, isolation).await.map_err(to_code)?;
     let Some(batch) = fetched.batches.first() else { return Ok(NO_OFFSET) };
     let (epoch, offset) = (batch.leader_epoch(), lookup::offset(fetched.from));
     let batch = batch.clone();

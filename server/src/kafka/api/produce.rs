@@ -2,18 +2,22 @@
 //! validates a batch and appends the bytes as they were received.
 
 use super::record_errors::record_errors;
+use super::transactions;
 use crate::broker::{
     LeaderRequirement, LocalAppendResult, LocalPartition, LocalProduce, NotServed,
+    TransactionalWrite,
 };
 use crate::error::{Error, ErrorKind};
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::errors;
 use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
+use crate::partition::OpenTransaction;
 use crate::producers::{ProducerId, ProducerSummary};
 use crate::security::quota::QuotaKind;
 use crate::security::{Operation, ResourceKind};
 use crate::stages::{self, Stage};
+use crate::transaction::TransactionalId;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -24,6 +28,7 @@ use protocol::kafka::produce::{
 };
 use protocol::kafka::{ErrorCode, describe_producers, init_producer_id};
 use raft::{Acks, Offset, ProposalObserver};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -49,6 +54,15 @@ impl ProposalObserver for ProduceOrderGuard {
     }
 }
 
+/// How the batches of one request are written.
+#[derive(Clone, Copy)]
+struct WriteOptions<'a> {
+    version: i16,
+    acks: Acks,
+    deadline: Instant,
+    transaction: Option<&'a TransactionalWrite>,
+}
+
 /// Handles a `Produce` request. Returns `None` for `acks=0`, which has no response.
 pub(in crate::kafka) async fn produce(
     client: &Client,
@@ -61,25 +75,27 @@ pub(in crate::kafka) async fn produce(
         let _queue_stage = stages::begin(Stage::Turn, None);
         drop(previous.await);
     }
-    let acks = match request.acks {
-        -1 => Ok(Acks::Quorum),
-        1 => Ok(Acks::Leader),
-        0 => Ok(Acks::None),
-        _ => Err(ErrorCode::INVALID_REQUIRED_ACKS),
-    };
-    let acks = match &request.transactional_id {
-        None => acks,
-        Some(_) => Err(ErrorCode::INVALID_REQUEST),
-    };
+    let admitted = admit(client, &request);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = Instant::now() + timeout.clamp(Duration::from_secs(1), TIMEOUT_MAX);
     let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let bytes = batches.filter_map(|data| data.records.as_ref()).map(Bytes::len).sum();
     let throttle_time_ms = client.charge(QuotaKind::Produced, bytes);
+    let topics = authorize_topics(client, request.topic_data, admitted.as_ref().err().copied());
+    let prepared = admitted.and_then(|(acks, id)| {
+        let write = id.map(|id| transactions::writes::prepare(client, version, id, &topics));
+        Ok((acks, write.transpose()?))
+    });
+    let options = prepared.as_ref().map_err(|error| *error).map(|(acks, write)| WriteOptions {
+        version,
+        acks: *acks,
+        deadline,
+        transaction: write.as_ref(),
+    });
     let release_next = Arc::new(release_next);
-    let topics = request.topic_data.into_iter().map(|topic| {
-        let release_next = Arc::clone(&release_next);
-        async move { produce_to_topic(client, topic, acks, deadline, release_next).await }
+    let topics = topics.into_iter().map(|(topic, resolved)| {
+        let resolved = resolved.and_then(|resolved| Ok((options?, resolved)));
+        produce_to_topic(client, topic, resolved, Arc::clone(&release_next))
     });
     let topics = join_all(topics.collect::<Vec<_>>());
     drop(release_next);
@@ -101,6 +117,35 @@ pub(in crate::kafka) async fn produce(
         response.node_endpoints = Some(leader_endpoints(client, &response));
     }
     Ok(Some(response))
+}
+
+/// Checks the fields that apply to the whole request. Returns the acknowledgement level and the transactional id.
+fn admit(client: &Client, request: &Request) -> Result<(Acks, Option<TransactionalId>), ErrorCode> {
+    let acks = match request.acks {
+        -1 => Acks::Quorum,
+        1 => Acks::Leader,
+        0 => Acks::None,
+        _ => return Err(ErrorCode::INVALID_REQUIRED_ACKS),
+    };
+    let id = request.transactional_id.as_deref();
+    Ok((acks, id.map(|id| transactions::writes::authorize(client, id, acks)).transpose()?))
+}
+
+/// Resolves and authorizes each topic. With a `refusal` of the whole request, all topics fail.
+fn authorize_topics(
+    client: &Client,
+    topics: Vec<TopicProduceData>,
+    refusal: Option<ErrorCode>,
+) -> Vec<(TopicProduceData, Result<ResolvedTopic, ErrorCode>)> {
+    let image = client.broker().cluster().metadata();
+    let authorized = topics.into_iter().map(|topic| {
+        let resolved = match refusal {
+            Some(error) => Err(error),
+            None => client.authorize_topic(&image, &topic.name, topic.topic_id, Operation::Write),
+        };
+        (topic, resolved)
+    });
+    authorized.collect()
 }
 
 /// Returns the endpoints of the leaders that the response refers to.
@@ -126,15 +171,10 @@ fn leader_endpoints(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
 async fn produce_to_topic(
     client: &Client,
     topic: TopicProduceData,
-    acks: Result<Acks, ErrorCode>,
-    deadline: Instant,
+    resolved: Result<(WriteOptions<'_>, ResolvedTopic), ErrorCode>,
     release_next: Arc<oneshot::Sender<()>>,
 ) -> TopicProduceResponse {
     let TopicProduceData { name, topic_id, partition_data } = topic;
-    let image = client.broker().cluster().metadata();
-    let resolved = acks.and_then(|acks| {
-        Ok((acks, client.authorize_topic(&image, &name, topic_id, Operation::Write)?))
-    });
     let partitions = partition_data.into_iter().map(|data| {
         let (resolved, release_next) = (&resolved, Arc::clone(&release_next));
         async move {
@@ -147,22 +187,21 @@ async fn produce_to_topic(
                     ..PartitionProduceResponse::default()
                 };
             let mut response = match resolved {
-                Ok((acks, resolved)) => {
+                Ok((options, resolved)) => {
                     let batch = records.clone();
                     match produce_to_partition(
                         client,
                         resolved,
                         index,
                         records,
-                        *acks,
-                        deadline,
+                        *options,
                         release_next,
                     )
                     .await
                     {
                         Ok((handle, appended)) => success_response(client, &handle, &appended),
                         Err((handle, failure)) => {
-                            let (error, message) = code_and_message(&failure);
+                            let (error, message) = code_and_message(&failure, *options);
                             let record_errors =
                                 record_errors(client, handle.as_ref(), batch, &failure).await;
                             let current_leader = match handle {
@@ -199,8 +238,7 @@ async fn produce_to_partition(
     resolved: &ResolvedTopic,
     index: i32,
     records: Option<Bytes>,
-    acks: Acks,
-    deadline: Instant,
+    options: WriteOptions<'_>,
     release_next: Arc<oneshot::Sender<()>>,
 ) -> Result<(LocalPartition, LocalAppendResult), PartitionProduceError> {
     let replicas = client.broker().replicas();
@@ -221,8 +259,16 @@ async fn produce_to_partition(
     {
         return Err((Some(handle), failure));
     }
+    let WriteOptions { acks, deadline, transaction, .. } = options;
     let produce = LocalProduce { records, acks, deadline, observer: Some(Arc::clone(&guard)) };
-    match replicas.produce_local(&handle, produce).await {
+    let result = match transaction {
+        // Boxed, so that the futures of other writes do not grow by its size.
+        Some(write) => {
+            Box::pin(client.broker().transactions().produce_local(write, &handle, produce)).await
+        }
+        None => replicas.produce_local(&handle, produce).await,
+    };
+    match result {
         Ok(appended) => Ok((handle, appended)),
         Err(cause) => {
             if let Some(batch) = &sequenced {
@@ -257,11 +303,13 @@ fn success_response(
     }
 }
 
-fn code_and_message(failure: &NotServed) -> (ErrorCode, Option<String>) {
+fn code_and_message(failure: &NotServed, options: WriteOptions<'_>) -> (ErrorCode, Option<String>) {
     let NotServed::Failed(error) = failure else { return (errors::of_produce(failure), None) };
     // Kafka reports a batch that cannot be parsed as `INVALID_RECORD`, unless its checksum shows corruption.
     let code = if error.kind == ErrorKind::CorruptBatch && !error.message.contains("CRC") {
         ErrorCode::INVALID_RECORD
+    } else if options.transaction.is_some() {
+        errors::of_transactional_produce(failure, options.version)
     } else {
         errors::of_produce(failure)
     };
@@ -283,16 +331,20 @@ async fn current_leader_of(client: &Client, handle: &LocalPartition) -> Option<L
 /// Handles an `InitProducerId` request. A producer that sends its current id gets the next epoch (KIP-360).
 pub(in crate::kafka) async fn init_producer(
     client: &Client,
-    _: i16,
+    version: i16,
     request: init_producer_id::Request,
 ) -> init_producer_id::Response {
-    let error_response = |error: ErrorCode| init_producer_id::Response {
-        error_code: error.0,
-        producer_epoch: -1,
-        ..init_producer_id::Response::default()
+    let error_response = |error: ErrorCode| {
+        client.state.metrics.record_error("InitProducerId", error);
+        init_producer_id::Response { error_code: error.0, producer_epoch: -1, ..Default::default() }
     };
-    if request.transactional_id.is_some() {
-        return error_response(client.no_transactions_code());
+    if let Some(id) = &request.transactional_id {
+        let result = transactions::producer::init(client, version, id, &request).await;
+        return result.map_or_else(error_response, |producer| init_producer_id::Response {
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
+            ..init_producer_id::Response::default()
+        });
     }
     let permissions = client.permissions();
     if !permissions.may_some(Operation::Write, ResourceKind::Topic)
@@ -325,7 +377,7 @@ pub(in crate::kafka) async fn describe_producers(
     _: i16,
     request: describe_producers::Request,
 ) -> describe_producers::Response {
-    use describe_producers::{PartitionResponse, ProducerState, TopicResponse};
+    use describe_producers::{PartitionResponse, TopicResponse};
     let replicas = client.broker().replicas();
     let image = client.broker().cluster().metadata();
     let partition = |resolved: &Result<ResolvedTopic, ErrorCode>, index: i32| {
@@ -336,21 +388,11 @@ pub(in crate::kafka) async fn describe_producers(
                 replicas.leader_of(&handle).is_some_and(|(leader, _)| leader == client.id());
             if is_leader { Ok(handle) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
         });
-        let state = |producer: ProducerSummary| ProducerState {
-            producer_id: producer.id.get(),
-            producer_epoch: producer.epoch.into(),
-            last_sequence: producer.last_sequence,
-            // Transactions are not supported, so there is no transaction coordinator.
-            coordinator_epoch: -1,
-            ..ProducerState::default()
-        };
         PartitionResponse {
             partition_index: index,
             error_code: result.as_ref().err().map_or(0, |error| error.0),
-            active_producers: result.map_or_else(
-                |_| Vec::new(),
-                |handle| replicas.local_producers(&handle).into_iter().map(state).collect(),
-            ),
+            active_producers: result
+                .map_or_else(|_| Vec::new(), |handle| active_producers(client, &handle)),
             ..PartitionResponse::default()
         }
     };
@@ -361,4 +403,30 @@ pub(in crate::kafka) async fn describe_producers(
         TopicResponse { partitions: partitions.collect(), name: topic.name }
     });
     describe_producers::Response { topics: topics.collect(), ..Default::default() }
+}
+
+/// Returns the producers of a partition, each with the transaction that it has open there.
+fn active_producers(
+    client: &Client,
+    handle: &LocalPartition,
+) -> Vec<describe_producers::ProducerState> {
+    let replicas = client.broker().replicas();
+    let open = replicas.local_open_transactions(handle);
+    let open: BTreeMap<i64, &OpenTransaction> =
+        open.iter().map(|it| (it.producer.id, it)).collect();
+    let states = replicas.local_producers(handle).into_iter().map(|producer| {
+        let transaction = open.get(&producer.id.get());
+        let first_offset = transaction.and_then(|it| it.first_offset);
+        describe_producers::ProducerState {
+            producer_id: producer.id.get(),
+            producer_epoch: producer.epoch.into(),
+            last_sequence: producer.last_sequence,
+            // Partitions keep no time for a producer's last batch. Tools use this field for the age of a transaction.
+            last_timestamp: transaction.map_or(-1, |it| it.opened_at_ms),
+            // Markers are fenced by the transaction that they name, so coordinators have no epoch.
+            coordinator_epoch: -1,
+            current_txn_start_offset: first_offset.map_or(-1, lookup::offset),
+        }
+    });
+    states.collect()
 }

@@ -1,6 +1,6 @@
 //! Accepts connections up to a limit and serves each until the client disconnects or the node stops.
 
-use crate::broker::{Identity, LoginPolicy};
+use crate::broker::{Connection, Identity, LoginPolicy};
 use crate::client_limits::Caller;
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::login::Login;
@@ -110,7 +110,7 @@ async fn serve_caller(
     listener: Arc<str>,
     state: KafkaState,
 ) {
-    let ip = from.ip().to_canonical();
+    let (ip, connection) = (from.ip().to_canonical(), Connection::accepted());
     let stream = match timeout(HANDSHAKE_TIMEOUT, negotiate_tls(stream, &state)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -136,6 +136,7 @@ async fn serve_caller(
         muted_until: Mutex::default(),
         current_api: 0.into(),
         caller,
+        connection,
         retries: PendingRetries::default(),
         first_client_id: OnceLock::new(),
         software: OnceLock::new(),

@@ -5,6 +5,7 @@ pub(in crate::kafka) mod describe;
 pub(in crate::kafka) mod members;
 pub(in crate::kafka) mod offsets;
 
+use crate::kafka::api::transactions::DISABLED_MESSAGE;
 use crate::kafka::errors;
 use crate::kafka::lookup::Address;
 use crate::kafka::state::Client;
@@ -12,8 +13,9 @@ use crate::security::Operation;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
 
-/// The lowest and highest coordinator key types in the Kafka protocol: consumer groups and share group state.
+/// The coordinator key types in the Kafka protocol: consumer groups, transactional ids and share group state.
 const KEY_TYPE_GROUP: i8 = 0;
+const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;
 
 /// Handles a `FindCoordinator` request.
@@ -52,19 +54,30 @@ async fn coordinator_address(
     key_type: i8,
     key: &str,
 ) -> Result<Address, (ErrorCode, Option<String>)> {
-    if !(KEY_TYPE_GROUP..=KEY_TYPE_SHARE).contains(&key_type) {
-        return Err((
-            ErrorCode::INVALID_REQUEST,
-            Some(format!("unknown coordinator key type {key_type}")),
-        ));
-    }
-    if key_type != KEY_TYPE_GROUP {
-        let message =
-            "Ottla has no transactions; an idempotent producer needs none (enable.idempotence)";
-        return Err((client.no_transactions_code(), Some(message.to_owned())));
-    }
-    let name = client.authorize_group(key, Operation::Describe).map_err(|error| (error, None))?;
-    let coordinator = client.broker().groups().find_coordinator(&name).await;
+    let transactions = client.broker().transactions();
+    let coordinator = match key_type {
+        KEY_TYPE_GROUP => {
+            let name = client.authorize_group(key, Operation::Describe);
+            let name = name.map_err(|error| (error, None))?;
+            client.broker().groups().find_coordinator(&name).await
+        }
+        KEY_TYPE_TRANSACTION if transactions.is_enabled() => {
+            let id = client.authorize_transactional_id(key, Operation::Describe);
+            let id = id.map_err(|error| (error, None))?;
+            transactions.find_coordinator(&id).await
+        }
+        KEY_TYPE_TRANSACTION => {
+            return Err((client.no_transactions_code(), Some(DISABLED_MESSAGE.to_owned())));
+        }
+        KEY_TYPE_SHARE => {
+            let message = "share groups are not supported".to_owned();
+            return Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)));
+        }
+        _ => {
+            let message = format!("unknown coordinator key type {key_type}");
+            return Err((ErrorCode::INVALID_REQUEST, Some(message)));
+        }
+    };
     let coordinator =
         coordinator.map_err(|error| (errors::of_coordinator(&error), Some(error.message)))?;
     let image = client.broker().cluster().metadata();

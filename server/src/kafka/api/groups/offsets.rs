@@ -93,7 +93,8 @@ pub(in crate::kafka) async fn commit(
     offset_commit::Response { topics, ..Default::default() }
 }
 
-async fn validate_offset(
+/// Checks one offset of a commit and converts it.
+pub(in crate::kafka) async fn validate_offset(
     client: &Client,
     topic: &TopicName,
     entry: offset_commit::RequestPartition,
@@ -130,7 +131,12 @@ struct OffsetFetchGroupQuery {
     member: Option<(String, u32)>,
     /// The requested topics and partitions, or `None` for all committed offsets.
     topics: Option<Vec<(String, Vec<i32>)>>,
+    /// Whether a partition fails while an open transaction has an offset for it (KIP-447).
+    require_stable: bool,
 }
+
+/// The offsets of a group by topic and partition, each with whether it is reported as unstable.
+type GroupOffsets = BTreeMap<(String, u32), (CommittedOffset, bool)>;
 
 /// One topic of an `OffsetFetch` response.
 struct OffsetFetchTopicResult {
@@ -145,6 +151,7 @@ pub(in crate::kafka) async fn fetch(
     request: offset_fetch::Request,
 ) -> offset_fetch::Response {
     use offset_fetch::{Response, ResponseGroup, ResponsePartition, ResponseTopic, ResponseTopics};
+    let require_stable = request.require_stable;
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
@@ -153,7 +160,8 @@ pub(in crate::kafka) async fn fetch(
             });
             let epoch = u32::try_from(group.member_epoch).ok();
             let member = group.member_id.zip(epoch);
-            let query = OffsetFetchGroupQuery { group: group.group_id, member, topics };
+            let query =
+                OffsetFetchGroupQuery { group: group.group_id, member, topics, require_stable };
             let (topics, error) = fetch_group_offsets(client, &query).await;
             let topics = topics
                 .into_iter()
@@ -170,7 +178,8 @@ pub(in crate::kafka) async fn fetch(
     let topics = request
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
-    let query = OffsetFetchGroupQuery { group: request.group_id, member: None, topics };
+    let query =
+        OffsetFetchGroupQuery { group: request.group_id, member: None, topics, require_stable };
     let (topics, error) = fetch_group_offsets(client, &query).await;
     let partition = |row: offset_fetch::ResponsePartitions| ResponsePartition {
         partition_index: row.partition_index,
@@ -196,30 +205,29 @@ async fn fetch_group_offsets(
         if let Some((id, epoch)) = &query.member {
             check_member(client, &name, id, *epoch).await?;
         }
-        let offsets = client.broker().groups().committed_offsets(&name, None).await;
+        let offsets = client.broker().groups().offsets_with_stability(&name, None).await;
         offsets.map_err(|error| errors::of_coordinator(&error))
     };
     let result = result.await;
     let error = result.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-    let mut committed: BTreeMap<(String, u32), CommittedOffset> = result
+    let mut committed: GroupOffsets = result
         .unwrap_or_default()
         .into_iter()
-        .filter(|row| client.may_describe(ResourceKind::Topic, &row.topic))
-        .map(|row| ((row.topic.clone(), row.partition), row))
+        .filter(|(row, _)| client.may_describe(ResourceKind::Topic, &row.topic))
+        .map(|(row, is_pending)| {
+            ((row.topic.clone(), row.partition), (row, is_pending && query.require_stable))
+        })
         .collect();
     let topic_results = match &query.topics {
         Some(topics) => {
             let results = topics.iter().map(|(name, numbers)| {
                 let is_authorized = client.may_topic(name, Operation::Describe);
-                let error = if is_authorized {
-                    ErrorCode::NONE
-                } else {
-                    ErrorCode::TOPIC_AUTHORIZATION_FAILED
-                };
                 let partitions = numbers.iter().map(|number| {
                     let key = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
                     let row = partition_result(*number, committed.remove(&key));
-                    offset_fetch::ResponsePartitions { error_code: error.0, ..row }
+                    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+                    let error_code = if is_authorized { row.error_code } else { denied };
+                    offset_fetch::ResponsePartitions { error_code, ..row }
                 });
                 OffsetFetchTopicResult { name: name.clone(), partitions: partitions.collect() }
             });
@@ -251,11 +259,10 @@ async fn check_member(
     }
 }
 
-fn all_topic_results(
-    committed: BTreeMap<(String, u32), CommittedOffset>,
-) -> Vec<OffsetFetchTopicResult> {
+fn all_topic_results(mut committed: GroupOffsets) -> Vec<OffsetFetchTopicResult> {
     let mut topics: Vec<OffsetFetchTopicResult> = Vec::new();
-    for ((name, number), row) in committed.into_iter().filter(|(_, row)| row.offset.is_some()) {
+    committed.retain(|_, (row, is_unstable)| row.offset.is_some() || *is_unstable);
+    for ((name, number), row) in committed {
         let row = partition_result(i32::try_from(number).unwrap_or(i32::MAX), Some(row));
         match topics.last_mut().filter(|topic| topic.name == name) {
             Some(topic) => topic.partitions.push(row),
@@ -267,8 +274,10 @@ fn all_topic_results(
 
 fn partition_result(
     number: i32,
-    committed: Option<CommittedOffset>,
+    row: Option<(CommittedOffset, bool)>,
 ) -> offset_fetch::ResponsePartitions {
+    let is_unstable = row.as_ref().is_some_and(|(_, is_unstable)| *is_unstable);
+    let committed = row.filter(|_| !is_unstable).map(|(committed, _)| committed);
     let offset = committed.as_ref().and_then(|committed| committed.offset);
     offset_fetch::ResponsePartitions {
         partition_index: number,
@@ -278,7 +287,7 @@ fn partition_result(
             .and_then(|committed| committed.leader_epoch)
             .map_or(-1, lookup::epoch),
         metadata: Some(committed.map_or_else(String::new, |committed| committed.metadata)),
-        error_code: 0,
+        error_code: if is_unstable { ErrorCode::UNSTABLE_OFFSET_COMMIT.0 } else { 0 },
     }
 }
 
