@@ -91,8 +91,14 @@ impl Call {
     /// Adds a random idempotency key, which makes a write of records safe to retry. The partitions remember the key and
     /// append the records only once.
     pub fn with_idempotency_key(mut self) -> Self {
-        self.idempotency_key = Some(format!("{:032x}", rand::random::<u128>()));
+        self.idempotency_key = Some(random_key());
         self.repeatable()
+    }
+
+    /// Sets the idempotency key, which must be visible ASCII, and leaves retries to the caller.
+    pub(super) fn keyed(mut self, key: String) -> Self {
+        self.idempotency_key = Some(key);
+        self
     }
 
     /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly before the client, so
@@ -186,7 +192,7 @@ impl Call {
             headers.insert(IF_MATCH, tag.expect("a quoted number"));
         }
         if let Some(key) = &self.idempotency_key {
-            let key = HeaderValue::from_str(key).expect("digits and letters");
+            let key = HeaderValue::from_str(key).expect("visible ASCII");
             headers.insert(IDEMPOTENCY_KEY, key);
         }
         if let Some(content_type) = self.content_type {
@@ -209,6 +215,11 @@ impl Call {
     pub fn ask_first(self, broker: Option<String>) -> Self {
         self.prefer_broker(broker)
     }
+}
+
+/// Returns a new idempotency key.
+pub(super) fn random_key() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 /// Returns the timeout to pass to a broker: slightly less than the client's, so that the broker's error arrives in

@@ -11,7 +11,7 @@
 //! | invalid request (`Invalid`), or client already closed (`Closed`) | not appended | no |
 
 use crate::connect_error::{ConnectError, tls_error};
-use protocol::WriteOutcome;
+use protocol::{ErrorKind, WriteOutcome};
 use serde::Deserialize;
 use std::error::Error as StdError;
 use std::iter::successors;
@@ -289,6 +289,13 @@ impl Error {
     /// removed.
     pub fn is_out_of_range(&self) -> bool {
         matches!(self, Self::Refused { status: 416, .. })
+    }
+
+    /// Returns whether a group rejected offsets because the member was expelled or no longer owns a partition.
+    pub fn is_fenced(&self) -> bool {
+        [ErrorKind::UnknownMember, ErrorKind::StaleGeneration, ErrorKind::NotOwner]
+            .iter()
+            .any(|kind| self.code() == Some(kind.row().code))
     }
 
     /// Returns the range of readable offsets if the requested offset was out of range.

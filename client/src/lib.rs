@@ -35,10 +35,11 @@
 //!   Producer   writes records, with batching, ordering, retries and deduplication
 //!   Consumer   reads records from manually assigned partitions, or as a member of a group
 //!   Client     a method for each API call; uses any broker, and fails over when one is down
-//!     ├── call     one request, and whether it can be retried if its response is lost
-//!     ├── error    why a call failed, and the outcome of a write: not appended, or unknown
-//!     ├── pending  the calls that have not completed yet, for progress reports
-//!     └── leaders  a cache of each topic's partitions and their leaders
+//!     ├── transaction  writes records to several topics and commits offsets, atomically
+//!     ├── call         one request, and whether it can be retried if its response is lost
+//!     ├── error        why a call failed, and the outcome of a write: not appended, or unknown
+//!     ├── pending      the calls that have not completed yet, for progress reports
+//!     └── leaders      a cache of each topic's partitions and their leaders
 //! ```
 //!
 //! Invariant: a write that may have reached a broker is retried only if that is safe, because it either has a [sequence
@@ -62,6 +63,8 @@ mod search;
 mod security;
 mod tasks;
 mod topics;
+mod transaction;
+mod transaction_admin;
 mod users;
 
 pub use address::address;
@@ -74,13 +77,16 @@ pub use group_admin::{Reset, ResetTo};
 pub use groups::{Commit, Committed, Committer, Heartbeat, Joined, MemberAssignment, NewMember};
 pub use pending::{PendingCall, PendingCalls};
 pub use producer::Producer;
+pub use protocol::api::Isolation;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
 pub use search::{Search, SearchEvent, SearchFilter};
 pub use security::{Security, check_root_certificates, prepare_tls};
 pub use topics::{
-    Acks, AppendRequest, AppendResponse, FetchRequest, Fetched, NewTopic, OffsetRange,
+    Acks, AppendRequest, AppendResponse, FetchRequest, Fetched, LogOffsets, NewTopic, OffsetRange,
 };
+pub use transaction::{Transaction, TransactionBuilder};
+pub use transaction_admin::TransactionQuery;
 
 pub use users::{AccessDecision, AccessRule, QuotaEntry, UserUpdate};
 
@@ -126,6 +132,8 @@ pub struct Client {
     probe_timeout: Duration,
     /// The record of the calls in progress, if they are tracked.
     pending: Option<PendingCalls>,
+    /// The records of transactions that reads return.
+    isolation: Isolation,
 }
 
 impl Client {
@@ -179,6 +187,7 @@ impl Client {
             root_certificate_error,
             probe_timeout: PROBE_TIMEOUT,
             pending: None,
+            isolation: Isolation::Committed,
         })
     }
 
@@ -227,6 +236,26 @@ impl Client {
     /// share it. `None` disables tracking, which is the default.
     pub fn with_tracking(&self, pending: Option<PendingCalls>) -> Self {
         Self { pending, ..self.clone() }
+    }
+
+    /// Returns a client whose fetches, searches and timestamp lookups use this isolation level, as do the consumers that
+    /// share it. The default is [`Isolation::Committed`].
+    pub fn with_isolation(&self, isolation: Isolation) -> Self {
+        Self { isolation, ..self.clone() }
+    }
+
+    /// Returns the isolation level of reads.
+    pub fn isolation(&self) -> Isolation {
+        self.isolation
+    }
+
+    /// Returns the `isolation` parameter to append to a query. The default is omitted, because brokers of earlier
+    /// releases reject the parameter.
+    fn isolation_parameter(&self) -> &'static str {
+        match self.isolation {
+            Isolation::Committed => "",
+            Isolation::Uncommitted => "&isolation=uncommitted",
+        }
     }
 
     /// Returns the timeout of each call, including its retries.

@@ -95,9 +95,9 @@ impl Client {
     /// # producer.close().await?;
     /// use client::{PartitionId, SearchEvent, SearchFilter};
     ///
-    /// let log = client.offset_range(&orders, PartitionId(0)).await?;
+    /// let log = client.log_offsets(&orders, PartitionId(0)).await?;
     /// let filter = SearchFilter { contains: Some("tea".to_owned()), ..SearchFilter::default() };
-    /// let offsets = [(PartitionId(0), log.log_start..log.high_watermark)];
+    /// let offsets = [(PartitionId(0), log.readable(client.isolation()))];
     /// let mut search = client.search(&orders, filter, offsets);
     /// let mut values = Vec::new();
     /// while let Some(event) = search.next().await? {
@@ -230,7 +230,8 @@ impl Search {
             .chain(decode.then(|| "decode=schema".to_owned()))
             .chain([format!("max_found={REQUEST_MATCHES_MAX}&offsets={}", offsets.join(","))])
             .collect();
-        let target = format!("/v1/topics/{}/search?{}", self.topic, query.join("&"));
+        let isolation = self.client.isolation_parameter();
+        let target = format!("/v1/topics/{}/search?{}{isolation}", self.topic, query.join("&"));
         let url = self.client.url(broker, &target).map_err(Error::NotSent)?;
         let call = Call::get(target).accept("application/x-ndjson");
         let lost = |error| Error::from_reqwest(broker, &error);

@@ -1,13 +1,14 @@
 //! Calls for the cluster, its topics and their records, with their request and response types.
 
 use super::call::server_timeout;
-use super::{Call, CallKind, Client, Error};
+use super::{Call, CallKind, Client, Error, Isolation};
 use bytes::Bytes;
 use protocol::api::{BrokerView, ClusterView, HealthView, SettingView, TopicSummary, TopicView};
 use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -88,6 +89,28 @@ pub struct OffsetRange {
     pub log_start: u64,
     /// The offset after the last committed record.
     pub high_watermark: u64,
+}
+
+/// The offsets that bound the reads of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogOffsets {
+    /// The first offset that can be read.
+    pub log_start: u64,
+    /// The first offset of the oldest open transaction, or the high watermark if none is open.
+    pub last_stable_offset: u64,
+    /// The offset after the last replicated record.
+    pub high_watermark: u64,
+}
+
+impl LogOffsets {
+    /// Returns the offsets that a reader with this isolation level can read now.
+    pub const fn readable(self, isolation: Isolation) -> Range<u64> {
+        match isolation {
+            Isolation::Committed => self.log_start..self.last_stable_offset,
+            Isolation::Uncommitted => self.log_start..self.high_watermark,
+        }
+    }
 }
 
 /// The acknowledgement level, which determines when the broker responds to a write.
@@ -260,23 +283,39 @@ impl Client {
 
     /// Returns a partition's log start offset and high watermark. The read is linearizable, so it reflects all earlier
     /// acknowledged writes.
+    ///
+    /// While a transaction is open, committed reads end earlier; see [`log_offsets`](Self::log_offsets).
     pub async fn offset_range(
         &self,
         topic: &TopicName,
         partition_id: PartitionId,
     ) -> Result<OffsetRange, Error> {
+        let LogOffsets { log_start, high_watermark, .. } =
+            self.log_offsets(topic, partition_id).await?;
+        Ok(OffsetRange { log_start, high_watermark })
+    }
+
+    /// Returns a partition's log start offset, last stable offset and high watermark. The read is linearizable.
+    pub async fn log_offsets(
+        &self,
+        topic: &TopicName,
+        partition_id: PartitionId,
+    ) -> Result<LogOffsets, Error> {
         let target = partition_path(topic, partition_id, "?read=linearizable");
         let response = match self.call(&Call::new(Method::HEAD, target)).await {
             Ok(response) => response,
             Err(error) => return Err(self.with_reason(error, topic, partition_id).await),
         };
-        Ok(OffsetRange {
+        let high_watermark = response.header_u64("high-watermark")?;
+        Ok(LogOffsets {
             log_start: response.header_u64("log-start-offset")?,
-            high_watermark: response.header_u64("high-watermark")?,
+            // A broker that omits the header has no transactions.
+            last_stable_offset: response.header_u64("last-stable-offset").unwrap_or(high_watermark),
+            high_watermark,
         })
     }
 
-    /// Adds a cause to the error of an `offset_range` call, whose HEAD response has no body to explain it. The usual cause is
+    /// Adds a cause to the error of a `log_offsets` call, whose HEAD response has no body to explain it. The usual cause is
     /// that the partition has no leader.
     async fn with_reason(
         &self,
@@ -324,7 +363,9 @@ impl Client {
         struct RecordOffset {
             offset: u64,
         }
-        let query = format!("/records?offset=@{timestamp}&max_records=1&max_bytes=1&wait_ms=0");
+        let isolation = self.isolation_parameter();
+        let query =
+            format!("/records?offset=@{timestamp}&max_records=1&max_bytes=1&wait_ms=0{isolation}");
         let response = self.call(&Call::get(partition_path(topic, partition_id, &query))).await?;
         let page: Page = response.json()?;
         match page.records.first() {
@@ -371,7 +412,9 @@ impl Client {
     ) -> Result<Fetched, Error> {
         let (offset, bytes_max, wait) =
             (request.offset, request.bytes_max, request.wait.as_millis());
-        let query = format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}");
+        let isolation = self.isolation_parameter();
+        let query =
+            format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}{isolation}");
         let kind = if request.wait.is_zero() { CallKind::Request } else { CallKind::LongPoll };
         let call = Call::get(partition_path(request.topic, request.partition, &query))
             .with_kind(kind)

@@ -7,6 +7,7 @@ use crate::Security;
 use crate::bootstrap::Bootstrap;
 use crate::groups::NewMember;
 use protocol::Assignor;
+use protocol::api::Isolation;
 use std::fmt;
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub struct ConsumerBuilder {
     listener: Option<Box<dyn OnRebalance>>,
     options: Options,
     request_timeout: Duration,
+    /// The isolation level, or `None` for that of the client.
+    isolation: Option<Isolation>,
 }
 
 impl ConsumerBuilder {
@@ -47,6 +50,7 @@ impl ConsumerBuilder {
                 auto_commit: Some(AUTO_COMMIT_INTERVAL),
             },
             request_timeout: REQUEST_TIMEOUT,
+            isolation: None,
         }
     }
 
@@ -157,6 +161,14 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets which records of transactions the consumer returns, like Kafka's `isolation.level`. The default is
+    /// [`Isolation::Committed`], or the level of a shared client.
+    #[must_use]
+    pub const fn isolation(mut self, isolation: Isolation) -> Self {
+        self.isolation = Some(isolation);
+        self
+    }
+
     /// Sets the maximum number of records that one poll returns. The default is 500.
     #[must_use]
     pub const fn records_max(mut self, records: usize) -> Self {
@@ -202,9 +214,18 @@ impl ConsumerBuilder {
     /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(self) -> Result<Consumer, Error> {
         self.validate().map_err(|reason| Error::Invalid(reason.to_owned()))?;
-        let Self { bootstrap, group, mut join_request, listener, options, request_timeout } = self;
+        let Self {
+            bootstrap,
+            group,
+            mut join_request,
+            listener,
+            options,
+            request_timeout,
+            isolation,
+        } = self;
         join_request.auto_offset_reset = Some(options.offset_reset.as_str().to_owned());
         let client = bootstrap.into_client(request_timeout)?;
+        let client = client.with_isolation(isolation.unwrap_or(client.isolation()));
         Ok(Consumer::new(client, group, join_request, listener, options))
     }
 

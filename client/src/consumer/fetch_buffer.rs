@@ -272,7 +272,9 @@ impl PartitionReadState {
             }
             // A page may end with offsets that have no records.
             let next = page.next_offset;
-            self.position = Some(self.clamp(next));
+            let position = Some(self.clamp(next));
+            self.is_dirty |= self.position != position;
+            self.position = position;
             self.page = None;
         }
         if self.is_finished {

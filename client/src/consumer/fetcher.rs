@@ -35,7 +35,7 @@ pub(super) struct FetcherEvent {
 pub(super) enum FetcherEventKind {
     /// The resolved start offset.
     StartOffset(u64),
-    /// A page with records.
+    /// A page that advances the position.
     Page(Page),
     /// All pages before the end offset were delivered, and the fetcher has stopped.
     Finished,
@@ -43,7 +43,7 @@ pub(super) enum FetcherEventKind {
     Failed(Error),
 }
 
-/// A non-empty sequence of batches fetched from one partition.
+/// A range of offsets fetched from one partition. It has no records if it covers only markers and aborted batches.
 #[derive(Debug)]
 pub(super) struct Page {
     /// The first requested offset. The first batch may start before it.
@@ -110,8 +110,7 @@ impl Fetcher {
                 }
                 Err(error) => return Err(error),
             };
-            if batches.is_empty() {
-                offset = next_offset;
+            if batches.is_empty() && next_offset == offset {
                 continue;
             }
             let permit = Arc::clone(&permits).acquire_owned().await;

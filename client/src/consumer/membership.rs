@@ -24,8 +24,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A notification from the membership task to the consumer.
 #[derive(Debug)]
 pub(super) enum MembershipEvent {
-    /// Partitions that the consumer must start reading.
-    Assigned(BTreeSet<TopicPartition>),
+    /// Partitions that the consumer must start reading, and the ID of the member that they are assigned to.
+    Assigned(BTreeSet<TopicPartition>, String),
     /// Partitions that the consumer must release. It confirms the release through the channel.
     Revoked(BTreeSet<TopicPartition>, oneshot::Sender<()>),
     /// Partitions that the member lost.
@@ -114,7 +114,7 @@ impl Membership {
             let assigned: BTreeSet<_> = share.assigned.difference(owned).cloned().collect();
             if !assigned.is_empty() {
                 owned.extend(assigned.iter().cloned());
-                self.send_event(MembershipEvent::Assigned(assigned));
+                self.send_event(MembershipEvent::Assigned(assigned, member_id.clone()));
             }
             // Acknowledge a new generation without waiting, because that may trigger further assignments.
             let wait =

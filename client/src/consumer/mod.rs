@@ -32,7 +32,7 @@ pub use position::{AutoOffsetReset, StartPosition};
 pub use rebalance::{OnRebalance, Rebalance};
 pub use record::Record;
 
-use super::groups::{Commit, Committed, NewMember};
+use super::groups::{Commit, Committed, Committer, NewMember};
 use super::leaders::MetadataCache;
 use super::{Client, Error};
 use crate::bootstrap::Bootstrap;
@@ -122,6 +122,9 @@ pub struct Consumer {
     page_bytes: Arc<AtomicU64>,
     /// The consumer's identity in its group.
     member: SharedCommitter,
+    /// The member that the partitions in `fetch_buffer` were assigned to. It differs from `member` from the time that an
+    /// expelled consumer rejoins until it is polled.
+    owner: Option<String>,
     commits: Option<Commits>,
     next_commit_at: Instant,
     listener: Option<Box<dyn OnRebalance>>,
@@ -177,6 +180,7 @@ impl Consumer {
             delays,
             page_bytes: Arc::new(AtomicU64::new(options.fetch_bytes.unwrap_or(FETCH_BYTES_MAX))),
             member,
+            owner: None,
             commits,
             next_commit_at: Instant::now(),
             listener,
@@ -360,6 +364,16 @@ impl Consumer {
         Ok(())
     }
 
+    /// Moves the position in every partition back to the group's committed offset, so that the records of a failed
+    /// [transaction](crate::TransactionBuilder::offsets_of) are returned again.
+    ///
+    /// # Errors
+    /// Fails if the consumer has no group.
+    pub fn seek_to_committed(&mut self) -> Result<(), Error> {
+        self.commits()?;
+        self.partitions().iter().try_for_each(|at| self.seek(at, StartPosition::Committed))
+    }
+
     /// Stops returning records from a partition until [`resume`](Self::resume) is called. The position is kept.
     ///
     /// # Errors
@@ -447,6 +461,21 @@ impl Consumer {
         self.commit_and_close(Vec::new()).await
     }
 
+    /// Returns the group, the member and the positions with which a transaction commits the records returned so far.
+    pub(crate) fn transaction_offsets(
+        &self,
+    ) -> Result<(&str, Option<Committer>, Vec<Commit>), Error> {
+        let group = self.group.as_deref().ok_or_else(no_group)?;
+        if self.options.auto_commit.is_some() {
+            let reason =
+                "a consumer whose offsets are committed in transactions requires manual_commit";
+            return Err(Error::Invalid(reason.to_owned()));
+        }
+        // A member keeps a partition until it releases it in a poll or is expelled, so its ID fences stale positions.
+        let committer = self.owner.clone().map(|member| Committer { member, generation: None });
+        Ok((group, committer, self.positions()))
+    }
+
     async fn commit_and_close(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
         let committed = match &self.commits {
             Some(commits) => commits.commit(offsets).await,
@@ -510,7 +539,8 @@ impl Consumer {
             }
             let event = match &self.pending_event {
                 None => return Ok(()),
-                Some(MembershipEvent::Assigned(partitions)) => {
+                Some(MembershipEvent::Assigned(partitions, member)) => {
+                    self.owner = Some(member.clone());
                     Rebalance::Assigned(shared_partitions(partitions))
                 }
                 Some(MembershipEvent::Revoked(partitions, _)) => {

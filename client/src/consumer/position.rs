@@ -8,7 +8,7 @@ use protocol::TopicPartition;
 pub enum StartPosition {
     /// The log start offset, which is the oldest available record.
     Earliest,
-    /// The high watermark, just after the last committed record.
+    /// The end of the partition: its last stable offset, or its high watermark for uncommitted reads.
     Latest,
     /// The record at this offset.
     Offset(u64),
@@ -32,7 +32,9 @@ impl StartPosition {
         match self {
             Self::Offset(offset) => Ok(offset),
             Self::Earliest => Ok(client.offset_range(topic, partition).await?.log_start),
-            Self::Latest => Ok(client.offset_range(topic, partition).await?.high_watermark),
+            Self::Latest => {
+                Ok(client.log_offsets(topic, partition).await?.readable(client.isolation()).end)
+            }
             Self::Since(timestamp) => client.offset_at(topic, partition, timestamp).await,
             Self::Committed => {
                 let committed = match group {
@@ -78,11 +80,10 @@ impl AutoOffsetReset {
         client: &Client,
         topic_partition: &TopicPartition,
     ) -> Result<u64, Error> {
-        let offsets =
-            client.offset_range(&topic_partition.topic, topic_partition.partition).await?;
+        let offsets = client.log_offsets(&topic_partition.topic, topic_partition.partition).await?;
         match self {
             Self::Earliest => Ok(offsets.log_start),
-            Self::Latest => Ok(offsets.high_watermark),
+            Self::Latest => Ok(offsets.readable(client.isolation()).end),
             Self::Nowhere => Err(Error::Invalid(format!(
                 "{topic_partition}: no committed offset, and offset reset is disabled"
             ))),
