@@ -43,6 +43,8 @@ pub struct PartitionHistory {
     pub topic_id: Uuid,
     /// The offsets and the current epoch.
     pub ends: PartitionEnds,
+    /// The first offset of the oldest open transaction, or the high watermark if none is open. A copy ends here.
+    pub last_stable_offset: u64,
     /// The epochs that have committed records in the log, oldest first.
     pub epochs: Vec<EpochStart>,
     /// The compaction that the partition has decided on.

@@ -337,6 +337,7 @@ fn partition_jobs<'a>(
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
         target_end: ends.map(|ends| ends.high_watermark),
+        created_at: tokio::time::Instant::now(),
         is_compacted_only: topic.settings().is_compacted_only(),
         saved: Mutex::new(SavedPartition {
             is_complete: false,

@@ -218,6 +218,7 @@ impl Log for SavedLog<'_> {
         Ok(PartitionHistory {
             topic_id: self.topic_id,
             ends: self.ends(),
+            last_stable_offset: self.end,
             epochs: self.saved.epochs.clone(),
             compaction_decided: compaction,
             compaction_applied: compaction,

@@ -11,7 +11,9 @@ use crate::cli::failure::Failure;
 use crate::cli::wait::Wait;
 use crate::commands::copy::batch::{self, is_dense, span};
 use crate::commands::copy::lineage::{self, Lineage};
-use crate::commands::copy::log::{Log, RemoteLog, TombstoneHorizon, read_with_history};
+use crate::commands::copy::log::{
+    Log, RemoteLog, TombstoneHorizon, await_stable, describe_held_back, read_with_history,
+};
 use crate::commands::copy::partition::{
     COMPACTION_POLL_INTERVAL, COMPACTION_WAIT_MAX, compaction_stuck,
 };
@@ -56,6 +58,8 @@ pub(super) struct PartitionSaveJob<'a> {
     pub(super) directory: String,
     /// The partition's high watermark when the backup started, or `None` if it had no leader.
     pub(super) target_end: Option<u64>,
+    /// When the wait for open transactions began.
+    pub(super) created_at: Instant,
     pub(super) is_compacted_only: bool,
     /// The state saved so far, initially that of the earlier backup. It is always consistent, so a checkpoint can be
     /// taken at any time.
@@ -138,7 +142,10 @@ impl<'a> BackupWriter<'a> {
     }
 
     async fn try_save(&self, job: &PartitionSaveJob<'_>) -> Result<(), PartitionSaveError> {
-        let history = job.log.history().await.map_err(PartitionSaveError::Source)?;
+        let target_end = job.target_end.unwrap_or(u64::MAX);
+        let history = await_stable(&job.log, target_end, job.created_at)
+            .await
+            .map_err(PartitionSaveError::Source)?;
         let previous = job.saved.lock().clone();
         let mut state = self
             .reusable_state(job, previous, &history)
@@ -146,7 +153,7 @@ impl<'a> BackupWriter<'a> {
             .map_err(PartitionSaveError::Source)?;
         *job.saved.lock() = state.clone();
         state.files.clear();
-        let end = history.ends.high_watermark.min(job.target_end.unwrap_or(u64::MAX));
+        let end = history.last_stable_offset.min(target_end);
         let (fetch_offset, horizon) = (state.next, TombstoneHorizon::of(&history));
         let mut reader =
             Reader { job, state, end, fetch_offset, batches: VecDeque::new(), horizon };
@@ -164,6 +171,10 @@ impl<'a> BackupWriter<'a> {
             *saved = SavedPartition { files, ..state };
         }
         job.saved.lock().is_complete = true;
+        let held_back = job.saved.lock().next.max(end)..history.ends.high_watermark.min(target_end);
+        if !held_back.is_empty() {
+            self.warnings.lock().push(describe_held_back(&job.log.name(), held_back));
+        }
         Ok(())
     }
 

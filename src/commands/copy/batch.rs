@@ -23,6 +23,11 @@ pub(crate) fn corruption_failure(log_name: &str, error: &BatchError) -> Failure 
     Failure::new(Exit::DiskFailed, format!("{log_name}: {error}"))
 }
 
+/// Turns a batch of a committed transaction into a plain batch, because a copy has no marker that would end it.
+pub(crate) fn without_transaction(batch: RecordBatch) -> RecordBatch {
+    if batch.is_transactional() { batch.without_producer() } else { batch }
+}
+
 /// Returns the offsets that a batch spans.
 pub(crate) fn span(batch: &RecordBatch) -> Range<u64> {
     let [first, next] =

@@ -164,7 +164,7 @@ async fn deleted_keys(
     // The remaining keys were either overwritten or deleted, so discard those that have a later record in the source. A
     // concurrent compaction may have removed a value in favor of a record that was appended after the search started,
     // so keep reading until the latest compaction point is passed.
-    let mut unread = copied.end..source.history().await?.ends.high_watermark;
+    let mut unread = copied.end..source.history().await?.last_stable_offset;
     while !keys.timestamps.is_empty() && !unread.is_empty() {
         let mut later = Cursor::new(source, unread.clone());
         while let Some((_, record)) = later.next().await? {

@@ -88,6 +88,7 @@ mod tests {
                 high_watermark: offsets.end,
                 leader_epoch: starts.last().map_or(3, |last| last.0),
             },
+            last_stable_offset: offsets.end,
             epochs: epochs(starts),
             compaction_decided: CompactionMark::default(),
             compaction_applied: CompactionMark::default(),

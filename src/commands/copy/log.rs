@@ -12,10 +12,16 @@ use protocol::api::PartitionHistory;
 use protocol::batch::RecordBatch;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 /// The size of the first read of a [`Cursor`]. Most comparisons need only a few records.
 const FIRST_READ_BYTES: u64 = 16 << 10;
+/// How long a single pass waits for the transactions that were open when it started.
+const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The interval at which it checks whether they have ended.
+const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of one read.
 #[derive(Debug, Default)]
@@ -106,6 +112,7 @@ impl Log for RemoteLog<'_> {
         match self.remote.fetch(topic, partition, from, bytes_max, self.batch_bytes_max).await {
             Ok(fetched) => {
                 let batches = batch::split(&self.name(), fetched.batches)?;
+                let batches: Vec<_> = batches.into_iter().map(batch::without_transaction).collect();
                 // The reported log start offset may reflect a trim after the read, which must not exclude the fetched
                 // batches.
                 let limit = if batches.is_empty() { u64::MAX } else { from };
@@ -141,6 +148,30 @@ pub(crate) async fn read_with_history(
         return Err(Failure::new(Exit::Unavailable, message));
     }
     Ok((page, history))
+}
+
+/// Returns the history of a log once no open transaction precedes `end`, or [`TRANSACTION_WAIT_MAX`] after `start`.
+pub(crate) async fn await_stable(
+    log: &impl Log,
+    end: u64,
+    start: Instant,
+) -> Result<PartitionHistory, Failure> {
+    loop {
+        let history = log.history().await?;
+        let is_stable = history.last_stable_offset >= end.min(history.ends.high_watermark);
+        if is_stable || start.elapsed() >= TRANSACTION_WAIT_MAX {
+            return Ok(history);
+        }
+        sleep(TRANSACTION_POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the warning for the offsets of a log that an open transaction keeps out of a backup or a copy.
+pub(crate) fn describe_held_back(name: &str, offsets: Range<u64>) -> String {
+    let (first, last) = (offsets.start, offsets.end.saturating_sub(1));
+    format!(
+        "{name}: offsets {first} to {last} are left out, because a transaction is open at offset {first}"
+    )
 }
 
 /// How far a leader has removed tombstones. As long as the horizon is unchanged, no further tombstones have been

@@ -53,7 +53,7 @@ pub(crate) struct CopyStepOutcome {
     /// The source's compaction point. Compaction has removed values in favor of later records below this offset, so the
     /// copy may be missing keys until it reaches it.
     pub(crate) compacted_below: u64,
-    /// The high watermark of the source.
+    /// The last stable offset of the source.
     pub(crate) source_end: u64,
     /// Whether the source is removing tombstones, so that the caller should pause.
     pub(crate) must_wait: bool,
@@ -111,7 +111,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         let (page, history) = read_with_history(self.source, from).await?;
         self.check_source(&history).await?;
         let mut outcome = CopyStepOutcome {
-            source_end: history.ends.high_watermark,
+            source_end: history.last_stable_offset,
             ..CopyStepOutcome::default()
         };
         let compacted = history.compaction_decided.compacted_below;

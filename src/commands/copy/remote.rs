@@ -7,7 +7,8 @@ use super::batch::{span, total_bytes};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::{
-    Backoff, Call, Client, Error, FetchRequest, Fetched, OffsetRange, PartitionId, TopicName,
+    Backoff, Call, Client, Error, FetchRequest, Fetched, Isolation, OffsetRange, PartitionId,
+    TopicName,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use protocol::ErrorKind;
@@ -19,6 +20,7 @@ use protocol::batch::RecordBatch;
 use reqwest::Method;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
+use storage::planted;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -59,8 +61,10 @@ impl RemoteCluster {
     pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
         let cluster = client.cluster().await?;
         client.add_brokers(cluster.brokers.into_iter().map(|broker| broker.http));
+        let is_uncommitted = planted!(CopyTakesAborted) && cluster.feature_level >= 2;
+        let isolation = if is_uncommitted { Isolation::Uncommitted } else { Isolation::Committed };
         Ok(Self {
-            client: client.with_probe_timeout(PROBE_TIMEOUT),
+            client: client.with_probe_timeout(PROBE_TIMEOUT).with_isolation(isolation),
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level.into(),
             page_bytes: (4 * PAGE_BYTES_RANGE.0).into(),
@@ -148,7 +152,7 @@ impl RemoteCluster {
         })
     }
 
-    /// Returns the history of a partition. Below feature level 2 it has no epochs.
+    /// Returns the history of a partition. Below feature level 2 it has no epochs and no transactions.
     pub(crate) async fn history(
         &self,
         topic: &TopicName,
@@ -170,14 +174,15 @@ impl RemoteCluster {
         Ok(PartitionHistory {
             topic_id: view.id,
             ends: PartitionEnds { log_start_offset: log_start, high_watermark, leader_epoch },
+            last_stable_offset: high_watermark,
             epochs: Vec::new(),
             compaction_decided: compaction,
             compaction_applied: compaction,
         })
     }
 
-    /// Fetches up to `bytes_max` bytes from an offset. `batch_bytes_max` is the topic's maximum batch size, which the
-    /// timeout allows for.
+    /// Fetches up to `bytes_max` bytes of committed records from an offset. `batch_bytes_max` is the topic's maximum
+    /// batch size, which the timeout allows for.
     pub(crate) async fn fetch(
         &self,
         topic: &TopicName,

@@ -8,7 +8,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::pluralize;
 use crate::commands::copy::cluster_state::ClusterWideState;
-use crate::commands::copy::log::{Log, RemoteLog};
+use crate::commands::copy::log::{Log, RemoteLog, await_stable, describe_held_back};
 use crate::commands::copy::offsets;
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::TopicPlan;
@@ -36,7 +36,8 @@ struct MirrorDryRun {
     topics: usize,
 }
 
-/// Copies the source up to its current high watermarks. A topic that fails does not stop the others.
+/// Copies the source up to its current high watermarks, or up to a transaction that stays open. A topic that fails does
+/// not stop the others.
 pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
     // Read the committed offsets before the high watermarks, so that no group's offset is past the end of a copy.
     let (start, committed) = (Instant::now(), offsets::read(mirror.source).await?);
@@ -132,7 +133,7 @@ async fn try_copy_topic(
     mirror.print(&plan.lines)?;
     let partitions = copies.into_iter().zip(&plan.source.partitions);
     let results =
-        join_all(partitions.map(|(copy, ends)| copy_partition(mirror, copy, *ends))).await;
+        join_all(partitions.map(|(copy, ends)| copy_partition(mirror, copy, *ends, since))).await;
     results.into_iter().collect()
 }
 
@@ -140,15 +141,24 @@ async fn copy_partition(
     mirror: &Mirror<'_>,
     mut copy: PartitionCopy<'_, RemoteLog<'_>>,
     ends: Option<PartitionEnds>,
+    since: Instant,
 ) -> Result<(), Failure> {
     let ends = match ends {
         Some(ends) => ends,
         None => copy.source().history().await?.ends,
     };
-    let mut target_end = ends.high_watermark;
+    let (mut target_end, mut source_end) = (ends.high_watermark, ends.high_watermark);
     while copy.is_behind(ends.log_start_offset..target_end) {
         let outcome = mirror.step(&mut copy, false).await?;
-        target_end = target_end.max(outcome.compacted_below).min(outcome.source_end);
+        target_end = target_end.max(outcome.compacted_below);
+        if outcome.source_end < target_end {
+            let history = await_stable(copy.source(), target_end, since).await?;
+            target_end = target_end.min(history.last_stable_offset);
+            source_end = source_end.min(history.ends.high_watermark);
+        }
+    }
+    if copy.end() < source_end {
+        mirror.output().warn(describe_held_back(&copy.source().name(), copy.end()..source_end));
     }
     Ok(())
 }

@@ -8,11 +8,12 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::pluralize;
 use crate::cli::wait::Wait;
-use crate::commands::copy::remote::RemoteCluster;
+use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{TopicPattern, parse_topic_name};
 use clap::Args;
-use client::{Client, TopicName};
+use client::{Client, PartitionId, TopicName};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::api::{CopyKind, MirrorView};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +170,9 @@ async fn await_mirror(
                 None if changes > 1 && changed_at.elapsed() < 2 * QUIET_PERIOD => {
                     source_active_failure()
                 }
-                None => Failure::new(Exit::Conflict, describe_loss(behind)).hint(FORCE_HINT),
+                None => Failure::new(Exit::Conflict, describe_loss(behind)).hint(format!(
+                    "check the source for open transactions, which hold a mirror back; {FORCE_HINT}"
+                )),
             });
         }
         sleep(POLL_INTERVAL).await;
@@ -196,6 +199,7 @@ async fn catch_up(
     wait.set_cause(format!("it must receive no records for {} s", QUIET_PERIOD.as_secs()));
     sleep(QUIET_PERIOD).await;
     drop(wait);
+    check_stable(&source, &before).await?;
     let session_args = SessionArgs::default();
     let session = Session::new(target, CopyKind::Mirror, &session_args);
     let is_selected = &|name: &str| names.contains(name);
@@ -221,6 +225,28 @@ async fn catch_up(
         return Err(source_active_failure());
     }
     status::read(target.client(), args.topics.as_ref()).await
+}
+
+/// Fails if a transaction is open in the source. The copies would lack it, and all records that follow its first one.
+async fn check_stable(source: &RemoteCluster, topics: &HighWatermarks) -> Result<(), Failure> {
+    if !source.supports_copies() {
+        return Ok(());
+    }
+    let partitions = topics
+        .iter()
+        .flat_map(|(name, ends)| (0..).take(ends.len()).map(move |number| (name, number)));
+    let checks = stream::iter(partitions).map(|(name, number)| async move {
+        let history = source.history(&parse_topic_name(name)?, PartitionId(number)).await?;
+        let offset = history.last_stable_offset;
+        if offset >= history.ends.high_watermark {
+            return Ok(());
+        }
+        let message =
+            format!("{name}-{number} has an open transaction at offset {offset} in the source");
+        Err(Failure::new(Exit::Conflict, message)
+            .hint("wait until it ends, or end it with `ottla transaction abort` in the source"))
+    });
+    checks.buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
 }
 
 async fn high_watermarks(

@@ -4,7 +4,7 @@ use super::{READ_TIMEOUT, Replicas};
 use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::compaction::Goal;
 use crate::error::Error;
-use crate::partition::Freshness;
+use crate::partition::{Freshness, StableEnds};
 use protocol::api::{CompactionMark, PartitionEnds, PartitionHistory};
 use protocol::{PartitionId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,8 @@ impl Serve<GetHistory> for Replicas {
     ) -> Result<PartitionHistory, NotServed> {
         let (partition, topic) = self.partition(target)?;
         let to_error = |error| self.router.read_error(target, error);
-        let ends = partition.log_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
+        let StableEnds { ends, last_stable_offset } =
+            partition.stable_ends(Freshness::Linearizable, deadline).await.map_err(to_error)?;
         let epochs = partition.epoch_starts(ends.high_watermark).await.map_err(to_error)?;
         let state = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
         let decided = state.compactions.snapshot().goal();
@@ -61,6 +62,7 @@ impl Serve<GetHistory> for Replicas {
                 high_watermark: ends.high_watermark,
                 leader_epoch: ends.leader_epoch,
             },
+            last_stable_offset,
             epochs,
             compaction_decided: to_mark(decided),
             compaction_applied: to_mark(applied),
