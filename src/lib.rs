@@ -10,6 +10,7 @@
 //!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   search       prints the records that match conditions, which the brokers evaluate
 //!   group        list, describe, reset, delete
+//!   transaction  list, describe, abort
 //!   config       cluster-wide broker settings that need no restart
 //!   cluster      health, info, safe-to-stop, balance, finalize
 //!   top, events  live activity and recent events
@@ -140,6 +141,9 @@ enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(commands::group::GroupCommand),
+    /// List, describe and abort transactions
+    #[command(subcommand, aliases = ["transactions", "txn"])]
+    Transaction(commands::transaction::TransactionCommand),
     /// Check the health of the cluster, show its brokers, and run cluster-wide operations
     #[command(subcommand)]
     Cluster(commands::cluster::ClusterCommand),
@@ -262,6 +266,9 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
+        }
+        Command::Transaction(command) => {
+            or_interrupt(commands::transaction::run(command, client, output)).await
         }
         Command::Cluster(command) => {
             or_interrupt(commands::cluster::run(command, client, output)).await

@@ -1,8 +1,9 @@
 //! Positions in a partition's log, in the syntax that `--offset`, `--to` and `--before` share.
 
 use super::{clock, duration};
-use client::{Client, Error, OffsetRange};
+use client::{Client, Error};
 use protocol::{PartitionId, TopicName, timestamp};
+use std::ops::Range;
 use std::str::FromStr;
 
 /// A position in a log, written as `earliest`, `latest`, `N`, `-N` or `@TIME`.
@@ -58,20 +59,21 @@ impl FromStr for Position {
 }
 
 impl Position {
-    /// Resolves the position to an offset in a partition. [`Position::Offset`] is not checked against the log's range.
+    /// Resolves the position to an offset in a partition that has `offsets`. [`Position::Offset`] is not checked
+    /// against that range.
     pub(crate) async fn resolve(
         self,
         client: &Client,
         topic: &TopicName,
         partition: PartitionId,
-        ends: OffsetRange,
+        offsets: Range<u64>,
     ) -> Result<u64, Error> {
         let since = match self {
-            Self::Earliest => return Ok(ends.log_start),
-            Self::Latest => return Ok(ends.high_watermark),
+            Self::Earliest => return Ok(offsets.start),
+            Self::Latest => return Ok(offsets.end),
             Self::Offset(offset) => return Ok(offset),
             Self::BeforeEnd(count) => {
-                return Ok(ends.high_watermark.saturating_sub(count).max(ends.log_start));
+                return Ok(offsets.end.saturating_sub(count).max(offsets.start));
             }
             Self::Since(time) => time,
             Self::Ago(ms) => clock::now_ms().saturating_sub(ms),

@@ -11,7 +11,7 @@ use crate::cli::record::{BorrowedRecord, RecordAsJson};
 use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
-use protocol::batch::RecordBatch;
+use protocol::batch::{Decision, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use serde::Serialize;
 use server::config::DECOMPRESSED_BATCH_BYTES_MAX;
@@ -34,7 +34,7 @@ pub(crate) struct DumpArgs {
     /// Show only this partition, such as orders-3
     #[arg(long, value_name = "TOPIC-PARTITION")]
     log: Option<String>,
-    /// Also print the records of each log, one JSON object per line, as `ottla consume --format json` does
+    /// Also print the records and transaction markers of each log, one JSON object per line
     #[arg(long)]
     records: bool,
 }
@@ -61,6 +61,43 @@ struct LogView {
 struct TermView {
     term: u64,
     offset: u64,
+}
+
+/// A record as it is stored, whatever became of its transaction.
+#[derive(Serialize)]
+struct StoredRecord<R> {
+    #[serde(flatten)]
+    record: R,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<TransactionProducer>,
+}
+
+/// The marker that ends a transaction in a partition.
+#[derive(Serialize)]
+struct MarkerView<'a> {
+    topic: &'a str,
+    partition: u32,
+    offset: i64,
+    timestamp: i64,
+    /// `commit` or `abort`.
+    marker: &'static str,
+}
+
+/// The producer that links the records of a transaction to its marker.
+#[derive(Serialize)]
+struct TransactionProducer {
+    /// A decimal string, as in `ottla transaction list`.
+    producer_id: String,
+    producer_epoch: i16,
+}
+
+impl TransactionProducer {
+    fn of(batch: &RecordBatch) -> Option<Self> {
+        batch.is_transactional().then(|| Self {
+            producer_id: batch.producer_id().to_string(),
+            producer_epoch: batch.producer_epoch(),
+        })
+    }
 }
 
 /// Runs `ottla log`.
@@ -170,14 +207,23 @@ fn print_records(
             return Ok(());
         }
         let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+        if let Some(decision) = batch.decision().map_err(io::Error::other)? {
+            let record = MarkerView {
+                topic: topic.as_str(),
+                partition: partition.0,
+                offset: batch.base_offset(),
+                timestamp: batch.max_timestamp(),
+                marker: if decision == Decision::Commit { "commit" } else { "abort" },
+            };
+            return output
+                .json(&StoredRecord { record, transaction: TransactionProducer::of(&batch) });
+        }
         let records = batch.decode(DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for record in &records {
             let record = record.map_err(io::Error::other)?;
-            output.json(&RecordAsJson(&BorrowedRecord {
-                topic,
-                partition: *partition,
-                record: &record,
-            }))?;
+            let record = BorrowedRecord { topic, partition: *partition, record: &record };
+            let transaction = TransactionProducer::of(&batch);
+            output.json(&StoredRecord { record: RecordAsJson(&record), transaction })?;
         }
         Ok(())
     })

@@ -35,5 +35,6 @@ pub(crate) mod token;
 pub(crate) mod top;
 pub mod topic;
 pub(crate) mod tour;
+pub(crate) mod transaction;
 pub(crate) mod user;
 pub(crate) mod version;

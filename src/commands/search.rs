@@ -12,7 +12,7 @@ use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice, Position};
 use crate::cli::size::{Count, pluralize};
 use clap::Args;
-use client::{Client, Error, SearchEvent, SearchFilter};
+use client::{Client, Error, Isolation, SearchEvent, SearchFilter};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::{PartitionId, TopicName};
 use std::ops::Range;
@@ -64,6 +64,9 @@ pub(crate) struct SearchArgs {
     #[arg(long, short, aliases = ["max-messages", "max-count"], short_alias = 'm')]
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     num: Option<u64>,
+    /// Records of transactions to search: committed, or uncommitted to include open and aborted ones
+    #[arg(long, alias = "isolation-level", value_name = "LEVEL", default_value = "committed")]
+    isolation: Isolation,
     #[command(flatten)]
     print: PrintArgs,
 }
@@ -86,6 +89,7 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let client = &client.with_isolation(args.isolation);
     let mut printer = RecordPrinter::new(&args.print, client, output)?;
     client.discover().await?;
     let ranges = offset_ranges(&args, client).await?;
@@ -142,10 +146,10 @@ async fn offset_ranges(
     let topics = selection.resolve(client).await?;
     let partitions: Vec<PartitionId> = topics.into_iter().flat_map(|it| it.partitions).collect();
     let look_up = |partition| async move {
-        let ends = client.offset_range(&args.topic, partition).await?;
-        let start = args.offset.resolve(client, &args.topic, partition, ends).await?;
-        let end = args.until.resolve(client, &args.topic, partition, ends).await?;
-        Ok::<_, Error>((partition, start.max(ends.log_start)..end.min(ends.high_watermark)))
+        let log = client.log_offsets(&args.topic, partition).await?.readable(args.isolation);
+        let start = args.offset.resolve(client, &args.topic, partition, log.clone()).await?;
+        let end = args.until.resolve(client, &args.topic, partition, log.clone()).await?;
+        Ok::<_, Error>((partition, start.max(log.start)..end.min(log.end)))
     };
     Ok(stream::iter(partitions).map(look_up).buffer_unordered(LOOKUPS_MAX).try_collect().await?)
 }

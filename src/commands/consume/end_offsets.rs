@@ -1,8 +1,7 @@
 //! Detects when a group member has read all existing records, so that `--no-follow` can exit.
 //!
-//! The member reads each partition up to the high watermark that it had when it was assigned. Other members read their
-//! own partitions. The group must also be stable, because a rebalance could still assign more partitions to this
-//! member.
+//! The member reads each partition up to the end that it had when it was assigned. Other members read their own
+//! partitions. The group must also be stable, because a rebalance could still assign more partitions to this member.
 
 use client::{Consumer, Error};
 use protocol::TopicPartition;
@@ -25,9 +24,9 @@ impl DrainEndOffsets {
         let assigned = consumer.partitions();
         for partition in &assigned {
             if !self.ends.contains_key(partition) {
-                let ends =
-                    consumer.client().offset_range(&partition.topic, partition.partition).await?;
-                self.ends.insert(Arc::clone(partition), ends.high_watermark);
+                let client = consumer.client();
+                let log = client.log_offsets(&partition.topic, partition.partition).await?;
+                self.ends.insert(Arc::clone(partition), log.readable(client.isolation()).end);
             }
         }
         let is_read = |partition: &Arc<TopicPartition>| {

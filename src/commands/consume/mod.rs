@@ -26,7 +26,7 @@ use crate::cli::output::Output;
 use crate::cli::position::{self, PartitionChoice, Position};
 use crate::or_interrupt;
 use clap::{ArgGroup, Args};
-use client::Client;
+use client::{Client, Isolation};
 use printer::{PrintArgs, RecordPrinter};
 use protocol::TopicName;
 use selection::{Selection, Topics};
@@ -88,6 +88,9 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short, aliases = ["max-messages", "count"], short_alias = 'c')]
     #[arg(value_name = "COUNT")]
     num: Option<u64>,
+    /// Records of transactions to print: committed, or uncommitted to include open and aborted ones
+    #[arg(long, alias = "isolation-level", value_name = "LEVEL", default_value = "committed")]
+    isolation: Isolation,
     #[command(flatten)]
     print: PrintArgs,
     /// Exit at the current end of the partitions instead of waiting for new records
@@ -115,6 +118,7 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
+    let client = &client.with_isolation(args.isolation);
     let printer = RecordPrinter::new(&args.print, client, output)?;
     match &args.group {
         Some(group) => member::run(&args, group, printer, client, output).await,

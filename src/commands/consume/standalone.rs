@@ -16,7 +16,7 @@ use crate::cli::position::Position;
 use crate::cli::record::BorrowedRecord;
 use crate::cli::size::{Count, pluralize};
 use client::consumer::{AutoOffsetReset, PartitionEvent, StartPosition};
-use client::{Client, Consumer, Error, OffsetRange};
+use client::{Client, Consumer, Error, LogOffsets};
 use futures::{Stream, StreamExt as _, stream};
 use indicatif::ProgressBar;
 use protocol::api::TopicSummary;
@@ -104,14 +104,15 @@ struct Lookup {
     topic_id: Uuid,
     start: Position,
     /// The offset that `start` resolves to, and the range of the log.
-    offsets: Result<(u64, OffsetRange), Error>,
+    offsets: Result<(u64, LogOffsets), Error>,
 }
 
 /// Resolves a start position in a partition.
 async fn look_up(client: Client, at: TopicPartition, topic_id: Uuid, start: Position) -> Lookup {
     let offsets = async {
-        let ends = client.offset_range(&at.topic, at.partition).await?;
-        Ok((start.resolve(&client, &at.topic, at.partition, ends).await?, ends))
+        let ends = client.log_offsets(&at.topic, at.partition).await?;
+        let readable = ends.readable(client.isolation());
+        Ok((start.resolve(&client, &at.topic, at.partition, readable).await?, ends))
     };
     let offsets = offsets.await;
     Lookup { at, topic_id, start, offsets }
@@ -121,9 +122,9 @@ const fn is_not_found(error: &Error) -> bool {
     matches!(error, Error::Refused { status: 404, .. })
 }
 
-fn out_of_range(at: &TopicPartition, offset: u64, ends: OffsetRange) -> Failure {
+fn out_of_range(at: &TopicPartition, offset: u64, ends: LogOffsets) -> Failure {
     let TopicPartition { topic, partition } = at;
-    let OffsetRange { log_start, high_watermark } = ends;
+    let LogOffsets { log_start, high_watermark, .. } = ends;
     let message = format!(
         "{topic} partition {partition}: offset {offset} is not in {log_start}..{high_watermark}"
     );
@@ -271,9 +272,18 @@ impl TopicReader {
             Ok(offsets) => offsets,
             Err(error) => return self.recover(&at, start, error, output).await,
         };
-        let end = if self.follows { u64::MAX } else { ends.high_watermark };
-        if first > end {
+        if self.follows {
+            return Ok(self.consumer.assign_range(at, first..u64::MAX)?);
+        }
+        if first > ends.high_watermark {
             return Err(out_of_range(&at, first, ends));
+        }
+        let end = ends.readable(self.consumer.client().isolation()).end.max(first);
+        if end < ends.high_watermark {
+            let label = self.label(&at);
+            output.note(format!(
+                "{label}: reading ends at offset {end}, because a transaction is open"
+            ));
         }
         Ok(self.consumer.assign_range(at, first..end)?)
     }
@@ -352,7 +362,7 @@ impl TopicReader {
             return Err(error.into());
         };
         let client = self.consumer.client().clone();
-        let ends = client.offset_range(&at.topic, at.partition).await?;
+        let ends = client.log_offsets(&at.topic, at.partition).await?;
         if next >= ends.log_start || self.start == Position::Offset(next) {
             return Err(out_of_range(at, next, ends));
         }
@@ -388,7 +398,7 @@ impl TopicReader {
         }
     }
 
-    /// Prints the records of a batch from offset `from`. An end offset is a high watermark, so no batch crosses it.
+    /// Prints the records of a batch from offset `from`. An end offset is a batch boundary, so no batch crosses it.
     async fn print(
         &mut self,
         at: &TopicPartition,

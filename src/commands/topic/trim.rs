@@ -49,7 +49,8 @@ pub(super) async fn run(
     }
     let partition = PartitionId(partition);
     let ends = client.offset_range(&name, partition).await?;
-    let before = before.resolve(client, &name, partition, ends).await?;
+    let before =
+        before.resolve(client, &name, partition, ends.log_start..ends.high_watermark).await?;
     let question =
         format!("Remove the records of {name} partition {partition} before offset {before}?");
     output.confirm(yes, &question).await?;
