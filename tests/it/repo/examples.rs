@@ -117,6 +117,12 @@ fn pipeline_survives_two_kills_without_loss_or_duplicates() {
 }
 
 #[test]
+fn exactly_once_writes_each_word_once_although_a_worker_stops() {
+    let (words, lines) = (BOOK.split_whitespace().count(), BOOK.lines().count());
+    assert_eq!(last(&run("exactly_once")), format!("{words} words from {lines} lines"));
+}
+
+#[test]
 fn activity_counts_visitors_paths_and_responses() {
     let lines = run("activity");
     let mut hosts: Vec<&str> = LOG.lines().filter_map(|line| line.split(' ').next()).collect();
