@@ -61,7 +61,7 @@ pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub(crate) use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
-    TopicFetch, TopicSearch,
+    TopicFetch, TopicSearch, long_poll,
 };
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,

@@ -110,13 +110,18 @@ impl RequestPrincipal {
         params: &NamedPathParams,
     ) -> Result<(), Error> {
         match required {
-            RequiredPermission::Public | RequiredPermission::Authenticated => Ok(()),
+            RequiredPermission::Public
+            | RequiredPermission::Authenticated
+            | RequiredPermission::AtomicWrite => Ok(()),
             RequiredPermission::Topic(operation) => {
                 self.check_topic(operation, params.get("topic")?)
             }
             RequiredPermission::Copy => self.check_topic(Operation::Alter, params.get("topic")?),
             RequiredPermission::Group(operation) => {
                 self.check_group(operation, params.get("group")?)
+            }
+            RequiredPermission::TransactionalId(operation) => {
+                self.check_transactional_id(operation, params.get("id")?)
             }
             RequiredPermission::CreateTopic => self.check_create(params.get("topic")?),
             RequiredPermission::Cluster(operation) => self.check_cluster(operation),

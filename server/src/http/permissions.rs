@@ -25,6 +25,11 @@ pub(super) enum RequiredPermission {
     CreateTopic,
     /// This operation on the consumer group in the path.
     Group(Operation),
+    /// This operation on the transactional id in the path.
+    TransactionalId(Operation),
+    /// Authentication only. The handler authorizes the topics and the group that the body names. These requests count
+    /// toward the produce quota, and are too frequent to audit.
+    AtomicWrite,
     /// This operation on the cluster.
     Cluster(Operation),
     /// `Write` on some topic.
@@ -37,7 +42,7 @@ impl RequiredPermission {
     /// Returns the byte-rate quota that the request is charged to, if any.
     pub(super) fn quota_kind(self, method: &Method) -> Option<QuotaKind> {
         match self {
-            Self::Topic(Write) | Self::Copy => Some(QuotaKind::Produced),
+            Self::Topic(Write) | Self::Copy | Self::AtomicWrite => Some(QuotaKind::Produced),
             Self::Topic(Read) | Self::Group(Read) if method == Method::GET => {
                 Some(QuotaKind::Fetched)
             }
@@ -46,6 +51,7 @@ impl RequiredPermission {
             | Self::Topic(_)
             | Self::CreateTopic
             | Self::Group(_)
+            | Self::TransactionalId(_)
             | Self::Cluster(_)
             | Self::WriteAnyTopic
             | Self::AlterAnyTopic => None,
@@ -66,6 +72,7 @@ impl RequiredPermission {
                 Self::CreateTopic
                     | Self::Topic(Alter | AlterConfigs | Delete)
                     | Self::Group(Delete)
+                    | Self::TransactionalId(Write)
                     | Self::Cluster(Alter | AlterConfigs)
             )
     }
@@ -131,6 +138,10 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
     ("POST", "/v1/producers", RequiredPermission::WriteAnyTopic),
+    ("GET", "/v1/transactions", RequiredPermission::Authenticated),
+    ("POST", "/v1/transactions", RequiredPermission::AtomicWrite),
+    ("GET", "/v1/transactions/{id}", RequiredPermission::TransactionalId(Describe)),
+    ("POST", "/v1/transactions/{id}/abort", RequiredPermission::TransactionalId(Write)),
     ("GET", "/v1/credentials", RequiredPermission::Cluster(Alter)),
     ("PUT", "/v1/credentials/{user}", RequiredPermission::Cluster(Alter)),
     ("GET", "/v1/inventory", RequiredPermission::Authenticated),
@@ -217,6 +228,12 @@ mod tests {
                     "Create on the topic or on the cluster".to_owned()
                 }
                 RequiredPermission::Group(operation) => format!("{} on the group", verb(operation)),
+                RequiredPermission::TransactionalId(operation) => {
+                    format!("{} on the transactional id", verb(operation))
+                }
+                RequiredPermission::AtomicWrite => {
+                    "authentication; the body is authorized as a produce request plus an offset commit".to_owned()
+                }
                 RequiredPermission::Cluster(operation) => {
                     format!("{} on the cluster", verb(operation))
                 }

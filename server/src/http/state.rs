@@ -30,6 +30,9 @@ const LEADER: HeaderName = HeaderName::from_static("leader");
 /// The response header with the epoch (Raft term) of the leader that served the request.
 const LEADER_EPOCH: HeaderName = HeaderName::from_static("leader-epoch");
 
+/// The response header with the offset at which a read of committed records ends.
+const LAST_STABLE_OFFSET: HeaderName = HeaderName::from_static("last-stable-offset");
+
 /// The timeout of a request that specifies none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -222,10 +225,16 @@ impl HttpState {
         }
     }
 
-    /// Adds the headers for a partition's log start offset, high watermark and leader.
-    pub(super) fn add_partition_headers(&self, headers: &mut HeaderMap, tail: &LogEnds) {
+    /// Adds the headers for a partition's log start offset, high watermark, last stable offset and leader.
+    pub(super) fn add_partition_headers(
+        &self,
+        headers: &mut HeaderMap,
+        tail: &LogEnds,
+        last_stable_offset: u64,
+    ) {
         headers.insert(super::response::LOG_START_OFFSET, tail.log_start.into());
         headers.insert(super::response::HIGH_WATERMARK, tail.high_watermark.into());
+        headers.insert(LAST_STABLE_OFFSET, last_stable_offset.into());
         self.add_leader_headers(headers, tail.leader, tail.leader_epoch);
     }
 }

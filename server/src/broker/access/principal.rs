@@ -37,6 +37,11 @@ impl Principal {
         self.permissions.may(Operation::Describe, resource, name)
     }
 
+    /// Returns whether the client may describe some resource of a kind.
+    pub(crate) fn sees_any(&self, resource: ResourceKind) -> bool {
+        self.permissions.may_some(Operation::Describe, resource)
+    }
+
     /// Returns whether the client may perform an operation on the cluster.
     pub(crate) fn may_cluster(&self, operation: Operation) -> bool {
         self.permissions.may_cluster(operation)
@@ -108,6 +113,19 @@ impl Principal {
     pub(crate) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
         let is_allowed = self.permissions.may(operation, ResourceKind::Group, group);
         if is_allowed { Ok(()) } else { Err(self.denied(operation, &format!("group {group:?}"))) }
+    }
+
+    /// Checks that the client may perform an operation on a transactional id.
+    pub(crate) fn check_transactional_id(
+        &self,
+        operation: Operation,
+        id: &str,
+    ) -> Result<(), Error> {
+        if self.permissions.may(operation, ResourceKind::TransactionalId, id) {
+            Ok(())
+        } else {
+            Err(self.denied(operation, &format!("transactional id {id:?}")))
+        }
     }
 
     /// Returns the authorization error. Its text does not reveal whether the resource exists.

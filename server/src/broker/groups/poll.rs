@@ -13,12 +13,16 @@
 //! Advancing the member does not prove that the response arrived. The next poll settles that (see
 //! [`deliveries`](crate::coordinator::deliveries)), using this node's [`receipts`](super::receipts).
 //!
+//! A poll reads committed records. Transaction markers and aborted batches arrive as holes, which do not end the wait.
+//! The member passes them with the next records, or with an empty delivery when the wait is over.
+//!
 //! Each poll starts at a different partition and gives every partition an equal share of its byte limit, so that a busy
 //! partition cannot starve the others.
 
 use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
+use crate::broker::read::{ends_wait, has_records, long_poll};
 use crate::broker::replicas::{Fetch, READ_TIMEOUT};
 use crate::coordinator::{Advance, Denied, Received};
 use crate::error::{Error, ErrorKind};
@@ -26,6 +30,7 @@ use crate::partition::{FetchFrom, Freshness, PartitionFetchResult};
 use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
 use protocol::TopicPartition;
+use protocol::api::Isolation;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -50,6 +55,10 @@ struct MemberPollResult {
 impl MemberPollResult {
     fn is_empty(&self) -> bool {
         self.reads.iter().all(|read| read.found.batches.is_empty())
+    }
+
+    fn has_records(&self) -> bool {
+        self.reads.iter().any(|read| has_records(&read.found))
     }
 }
 
@@ -97,13 +106,13 @@ impl ConsumerGroups {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
             let started = self.begin_poll(&poll, deadline).await?;
             let mut read = self.read_available(&started, poll.bytes_max).await?;
-            if read.is_empty() {
+            if read.is_empty() || (!read.has_records() && Instant::now() < wait_deadline) {
                 let starts: Vec<Advance> =
                     read.reads.iter().filter_map(|read| read.advance_to(read.found.from)).collect();
                 if !starts.is_empty() {
                     // Record the member's start positions before waiting at them.
                     self.end_poll(&poll, &started, starts, deadline).await?.ok();
-                    if Instant::now() < wait_deadline {
+                    if Instant::now() < wait_deadline || !read.is_empty() {
                         continue;
                     }
                 } else if Instant::now() < wait_deadline
@@ -219,7 +228,9 @@ impl ConsumerGroups {
         while let Some((partition, position, found)) = reading.next().await {
             match found {
                 Ok(found) => {
-                    bytes += found.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+                    // Holes do not count, or the poll could wait without having read every partition.
+                    let filled = found.batches.iter().filter(|batch| batch.record_count() > 0);
+                    bytes += filled.map(|batch| batch.bytes().len()).sum::<usize>();
                     reads.reads.push(PartitionPollResult { partition, position, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
@@ -294,7 +305,7 @@ impl ConsumerGroups {
                     wait,
                     ..fetch_request(&read.partition, from, poll.bytes_max)
                 };
-                async move { (index, self.replicas.fetch(fetch).await) }
+                async move { (index, long_poll(&self.replicas, fetch, Isolation::Committed).await) }
             })
             .collect();
         let rebalance = self.await_rebalance(poll, started, slice_end);
@@ -302,10 +313,10 @@ impl ConsumerGroups {
         loop {
             tokio::select! {
                 Some((index, found)) = waiting.next() => {
-                    if let Ok(found) = found && !found.batches.is_empty() {
+                    if let Ok(found) = found && ends_wait(&found, Isolation::Committed) {
                         drop(waiting);
                         if let Some(read) = read.reads.get_mut(index) {
-                            read.found = found;
+                            read.found = found.fetched;
                         }
                         return Ok(false);
                     }

@@ -1,15 +1,19 @@
-//! Reads that span several partitions of a topic. They are built on single-partition fetches and know no wire format.
+//! Reads that take several single-partition fetches. They know no wire format.
 //!
 //! ```text
+//!   long_poll     a fetch that keeps waiting when it finds only holes
 //!   topic_fetch   one fetch from several partitions
 //!   search        a scan of a topic for the records that match a filter
 //!   filter        the conditions of a search
 //! ```
 
 mod filter;
+mod long_poll;
 mod search;
 mod topic_fetch;
 
 pub(crate) use filter::{DecodedText, RecordFilter, SearchConditions};
+pub(crate) use long_poll::long_poll;
+pub(super) use long_poll::{ends_wait, has_records};
 pub(crate) use search::{PageMatcher, SearchStep, TopicSearch};
 pub(crate) use topic_fetch::{PartitionReadResult, TopicFetch};

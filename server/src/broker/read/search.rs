@@ -6,8 +6,9 @@
 use super::filter::{DecodedText, RecordFilter};
 use crate::broker::replicas::{Fetch, Fetched, Replicas};
 use crate::error::{Error, ErrorKind};
-use crate::partition::{FetchFrom, Freshness};
+use crate::partition::{FetchFrom, Freshness, PartitionRead};
 use futures::future::try_join_all;
+use protocol::api::Isolation;
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
 use std::time::Duration;
@@ -20,6 +21,7 @@ const PAGE_BYTES: usize = 1024 * 1024;
 /// A running search.
 pub(crate) struct TopicSearch {
     filter: RecordFilter,
+    isolation: Isolation,
     /// The partitions, in round-robin order.
     partitions: Vec<PartitionScan>,
     matches_max: u64,
@@ -77,6 +79,7 @@ impl TopicSearch {
         topic: &TopicName,
         starts: Vec<(PartitionId, FetchFrom)>,
         filter: RecordFilter,
+        isolation: Isolation,
         matches_max: u64,
     ) -> Result<Self, Error> {
         let scans = starts.into_iter().map(|(partition, from)| {
@@ -89,10 +92,10 @@ impl TopicSearch {
                 wait: Duration::ZERO,
                 freshness: Freshness::Leader,
             };
-            PartitionScan::open(replicas, fetch, filter.until)
+            PartitionScan::open(replicas, fetch, isolation, filter.until)
         });
         let partitions = try_join_all(scans).await?;
-        Ok(Self { filter, partitions, matches_max, totals: SearchTotals::default() })
+        Ok(Self { filter, isolation, partitions, matches_max, totals: SearchTotals::default() })
     }
 
     /// Fetches and scans the next page. After an error, the next step retries the same page.
@@ -113,9 +116,9 @@ impl TopicSearch {
             return Ok(SearchStep::Complete);
         };
         let fetch = Fetch { from: FetchFrom::Offset(scan.next), ..scan.fetch.clone() };
-        let step = match cancel.run_until_cancelled(replicas.fetch(fetch)).await {
+        let step = match cancel.run_until_cancelled(replicas.read(fetch, self.isolation)).await {
             None => return Ok(SearchStep::Cancelled),
-            Some(Ok(fetched)) => {
+            Some(Ok(PartitionRead { fetched, .. })) => {
                 let prepared = prepare(&fetched).await?;
                 self.scan_page(index, &fetched, |fetched, matcher| {
                     decode(fetched, prepared, matcher)
@@ -186,14 +189,19 @@ impl TopicSearch {
 }
 
 impl PartitionScan {
-    async fn open(replicas: &Replicas, fetch: Fetch, until: Option<i64>) -> Result<Self, Error> {
+    async fn open(
+        replicas: &Replicas,
+        fetch: Fetch,
+        isolation: Isolation,
+        until: Option<i64>,
+    ) -> Result<Self, Error> {
         let probe = |from| Fetch { from, bytes_max: 1, ..fetch.clone() };
-        let opened = replicas.fetch(probe(fetch.from)).await?;
+        let opened = replicas.read(probe(fetch.from), isolation).await?;
         let end = match until {
-            Some(until) => replicas.fetch(probe(FetchFrom::Timestamp(until))).await?.from,
-            None => opened.tail.high_watermark,
+            Some(until) => replicas.read(probe(FetchFrom::Timestamp(until)), isolation).await?.from,
+            None => u64::MAX,
         };
-        Ok(Self { next: opened.from, end, fetch })
+        Ok(Self { next: opened.from, end: end.min(opened.end(isolation)), fetch })
     }
 }
 

@@ -4,11 +4,13 @@
 //! soon as one does. Each fetch starts with a different partition, so that a busy partition cannot use up the byte limit
 //! every time and starve the others.
 
-use crate::broker::replicas::{Fetch, Fetched, Replicas};
+use super::long_poll::{ends_wait, has_records, long_poll};
+use crate::broker::replicas::{Fetch, Replicas};
 use crate::error::{Error, ErrorKind};
-use crate::partition::FetchFrom;
+use crate::partition::{FetchFrom, PartitionRead};
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::PartitionId;
+use protocol::api::Isolation;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -20,13 +22,12 @@ static ROUND_ROBIN: AtomicUsize = AtomicUsize::new(0);
 /// The result of reading one partition.
 pub(crate) struct PartitionReadResult {
     pub(crate) partition: PartitionId,
-    pub(crate) result: Result<Fetched, Error>,
+    pub(crate) result: Result<PartitionRead, Error>,
 }
 
 impl PartitionReadResult {
     fn has_records(&self) -> bool {
-        let mut batches = self.result.iter().flat_map(|fetched| &fetched.batches);
-        batches.any(|batch| batch.record_count() > 0)
+        self.result.as_ref().is_ok_and(|read| has_records(read))
     }
 }
 
@@ -34,6 +35,7 @@ impl PartitionReadResult {
 pub(crate) struct TopicFetch<'a> {
     replicas: &'a Replicas,
     fetches: &'a [Fetch],
+    isolation: Isolation,
     reads: Vec<PartitionReadResult>,
 }
 
@@ -41,7 +43,11 @@ impl<'a> TopicFetch<'a> {
     /// Reads all partitions without waiting. The `bytes_max` and `wait` of the first fetch apply to the whole request.
     ///
     /// Fails only if every partition fails, with the first error.
-    pub(crate) async fn start(replicas: &'a Replicas, fetches: &'a [Fetch]) -> Result<Self, Error> {
+    pub(crate) async fn start(
+        replicas: &'a Replicas,
+        fetches: &'a [Fetch],
+        isolation: Isolation,
+    ) -> Result<Self, Error> {
         let first = ROUND_ROBIN.fetch_add(1, Ordering::Relaxed) % fetches.len().max(1);
         let mut order = fetches.to_vec();
         order.rotate_left(first);
@@ -49,14 +55,15 @@ impl<'a> TopicFetch<'a> {
         let mut pending = stream::iter(order)
             .map(|fetch| async move {
                 let partition = fetch.partition;
-                let result = replicas.fetch(Fetch { wait: Duration::ZERO, ..fetch }).await;
+                let result =
+                    replicas.read(Fetch { wait: Duration::ZERO, ..fetch }, isolation).await;
                 PartitionReadResult { partition, result }
             })
             .buffered(CONCURRENT_READS_MAX);
         let mut reads = Vec::with_capacity(fetches.len());
         let mut bytes = 0;
         while let Some(mut read) = pending.next().await {
-            if let Ok(fetched) = &mut read.result {
+            if let Ok(PartitionRead { fetched, .. }) = &mut read.result {
                 if bytes >= bytes_max {
                     fetched.batches.clear();
                 }
@@ -66,13 +73,13 @@ impl<'a> TopicFetch<'a> {
         }
         match error_if_all_failed(&reads) {
             Some(error) => Err(error.clone()),
-            None => Ok(Self { replicas, fetches, reads }),
+            None => Ok(Self { replicas, fetches, isolation, reads }),
         }
     }
 
     /// Returns the result of each partition. If none has records yet, first waits until one does or the wait expires.
     pub(crate) async fn finish(self) -> Result<Vec<PartitionReadResult>, Error> {
-        let Self { replicas, fetches, mut reads } = self;
+        let Self { replicas, fetches, isolation, mut reads } = self;
         let may_wait = fetches.first().is_some_and(|fetch| fetch.wait > Duration::ZERO);
         if !may_wait || reads.iter().any(PartitionReadResult::has_records) {
             return Ok(reads);
@@ -85,19 +92,22 @@ impl<'a> TopicFetch<'a> {
                 let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
                 // Use the resolved offset, so that `latest` means the end at the time of the request.
                 let fetch = Fetch { from, ..fetch.clone() };
-                Some(async move { (index, replicas.fetch(fetch).await) })
+                Some(async move { (index, long_poll(replicas, fetch, isolation).await) })
             })
             .collect();
         while let Some((index, result)) = waiting.next().await {
             match result {
                 Err(error) if error.kind == ErrorKind::ShuttingDown => return Err(error),
-                Ok(fetched) if !fetched.batches.is_empty() => {
+                Ok(found) => {
+                    let is_done = ends_wait(&found, isolation);
                     if let Some(read) = reads.get_mut(index) {
-                        read.result = Ok(fetched);
+                        read.result = Ok(found);
                     }
-                    break;
+                    if is_done {
+                        break;
+                    }
                 }
-                Ok(_) | Err(_) => {}
+                Err(_) => {}
             }
         }
         Ok(reads)

@@ -21,12 +21,14 @@ use crate::http::records::{
 };
 use crate::http::response::with_content_type;
 use crate::http::state::HttpState;
+use crate::partition::PartitionRead;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use base64::Engine;
 use bytes::{BufMut, Bytes};
+use protocol::api::Isolation;
 use protocol::batch::{RecordBatch, RecordRef};
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
@@ -76,6 +78,10 @@ pub(super) struct FetchParams {
     /// includes every record that was acknowledged before the request.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     pub(super) read: Option<String>,
+    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
+    /// `uncommitted` returns both.
+    #[param(inline)]
+    pub(super) isolation: Option<Isolation>,
     /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
     pub(super) follow: Option<bool>,
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
@@ -166,6 +172,7 @@ impl FetchParams {
             headers(
                 ("Next-Offset" = u64, description = "The offset at which to start the next fetch"),
                 ("High-Watermark" = u64, description = "The offset after the last committed record"),
+                ("Last-Stable-Offset" = u64, description = "The first offset of the oldest open transaction, or else the high watermark"),
                 ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
                 ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
             )
@@ -187,6 +194,7 @@ pub(super) async fn fetch(
     let page_decoder = PageDecoder::new(query.decode, &state);
     let fetch = query.to_fetch(&state, topic, partition)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
+    let isolation = query.isolation.unwrap_or_default();
     if let Some(redirection) = redirect::to_leader(&state, &parts, &topic, partition).await? {
         return Ok(redirection);
     }
@@ -197,6 +205,7 @@ pub(super) async fn fetch(
         let options = FollowStreamOptions {
             framing,
             fetches,
+            isolation,
             all_partitions: false,
             resume_from,
             records_max,
@@ -206,15 +215,17 @@ pub(super) async fn fetch(
         return options.start(state).await;
     }
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
-    let fetched = fetch_until_shutdown(&state, fetch).await?;
+    let PartitionRead { fetched, last_stable_offset, .. } =
+        fetch_until_shutdown(&state, fetch, isolation).await?;
     let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let bounds = query.page_bounds(&state);
     let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
-    let (end, mut response) = render(media, source, decoded.page(0), bounds, &budget)?;
+    let (end, mut response) =
+        render(media, source, last_stable_offset, decoded.page(0), bounds, &budget)?;
     state.metrics.record_fetch(end.records, response_bytes(&fetched));
     let response_headers = response.headers_mut();
     response_headers.insert(NEXT_OFFSET, end.next.into());
-    state.add_partition_headers(response_headers, &fetched.tail);
+    state.add_partition_headers(response_headers, &fetched.tail, last_stable_offset);
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     // Pages of a compacted topic are not cacheable, because compaction changes them. Decoded records depend on the
     // state of the schema registry.
@@ -224,24 +235,35 @@ pub(super) async fn fetch(
         response_headers.insert(header::CACHE_CONTROL, NO_STORE);
         return Ok(response);
     }
-    let is_full = end.next < fetched.tail.high_watermark && matches!(from, FetchFrom::Offset(_));
+    let (log_end, scope) = match isolation {
+        Isolation::Committed => (last_stable_offset, ""),
+        Isolation::Uncommitted => (fetched.tail.high_watermark, ".uncommitted"),
+    };
+    let is_full = end.next < log_end && matches!(from, FetchFrom::Offset(_));
     response_headers.insert(header::CACHE_CONTROL, if is_full { REVALIDATE } else { NO_STORE });
     let (id, digest) = (topic_metadata.id, digest(&fetched, end.next));
     let variant = if query.decode.is_some() { ".decoded" } else { "" };
-    let etag =
-        format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}{variant}\"", fetched.from, end.next);
+    let etag = format!(
+        "\"{id}.{partition}.{}-{}.{digest:x}.{media}{variant}{scope}\"",
+        fetched.from, end.next
+    );
+    Ok(with_etag(response, &etag, headers))
+}
+
+/// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that tag.
+fn with_etag(mut response: Response, etag: &str, headers: &HeaderMap) -> Response {
     let etag_matches = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let etag_matches =
         etag_matches.is_some_and(|tags| tags.split(',').any(|candidate| candidate.trim() == etag));
-    if let Ok(etag) = HeaderValue::from_str(&etag) {
-        response_headers.insert(header::ETAG, etag);
+    if let Ok(etag) = HeaderValue::from_str(etag) {
+        response.headers_mut().insert(header::ETAG, etag);
     }
     if etag_matches {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         response.headers_mut().remove(header::CONTENT_TYPE);
         *response.body_mut() = axum::body::Body::empty();
     }
-    Ok(response)
+    response
 }
 
 impl FetchParams {
@@ -272,6 +294,7 @@ fn response_bytes(fetched: &Fetched) -> usize {
 fn render(
     media: MediaType,
     source: PartitionRecords<'_>,
+    last_stable_offset: u64,
     decoded: DecodedPage<'_>,
     bounds: PageBounds,
     budget: &Budget,
@@ -288,7 +311,7 @@ fn render(
                 })?;
             write!(
                 (&mut *buf).writer(),
-                "],\"next_offset\":{},\"high_watermark\":{},\"log_start_offset\":{}}}",
+                "],\"next_offset\":{},\"high_watermark\":{},\"log_start_offset\":{},\"last_stable_offset\":{last_stable_offset}}}",
                 end.next,
                 fetched.tail.high_watermark,
                 fetched.tail.log_start

@@ -3,7 +3,7 @@
 use super::fetch::FetchParams;
 use super::follow::{self, FollowStreamOptions};
 use super::stream_position::StreamPosition;
-use crate::broker::{Fetch, FetchFrom, Fetched, PartitionReadResult, TopicFetch};
+use crate::broker::{Fetch, FetchFrom, PartitionReadResult, TopicFetch};
 use crate::client_limits::ResponseBuffer;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
@@ -15,10 +15,12 @@ use crate::http::extract::{QueryParams, TopicPath};
 use crate::http::records::{Decoded, DecodedPage, PageBounds, PageDecoder, write_separator};
 use crate::http::response::with_content_type;
 use crate::http::state::{HttpState, ResponseBudget};
+use crate::partition::PartitionRead;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use bytes::BufMut;
+use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
 use serde_json::json;
@@ -61,6 +63,10 @@ pub(super) struct TopicParams {
     /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
+    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
+    /// `uncommitted` returns both.
+    #[param(inline)]
+    isolation: Option<Isolation>,
     /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
     follow: Option<bool>,
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
@@ -110,16 +116,13 @@ pub(super) async fn fetch(
     let starts =
         start_positions(query.offsets.as_deref(), query.offset.as_deref(), &topic, partitions)?;
     let per_partition = FetchParams {
-        offset: None,
         max_bytes: query.max_bytes,
         max_records: query.max_records,
         wait_ms: query.wait_ms,
-        min_bytes: None,
         read: query.read,
-        follow: None,
-        last_event_id: None,
-        decode: None,
+        ..FetchParams::default()
     };
+    let isolation = query.isolation.unwrap_or_default();
     let records_max_each = query.max_records_each.unwrap_or(u64::MAX);
     if records_max_each == 0 {
         let message = "max_records_each 0: must be at least 1";
@@ -136,6 +139,7 @@ pub(super) async fn fetch(
         let options = FollowStreamOptions {
             framing,
             fetches,
+            isolation,
             all_partitions,
             resume_from,
             records_max,
@@ -144,14 +148,14 @@ pub(super) async fn fetch(
         };
         return options.start(state).await;
     }
-    let available = TopicFetch::start(state.broker.replicas(), &fetches).await?;
+    let available = TopicFetch::start(state.broker.replicas(), &fetches, isolation).await?;
     let reads = tokio::select! {
         biased;
         reads = available.finish() => reads?,
         () = state.stopping.cancelled() => return Err(HttpState::shutting_down_error()),
     };
     let bounds = per_partition.page_bounds(&state);
-    let pages = reads.iter().flat_map(|read| &read.result);
+    let pages = reads.iter().flat_map(|read| &read.result).map(|read| &read.fetched);
     let decoding = page_decoder.decode(pages, bounds, records_max_each, &budget);
     let decoded = decoding.await?;
     let buf = ResponseBuffer::new(&budget);
@@ -222,16 +226,16 @@ impl TopicResponseBuilder<'_> {
     fn add(
         &mut self,
         partition: PartitionId,
-        result: &Result<Fetched, Error>,
+        result: &Result<PartitionRead, Error>,
         decoded: DecodedPage<'_>,
         bounds: PageBounds,
     ) {
         let PartitionId(partition) = partition;
         let (media, topic, preceding) = (self.media, self.topic.as_str(), self.records);
         let start_len = self.buf.len();
-        let filled = result.as_ref().map_err(Clone::clone).and_then(|fetched| {
+        let filled = result.as_ref().map_err(Clone::clone).and_then(|read| {
             let end =
-                decoded.fill(&mut self.buf, fetched, bounds, |buf, record, decodings, index| {
+                decoded.fill(&mut self.buf, read, bounds, |buf, record, decodings, index| {
                     match media {
                         MediaType::Ndjson | MediaType::EventStream => {
                             native(buf, partition, record, decodings);
@@ -256,16 +260,17 @@ impl TopicResponseBuilder<'_> {
                         }
                     }
                 })?;
-            Ok((end, fetched.tail))
+            Ok((end, read))
         });
         match filled {
-            Ok((end, tail)) => {
+            Ok((end, read)) => {
                 self.records += end.records;
                 self.partitions.push(json!({
                     "partition": partition,
                     "next_offset": end.next,
-                    "high_watermark": tail.high_watermark,
-                    "log_start_offset": tail.log_start,
+                    "high_watermark": read.tail.high_watermark,
+                    "log_start_offset": read.tail.log_start,
+                    "last_stable_offset": read.last_stable_offset,
                 }));
             }
             Err(error) => {

@@ -12,7 +12,7 @@
 use super::framing::{Framing, StreamEndReason};
 use super::stream_position::StreamPosition;
 use super::stream_retry::StreamRetry;
-use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
+use crate::broker::{Fetch, FetchFrom, Freshness};
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
@@ -20,11 +20,13 @@ use crate::http::codec::record::native;
 use crate::http::records::{PageBounds, PageDecoder};
 use crate::http::state::HttpState;
 use crate::http::streaming::shared_chunks::{Chunk, ChunkKey};
+use crate::partition::PartitionRead;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::PartitionId;
+use protocol::api::Isolation;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +45,8 @@ pub(super) struct FollowStreamOptions {
     pub(super) framing: Framing,
     /// One fetch per partition, all of one topic.
     pub(super) fetches: Vec<Fetch>,
+    /// The records of transactions that the stream returns.
+    pub(super) isolation: Isolation,
     /// Whether to follow all partitions of the topic, including those added later.
     pub(super) all_partitions: bool,
     /// The position to resume from, taken from the client's last event id.
@@ -60,6 +64,7 @@ pub(super) struct FollowStream {
     state: HttpState,
     framing: Framing,
     topic_id: Uuid,
+    isolation: Isolation,
     /// One entry per partition, in round-robin order.
     partitions: Vec<FollowedPartition>,
     all_partitions: bool,
@@ -79,8 +84,8 @@ struct FollowedPartition {
     fetch: Fetch,
     /// The next offset to read.
     next: u64,
-    /// The last known high watermark.
-    high_watermark: u64,
+    /// The last known end of the readable offsets: the last stable offset or the high watermark, by the isolation.
+    end: u64,
 }
 
 /// Everything needed to render one chunk. It does not borrow the stream, because other streams may share the chunk.
@@ -117,6 +122,7 @@ impl FollowStreamOptions {
         let Self {
             framing,
             mut fetches,
+            isolation,
             all_partitions,
             resume_from,
             records_max,
@@ -138,12 +144,14 @@ impl FollowStreamOptions {
             Some(fetch) => state.broker.cluster().topic(&fetch.topic)?.id,
             None => Uuid::nil(),
         };
-        let opening = fetches.into_iter().map(|fetch| FollowedPartition::open(&state, fetch));
+        let opening =
+            fetches.into_iter().map(|fetch| FollowedPartition::open(&state, fetch, isolation));
         let partitions = futures::future::try_join_all(opening).await?;
         let follow = FollowStream {
             state,
             framing,
             topic_id,
+            isolation,
             partitions,
             all_partitions,
             pages_since_refresh: 0,
@@ -176,12 +184,16 @@ fn resume(fetches: &mut [Fetch], position: &StreamPosition<u32>) -> Result<(), E
 }
 
 impl FollowedPartition {
-    async fn open(state: &HttpState, mut fetch: Fetch) -> Result<Self, Error> {
+    async fn open(
+        state: &HttpState,
+        mut fetch: Fetch,
+        isolation: Isolation,
+    ) -> Result<Self, Error> {
         let probe = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
-        let opened = state.broker.replicas().fetch(probe).await?;
+        let opened = state.broker.replicas().read(probe, isolation).await?;
         fetch.from = FetchFrom::Offset(opened.from);
         fetch.bytes_min = 1;
-        Ok(Self { fetch, next: opened.from, high_watermark: opened.tail.high_watermark })
+        Ok(Self { fetch, next: opened.from, end: opened.end(isolation) })
     }
 }
 
@@ -244,22 +256,22 @@ impl FollowStream {
             FollowedPartition {
                 fetch: Fetch { partition, from, ..template.clone() },
                 next: 0,
-                high_watermark: 0,
+                end: 0,
             }
         }));
         Ok(())
     }
 
     /// Reads a possibly empty page from one of the partitions. Returns `None` if the node is shutting down.
-    async fn read(&mut self) -> Option<Result<(usize, Fetched), Error>> {
+    async fn read(&mut self) -> Option<Result<(usize, PartitionRead), Error>> {
         let stopping = self.state.stopping.clone();
         let reading = async {
             if self.partitions.len() > 1 && self.pages_since_refresh >= self.partitions.len() {
                 self.pages_since_refresh = 0;
-                self.refresh_high_watermarks().await;
+                self.refresh_ends().await;
             }
             if let Some(index) =
-                self.partitions.iter().position(|followed| followed.next < followed.high_watermark)
+                self.partitions.iter().position(|followed| followed.next < followed.end)
             {
                 self.pages_since_refresh += 1;
                 return self.read_backlog(index).await;
@@ -271,38 +283,39 @@ impl FollowStream {
         stopping.run_until_cancelled(reading).await
     }
 
-    /// Refreshes the high watermarks of all partitions, so that a busy partition cannot starve the others.
-    async fn refresh_high_watermarks(&mut self) {
-        let broker = &self.state.broker;
+    /// Refreshes the ends of all partitions, so that a busy partition cannot starve the others.
+    async fn refresh_ends(&mut self) {
+        let (replicas, isolation) = (self.state.broker.replicas(), self.isolation);
         let queries = self.partitions.iter_mut().map(|followed| async {
             let Fetch { topic, partition, .. } = &followed.fetch;
             // A partition that fails here is queried again when the stream waits on all partitions.
-            if let Ok(tail) = broker.replicas().tail(topic, *partition, Freshness::Leader).await {
-                followed.high_watermark = tail.high_watermark;
+            if let Ok(ends) = replicas.stable_ends(topic, *partition, Freshness::Leader).await {
+                followed.end = ends.end(isolation);
             }
         });
         futures::future::join_all(queries).await;
     }
 
-    async fn read_backlog(&mut self, index: usize) -> Result<(usize, Fetched), Error> {
+    async fn read_backlog(&mut self, index: usize) -> Result<(usize, PartitionRead), Error> {
         let followed = self.partitions.get_mut(index).expect("the index was just found");
-        let fetched = self.state.broker.replicas().fetch(followed.immediate_fetch()).await;
+        let fetched =
+            self.state.broker.replicas().read(followed.immediate_fetch(), self.isolation).await;
         if fetched.is_err() {
             // The other partitions continue. This one is retried when the stream waits on all partitions.
-            followed.high_watermark = followed.next;
+            followed.end = followed.next;
         }
         Ok((index, fetched?))
     }
 
     /// Waits for the first partition that has new records. Returns an empty page when a heartbeat is due.
-    async fn wait_for_records(&self) -> Result<(usize, Fetched), Error> {
+    async fn wait_for_records(&self) -> Result<(usize, PartitionRead), Error> {
         let mut reads: FuturesUnordered<_> = self
             .partitions
             .iter()
             .enumerate()
             .map(|(index, followed)| async move {
                 let fetch = followed.long_poll_fetch(self.state.limits.heartbeat);
-                Ok((index, self.state.broker.replicas().fetch(fetch).await?))
+                Ok((index, self.state.broker.replicas().read(fetch, self.isolation).await?))
             })
             .collect();
         // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
@@ -316,7 +329,7 @@ impl FollowStream {
     async fn shared_chunk(&mut self) -> Option<Bytes> {
         let [followed] = self.partitions.as_slice() else { return None };
         let is_waiting =
-            followed.next >= followed.high_watermark && matches!(self.retry, StreamRetry::Healthy);
+            followed.next >= followed.end && matches!(self.retry, StreamRetry::Healthy);
         if !is_waiting || followed.fetch.freshness != Freshness::Leader {
             return None;
         }
@@ -327,6 +340,7 @@ impl FollowStream {
             bytes_max: followed.fetch.bytes_max,
             is_events: self.framing == Framing::Events,
             decode: self.page_decoder.mode,
+            isolation: self.isolation,
         };
         let pause = self.state.stream_pace.next_chunk();
         let shared = self.state.shared_chunks.get_or_start(key, || {
@@ -334,7 +348,7 @@ impl FollowStream {
             let fetch = followed.long_poll_fetch(state.limits.heartbeat);
             let building = async move {
                 pause.await;
-                let fetched = state.broker.replicas().fetch(fetch).await.ok()?;
+                let fetched = state.broker.replicas().read(fetch, key.isolation).await.ok()?;
                 renderer.render(fetched).await.ok().map(Arc::new)
             };
             building.boxed()
@@ -353,7 +367,7 @@ impl FollowStream {
         Some(self.advance(0, &chunk, buf.finish()))
     }
 
-    async fn render_chunk(&mut self, index: usize, fetched: Fetched) -> Result<Bytes, Error> {
+    async fn render_chunk(&mut self, index: usize, fetched: PartitionRead) -> Result<Bytes, Error> {
         let Some(followed) = self.partitions.get(index) else { return Ok(Bytes::new()) };
         let chunk = self.renderer(followed, self.records_left).render(fetched).await?;
         Ok(self.advance(index, &chunk, chunk.bytes.clone()))
@@ -378,7 +392,7 @@ impl FollowStream {
         let followed = self.partitions.get_mut(index).expect("the chunk belongs to this partition");
         followed.next = chunk.next;
         followed.fetch.from = FetchFrom::Offset(chunk.next);
-        followed.high_watermark = chunk.fetched.tail.high_watermark;
+        followed.end = chunk.fetched.end(self.isolation);
         self.records_left = self.records_left.saturating_sub(chunk.records);
         self.retry = StreamRetry::Healthy;
         self.state.metrics.record_fetch(chunk.records, bytes.len());
@@ -399,9 +413,9 @@ impl FollowStream {
 }
 
 impl ChunkRenderer {
-    async fn render(self, fetched: Fetched) -> Result<Chunk, Error> {
+    async fn render(self, fetched: PartitionRead) -> Result<Chunk, Error> {
         let Self { partition, id_prefix, id_suffix, bounds, framing, page_decoder, budget } = self;
-        let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
+        let decoded = page_decoder.decode([&*fetched], bounds, u64::MAX, &budget).await?;
         let mut buf = ResponseBuffer::new(&budget);
         let end =
             decoded.page(0).fill(&mut buf, &fetched, bounds, |buf, record, decodings, _| {

@@ -2,6 +2,7 @@
 
 mod activity;
 mod all_offsets;
+mod atomic_write;
 mod broker;
 mod caller;
 mod claims;
@@ -29,6 +30,7 @@ mod tail;
 mod topic;
 mod topic_health;
 mod topics;
+mod transactions;
 mod trim;
 mod users;
 
@@ -81,5 +83,8 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(producers::create))
         .routes(routes!(produce::to_topic, fetch_topic::fetch))
         .routes(routes!(produce::to_partition, fetch::fetch))
+        .routes(routes!(atomic_write::write, transactions::list))
+        .routes(routes!(transactions::describe))
+        .routes(routes!(transactions::abort))
         .merge(groups::routes())
 }

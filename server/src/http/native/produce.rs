@@ -35,7 +35,8 @@ use serde::Deserialize;
 use std::io::Write;
 use utoipa::IntoParams;
 
-const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
+/// The response header that marks the response to a repeated request.
+pub(super) const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
 const DURABILITY: HeaderName = HeaderName::from_static("durability");
 
 /// The content types accepted on a topic's URL.
@@ -209,8 +210,12 @@ async fn produce(
     }
     let idempotence = idempotence::parse(headers, target.partition.is_some())?;
     let replicas = state.broker.replicas();
-    let append =
-        replicas.append(target.topic, target.partition, parse_compression(query)?, idempotence)?;
+    let append = replicas.append(
+        target.topic,
+        target.partition,
+        parse_compression(query.compression.as_deref())?,
+        idempotence,
+    )?;
     let received = body::receive(state, &parts, body).await?;
     let (append, counts) = read_records(state, append, media, headers, &received)?;
     drop(received);
@@ -300,8 +305,9 @@ fn parse_acks(text: Option<&str>) -> Result<Acks, Error> {
     }
 }
 
-fn parse_compression(query: &ProduceParams) -> Result<Compression, Error> {
-    query.compression.as_deref().map_or(Ok(Compression::None), |name| {
+/// Parses the `compression` parameter.
+pub(super) fn parse_compression(name: Option<&str>) -> Result<Compression, Error> {
+    name.map_or(Ok(Compression::None), |name| {
         name.parse().map_err(|error: protocol::batch::UnknownCompression| {
             Error::new(ErrorKind::InvalidRequest, error.to_string())
         })

@@ -21,6 +21,7 @@ use axum::response::Response;
 use bytes::{BufMut, Bytes};
 use futures::stream;
 use protocol::PartitionId;
+use protocol::api::Isolation;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::io::Write;
@@ -58,6 +59,10 @@ pub(super) struct SearchParams {
     /// The number of matches after which the search ends. Defaults to 500.
     #[param(minimum = 1, maximum = 100_000)]
     max_found: Option<u64>,
+    /// `committed` (default) skips the records of aborted transactions and stops at the first record of an open one.
+    /// `uncommitted` returns both.
+    #[param(inline)]
+    isolation: Option<Isolation>,
     /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
     /// wire format of the node's schema registry, and applies `contains`, `key` and `json` to the decoded JSON.
     #[param(inline)]
@@ -115,8 +120,19 @@ pub(super) async fn search(
     QueryParams(params): QueryParams<SearchParams>,
     ResponseBudget(budget): ResponseBudget,
 ) -> Result<Response, Error> {
-    let SearchParams { contains, key, header, json, since, until, offsets, max_found, decode } =
-        params;
+    let SearchParams {
+        contains,
+        key,
+        header,
+        json,
+        since,
+        until,
+        offsets,
+        max_found,
+        isolation,
+        decode,
+    } = params;
+    let isolation = isolation.unwrap_or_default();
     let filter =
         RecordFilter::new(&SearchConditions { contains, key, header, json, since, until })?;
     let found_max = max_found.unwrap_or(DEFAULT_MATCHES);
@@ -129,7 +145,8 @@ pub(super) async fn search(
     let since = filter.since.map(|since| format!("@{since}"));
     let starts = start_positions(offsets.as_deref(), since.as_deref(), &topic, partitions)?;
     let search =
-        TopicSearch::open(state.broker.replicas(), &topic, starts, filter, found_max).await?;
+        TopicSearch::open(state.broker.replicas(), &topic, starts, filter, isolation, found_max)
+            .await?;
     let page_decoder = PageDecoder::new(decode, &state);
     let response = SearchStream {
         state,

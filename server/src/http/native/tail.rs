@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
+use protocol::api::Isolation;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -19,12 +20,16 @@ pub(super) struct TailParams {
     /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
+    /// Selects `Next-Offset`: the last stable offset for `committed` (default), the high watermark for `uncommitted`.
+    #[param(inline)]
+    isolation: Option<Isolation>,
 }
 
-/// Returns a partition's log start offset and high watermark.
+/// Returns a partition's log start offset, last stable offset and high watermark.
 ///
 /// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as `If-Match` in a produce
-/// request to append only if no other record has been appended since.
+/// request to append only if no other record has been appended since. Here, the records of open and
+/// aborted transactions count, and so does the marker that ends a transaction.
 #[utoipa::path(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(
@@ -34,6 +39,8 @@ pub(super) struct TailParams {
     ),
     responses((status = 200, description = "The partition exists", headers(
         ("High-Watermark" = u64, description = "The offset after the last committed record"),
+        ("Last-Stable-Offset" = u64, description = "The first offset of the oldest open transaction, or else the high watermark"),
+        ("Next-Offset" = u64, description = "The offset at which a fetch from `latest` starts"),
         ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
         ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
         ("ETag" = String, description = "The last record's offset, quoted"),
@@ -52,11 +59,12 @@ pub(super) async fn tail(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
-    let tail = state.broker.replicas().tail(&topic, partition, freshness).await?;
+    let stable = state.broker.replicas().stable_ends(&topic, partition, freshness).await?;
+    let tail = stable.ends;
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
-    state.add_partition_headers(headers, &tail);
-    headers.insert("next-offset", tail.high_watermark.into());
+    state.add_partition_headers(headers, &tail, stable.last_stable_offset);
+    headers.insert("next-offset", stable.end(query.isolation.unwrap_or_default()).into());
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let last = tail.high_watermark.checked_sub(1);
     let etag = last.map_or("\"-1\"".to_owned(), |last| format!("\"{last}\""));

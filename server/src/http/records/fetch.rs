@@ -1,23 +1,26 @@
 //! Fetching from one partition, and rendering the records in the REST Proxy v2 format.
 
 use super::page::{PageBounds, PageEnd, fill_page, write_separator};
-use crate::broker::{Fetch, Fetched};
+use crate::broker::{Fetch, Fetched, long_poll};
 use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::MediaType;
 use crate::http::codec::record::{JsonRecordFormat, v2};
 use crate::http::state::HttpState;
+use crate::partition::PartitionRead;
 use bytes::BufMut;
+use protocol::api::Isolation;
 use protocol::{PartitionId, TopicName};
 
 /// Runs a fetch, and stops waiting for it when the node shuts down.
 pub(in crate::http) async fn fetch_until_shutdown(
     state: &HttpState,
     fetch: Fetch,
-) -> Result<Fetched, Error> {
+    isolation: Isolation,
+) -> Result<PartitionRead, Error> {
     tokio::select! {
         biased;
-        fetched = state.broker.replicas().fetch(fetch) => fetched,
+        read = long_poll(state.broker.replicas(), fetch, isolation) => read,
         () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }

@@ -112,6 +112,7 @@ fn parse_raw_record(
     }
     let key = key.as_deref();
     push(IncomingRecord {
+        topic: None,
         partition: None,
         timestamp,
         key,

@@ -15,6 +15,7 @@ use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use protocol::api::Isolation;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -70,7 +71,7 @@ pub(super) async fn fetch(
         wait: fetch_limits::wait(&state, &[query.timeout]),
         freshness: Freshness::Leader,
     };
-    let fetched = fetch_until_shutdown(&state, fetch).await?;
+    let fetched = fetch_until_shutdown(&state, fetch, Isolation::Committed).await?;
     let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
@@ -81,6 +82,6 @@ pub(super) async fn fetch(
     let end = v2_page(&mut buf, format, source, bounds)?;
     state.metrics.record_fetch(end.records, buf.len());
     let mut response = with_content_type(response_type.name(), buf.finish());
-    state.add_partition_headers(response.headers_mut(), &fetched.tail);
+    state.add_partition_headers(response.headers_mut(), &fetched.tail, fetched.last_stable_offset);
     Ok(response)
 }

@@ -171,6 +171,7 @@ impl Entry {
         };
         let (key, value) = (decode(&self.key)?, decode(&self.value)?);
         IncomingRecord {
+            topic: None,
             partition: self.partition_id,
             timestamp: Some(timestamp),
             key: key.as_deref(),

@@ -1,12 +1,13 @@
 //! Streams that wait at the same offset of a partition share their next chunk, so that it is fetched and rendered only
 //! once.
 
-use crate::broker::Fetched;
 use crate::http::decoding::Decode;
+use crate::partition::PartitionRead;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;
+use protocol::api::Isolation;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -22,6 +23,7 @@ pub(in crate::http) struct ChunkKey {
     /// True for server-sent events, false for NDJSON.
     pub(in crate::http) is_events: bool,
     pub(in crate::http) decode: Option<Decode>,
+    pub(in crate::http) isolation: Isolation,
 }
 
 /// Records rendered in a stream's wire format.
@@ -30,7 +32,7 @@ pub(in crate::http) struct Chunk {
     pub(in crate::http) records: u64,
     /// The offset after the chunk's last record.
     pub(in crate::http) next: u64,
-    pub(in crate::http) fetched: Fetched,
+    pub(in crate::http) fetched: PartitionRead,
     /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that first reader.
     pub(in crate::http) is_sent: AtomicBool,
 }

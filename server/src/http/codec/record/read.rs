@@ -16,6 +16,8 @@ use std::fmt;
 /// A record parsed from a request.
 #[derive(Debug)]
 pub(in crate::http) struct IncomingRecord<'a> {
+    /// The `topic` field, unparsed because only a transaction uses it.
+    pub(in crate::http) topic: Option<&'a RawValue>,
     /// The partition that the record specifies, if any.
     pub(in crate::http) partition: Option<u32>,
     /// The timestamp that the record specifies, in milliseconds.
@@ -31,7 +33,7 @@ pub(in crate::http) struct IncomingRecord<'a> {
 impl IncomingRecord<'_> {
     /// Adds the record to a request's append.
     pub(in crate::http) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
-        let Self { partition, timestamp, key, value, headers } = *self;
+        let Self { partition, timestamp, key, value, headers, .. } = *self;
         append.push(NewRecord { partition, timestamp, key, value }, &headers.iter())
     }
 }
@@ -53,9 +55,9 @@ struct RawJsonRecord<'a> {
     key_encoding: Option<Encoding>,
     #[serde(default)]
     value_encoding: Option<Encoding>,
-    /// Ignored, like `offset`, so that a fetched record can be produced again unchanged.
-    #[serde(default, rename = "topic")]
-    _topic: Option<IgnoredAny>,
+    #[serde(borrow, default)]
+    topic: Option<&'a RawValue>,
+    /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
 }
@@ -104,9 +106,19 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
     }
 
     /// Parses a `{"records": […]}` document and returns the number of records.
-    pub(in crate::http) fn parse_document(mut self, body: &[u8]) -> Result<usize, Error> {
+    pub(in crate::http) fn parse_document(self, body: &[u8]) -> Result<usize, Error> {
+        let ignored = ignored_fields(self.format);
+        self.parse_document_ignoring(body, ignored)
+    }
+
+    /// Parses the `records` of a document whose other fields are among `ignored`, and returns the number of records.
+    pub(in crate::http) fn parse_document_ignoring(
+        mut self,
+        body: &[u8],
+        ignored: &'static [&'static str],
+    ) -> Result<usize, Error> {
         let mut json = serde_json::Deserializer::from_slice(body);
-        let visitor = RecordsBodyVisitor { reader: &mut self };
+        let visitor = RecordsBodyVisitor { reader: &mut self, ignored };
         let result = visitor.deserialize(StrictObjects(&mut json)).and_then(|()| json.end());
         match (self.rejection, result) {
             (Some(rejection), _) => Err(rejection),
@@ -164,6 +176,7 @@ impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> RecordParser<F> {
         let value = decode_bytes(raw.value, value_conversion, self.depth_max, &mut self.value)
             .map_err(|error| add_context(error.into_error("value")))?;
         let incoming = IncomingRecord {
+            topic: raw.topic,
             partition: raw.partition,
             timestamp,
             key,
@@ -279,6 +292,7 @@ fn parse_timestamp(json: &str) -> Result<i64, Error> {
 
 /// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
 struct RecordsBodyVisitor<'r, F> {
+    ignored: &'static [&'static str],
     reader: &'r mut RecordParser<F>,
 }
 
@@ -310,7 +324,7 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
                     return Err(A::Error::duplicate_field("records"));
                 }
                 map.next_value_seed(RecordListVisitor { reader: &mut *self.reader })?;
-            } else if is_ignored_field(self.reader.format, &field) {
+            } else if self.ignored.contains(&field.as_str()) {
                 map.next_value::<IgnoredAny>()?;
             } else {
                 return Err(A::Error::unknown_field(&field, &["records"]));
@@ -320,23 +334,20 @@ impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
     }
 }
 
-/// Returns whether a top-level field other than `records` is ignored.
-fn is_ignored_field(format: JsonRecordFormat, field: &str) -> bool {
-    const PAGE_FIELDS: [&str; 6] = [
+/// Returns the top-level fields of a produce request that are ignored.
+fn ignored_fields(format: JsonRecordFormat) -> &'static [&'static str] {
+    const PAGE_FIELDS: [&str; 7] = [
         "next_offset",
         "high_watermark",
         "log_start_offset",
+        "last_stable_offset",
         "partitions",
         "generation",
         "delivery",
     ];
     const SCHEMA_FIELDS: [&str; 4] =
         ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
-    if format == JsonRecordFormat::Native {
-        PAGE_FIELDS.contains(&field)
-    } else {
-        SCHEMA_FIELDS.contains(&field)
-    }
+    if format == JsonRecordFormat::Native { &PAGE_FIELDS } else { &SCHEMA_FIELDS }
 }
 
 struct RecordListVisitor<'r, F> {

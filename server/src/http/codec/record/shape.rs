@@ -41,7 +41,8 @@ pub(in crate::http) struct Record {
     /// Set to `base64` if the value is a base64 string.
     #[serde(default)]
     value_encoding: Option<Encoding>,
-    /// Ignored, so that a fetched record can be produced again unchanged.
+    /// The target topic, which a transaction requires. A produce request ignores it, so that a fetched record can be
+    /// produced again unchanged.
     #[serde(default)]
     topic: Option<String>,
     /// Ignored, so that a fetched record can be produced again unchanged.
@@ -123,6 +124,8 @@ pub(in crate::http) struct Page {
     high_watermark: u64,
     /// The first offset that can be read.
     log_start_offset: u64,
+    /// The first offset of the oldest open transaction, or else the high watermark.
+    last_stable_offset: u64,
 }
 
 /// Records of several partitions, in order within each partition.
@@ -151,6 +154,10 @@ pub(in crate::http) struct PartitionPage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     log_start_offset: Option<u64>,
+    /// The first offset of the oldest open transaction, or else the high watermark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    last_stable_offset: Option<u64>,
     /// The error code, if the partition could not be read. Same as in an error response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -26,6 +26,8 @@ use crate::http::boxed::routes;
 use crate::http::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
 
+pub(super) use offsets::{CommitIn, validate_offsets};
+
 /// Returns the consumer group routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()

@@ -67,7 +67,7 @@ pub(super) struct MemberCommit {
 /// An offset to commit.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct CommitIn {
+pub(in crate::http::native) struct CommitIn {
     /// The topic that the offset belongs to.
     topic: String,
     /// The number of the partition within its topic.
@@ -97,7 +97,8 @@ impl CommitIn {
     }
 }
 
-fn validate_offsets(
+/// Validates the offsets of a commit, and checks that the caller may read their topics.
+pub(in crate::http::native) fn validate_offsets(
     principal: &RequestPrincipal,
     offsets: Vec<CommitIn>,
 ) -> Result<Vec<NewOffset>, Error> {
@@ -122,6 +123,9 @@ pub(super) async fn visible_partitions(
 }
 
 /// Returns a group's committed offsets.
+///
+/// If a transaction is about to change one of them, the request waits briefly for it to end, and then fails with the
+/// retriable error 50309.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), PartitionFilterParams),

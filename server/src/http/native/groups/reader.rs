@@ -244,7 +244,8 @@ impl GroupStream {
                     });
                 });
             let end = PageEnd::empty_if_busy(filled, found.from, page.records)?;
-            if end.records > 0 {
+            // The position also passes holes, such as transaction markers, so that the lag reaches 0.
+            if end.next > found.from {
                 page.position.0.insert(key, end.next);
                 page.records += end.records;
             }
