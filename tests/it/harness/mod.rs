@@ -8,6 +8,7 @@ pub mod consumers;
 pub mod deaf;
 pub mod demo;
 pub mod load;
+pub mod transactions;
 
 use serde_json::{Value, json};
 use std::fmt::Write as _;

@@ -286,7 +286,7 @@ async fn a_read_offset_can_be_specified_in_several_ways() {
     let empty = client.json(&format!("{path}?offset=latest")).await;
     assert_eq!(
         empty,
-        json!({ "records": [], "next_offset": 0, "high_watermark": 0, "log_start_offset": 0 })
+        json!({ "records": [], "next_offset": 0, "high_watermark": 0, "log_start_offset": 0, "last_stable_offset": 0 })
     );
     for index in 0..10 {
         let body =
