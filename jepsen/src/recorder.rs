@@ -8,6 +8,7 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::history::transaction::Step;
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
 use crate::index::OpKind;
 
@@ -33,6 +34,7 @@ struct Counts {
     fenced: u64,
     /// Commits that were acknowledged, by group.
     commits: BTreeMap<String, u64>,
+    transactions: Tally,
 }
 
 impl Counts {
@@ -98,6 +100,21 @@ impl Recorder {
         if let Some(Err(error)) = written {
             inner.failure.get_or_insert(error);
         }
+    }
+
+    /// Writes one step of the `transactions` workload.
+    pub fn record_step(&self, step: Step) {
+        match step {
+            Step::Committed(_) => self.lock().counts.transactions.ok += 1,
+            Step::Aborted(_) => self.lock().counts.transactions.fail += 1,
+            Step::Begin { .. } | Step::Committing(_) | Step::Read { .. } | Step::Final(_) => {}
+        }
+        self.record(Process::Observer, Kind::Info, Operation::Transaction(step), Detail::default());
+    }
+
+    /// Returns the number of commits (`ok`) and aborts (`fail`) so far in the `transactions` workload.
+    pub fn transactions(&self) -> Tally {
+        self.lock().counts.transactions
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

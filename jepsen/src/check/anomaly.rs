@@ -92,6 +92,13 @@ names! {
     CopyDiffers "copy-differs" "a copy of a log has different records from the original",
     MoveUnsafe "move-unsafe" "a partition under reassignment did not tolerate the failure of one node",
     RemovedReturned "removed-returned" "a permanently removed node was readmitted",
+    AbortedRead "aborted-read" "a committed read returned a record of an aborted transaction",
+    OpenRead "open-read" "a committed read returned a record of an open transaction",
+    TornTransaction "torn-transaction" "only some of the records and offsets of a transaction were committed",
+    LostOutput "lost-output" "a committed record is missing or was skipped, or a consumed input has no copy",
+    DuplicateOutput "duplicate-output" "a record of a transaction was stored twice, or an input was copied twice",
+    StableOffsetBack "stable-offset-back" "a last stable offset moved backwards",
+    StuckStableOffset "stuck-stable-offset" "a transaction still blocks a partition long after its timeout",
 }
 
 impl Name {
@@ -150,7 +157,14 @@ impl Name {
             | Name::QuotaShared
             | Name::CopyDiffers
             | Name::MoveUnsafe
-            | Name::RemovedReturned => false,
+            | Name::RemovedReturned
+            | Name::AbortedRead
+            | Name::OpenRead
+            | Name::TornTransaction
+            | Name::LostOutput
+            | Name::DuplicateOutput
+            | Name::StableOffsetBack
+            | Name::StuckStableOffset => false,
         }
     }
 
@@ -212,7 +226,14 @@ impl Name {
             | Name::QuotaShared
             | Name::CopyDiffers
             | Name::MoveUnsafe
-            | Name::RemovedReturned => None,
+            | Name::RemovedReturned
+            | Name::AbortedRead
+            | Name::OpenRead
+            | Name::TornTransaction
+            | Name::LostOutput
+            | Name::DuplicateOutput
+            | Name::StableOffsetBack
+            | Name::StuckStableOffset => None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! | those implemented by `jepsen.tests.kafka` | `inconsistent_offsets` … `int_nonmonotonic_send`, `cycle` |
 //! | stricter rules for records | `nonlinear_append` … `refused_inside` |
 //! | stricter rules for groups and metadata | `two_owners` … `nonlinear_register` |
+//! | rules for transactions | `transactions` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
 //! Offsets determine the order of records, so only the two register checks need to search for an order. All other
@@ -46,6 +47,7 @@ mod stale_fetch;
 mod steps;
 mod summary;
 mod torn_batch;
+mod transactions;
 mod trimmed_too_far;
 mod two_owners;
 mod undelivered;
@@ -101,6 +103,7 @@ const CHECKS: &[fn(&Index) -> Findings] = &[
     undelivered::check,
     redelivered::check,
     fault_guarantees::check,
+    transactions::check,
 ];
 
 /// Runs all checks on a history and returns the summary with the verdict.

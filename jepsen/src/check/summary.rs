@@ -12,6 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::anomaly::{Anomaly, Findings, Name};
+use super::transactions;
 use super::zombie_write::count_fenced;
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
 use crate::index::{FINAL_PROCESS_FIRST, Index, OpKind, Source};
@@ -155,7 +156,7 @@ impl Summary {
 }
 
 fn operations(index: &Index) -> BTreeMap<&'static str, Outcomes> {
-    let mut operations: BTreeMap<&'static str, Outcomes> = BTreeMap::new();
+    let mut operations: BTreeMap<&'static str, Outcomes> = transactions::outcomes(index);
     for op in index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST) {
         let name = match op.act {
             OpKind::Send => "send",
@@ -251,6 +252,7 @@ fn inconclusive_reasons(
             reasons.push(format!("{name} was required and never injected"));
         }
     }
+    reasons.extend(transactions::inconclusive_reason(index));
     reasons.extend(missing_final_reads(index, header));
     reasons
 }

@@ -5,6 +5,7 @@
 
 mod connection;
 mod group;
+mod transaction;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,6 +20,7 @@ use protocol::kafka::{ErrorCode, fetch, init_producer_id, list_offsets, produce}
 use super::{Appended, Failure, FetchOptions, FetchedPage, ReportedState};
 use crate::history::{Key, ProducerStamp};
 pub(super) use connection::Connections;
+pub(crate) use transaction::{DelayedEnd, Session, TransactionClient};
 
 /// The last Produce and Fetch versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 12;

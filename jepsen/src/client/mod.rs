@@ -16,6 +16,7 @@ mod kafka;
 pub mod payload;
 pub(crate) mod tls;
 mod topic;
+mod transaction;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -36,7 +37,9 @@ use ::client::Security;
 pub use group::MemberAssignment;
 use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
+pub(crate) use kafka::{DelayedEnd, Session, TransactionClient};
 pub use topic::AdminOutcome;
+pub(crate) use transaction::TransactionRecord;
 
 /// How long the client waits for a response after the broker's deadline.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);

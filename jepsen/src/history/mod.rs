@@ -22,6 +22,7 @@ mod nemesis;
 mod operation;
 mod reader;
 mod replica;
+pub mod transaction;
 mod writer;
 
 pub use event::{Attempt, Detail, Event, Kind, Outcome, Process, ProducerStamp, ReadMode};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::transaction::Step;
 use super::{Commit, Committed, Fault, GroupView, Key, Membership, Micro, Replica, State};
 
 /// A topic that is created, deleted or described.
@@ -79,6 +80,8 @@ pub enum Operation {
     Fault(Fault),
     /// `state` of the process `observer`.
     State(State),
+    /// `transaction` of the process `observer`: a step of the `transactions` workload.
+    Transaction(Step),
 }
 
 impl Operation {
@@ -109,6 +112,7 @@ impl Operation {
             Operation::ReplicaDump(_) => "replica-dump",
             Operation::Fault(fault) => &fault.name,
             Operation::State(_) => "state",
+            Operation::Transaction(_) => "transaction",
         }
     }
 

@@ -63,6 +63,9 @@ impl Builder {
                 self.index.faults.push((event_index(event.index), event.time, fault.clone()));
             }
             (_, Operation::State(state)) => self.index.states.push((event.time, state.clone())),
+            (_, Operation::Transaction(step)) => {
+                self.index.transaction_steps.push((event_index(event.index), step.clone()));
+            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }

@@ -30,6 +30,7 @@ pub use names::Names;
 pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
+use crate::history::transaction::Step;
 use crate::history::{
     Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
 };
@@ -76,6 +77,7 @@ pub struct Index {
     op_keys: Vec<(OpId, Vec<Key>)>,
     send_details: Vec<(OpId, SendDetail)>,
     group_polls: Vec<(OpId, u32, u32)>,
+    transaction_steps: Vec<(u32, Step)>,
 }
 
 impl Index {
@@ -140,6 +142,11 @@ impl Index {
     /// Returns the polls by group members, as operation, group and member.
     pub fn group_polls(&self) -> &[(OpId, u32, u32)] {
         &self.group_polls
+    }
+
+    /// Returns the steps of the `transactions` workload, each with its event index.
+    pub fn transaction_steps(&self) -> &[(u32, Step)] {
+        &self.transaction_steps
     }
 
     /// Returns the first value that was observed at an offset of a partition.

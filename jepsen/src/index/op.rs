@@ -84,7 +84,8 @@ impl OpKind {
             | Operation::FinalRead(_)
             | Operation::ReplicaDump(_)
             | Operation::Fault(_)
-            | Operation::State(_) => OpKind::Other,
+            | Operation::State(_)
+            | Operation::Transaction(_) => OpKind::Other,
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 
 use crate::check::Summary;
+use crate::history::transaction::Step;
 use crate::history::{Event, Kind, Micro, Operation, Reader, ReaderError};
 
 /// The maximum number of anomalies of each kind that are shown with their history lines.
@@ -86,6 +87,9 @@ fn describe_event(event: &Event) -> String {
                     )
                 }
             }
+        }
+        Operation::Transaction(Step::Final(state)) => {
+            format!("final read of the transaction topics; copiers at {:?}", state.offsets.values())
         }
         other => match other.micros() {
             Some(micros) => micros.iter().map(describe_micro).collect::<Vec<_>>().join("; "),

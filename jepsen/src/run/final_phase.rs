@@ -12,6 +12,7 @@ use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
 use crate::timeouts::ScaledDeadline;
+use crate::workload::{Workload, read_transaction_topics};
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -22,6 +23,7 @@ pub(super) const DEGRADED_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct FinalPhase {
     pub(super) cluster: Arc<Cluster>,
     pub(super) reader: FinalReader,
+    pub(super) workload: Workload,
     /// How long the cluster may take to recover.
     pub(super) timeout: Duration,
 }
@@ -35,6 +37,7 @@ impl FinalPhase {
         self.heal().await?;
         self.reader.write_all().await?;
         self.reader.read_all(0).await?;
+        self.read_transactions().await?;
         print_progress(
             &self.reader.recorder,
             "final phase: stopping all nodes and reading their disks",
@@ -45,7 +48,16 @@ impl FinalPhase {
             "final phase: restarting all nodes and reading again",
         );
         self.heal().await?;
-        self.reader.read_all(1).await
+        self.reader.read_all(1).await?;
+        self.read_transactions().await
+    }
+
+    async fn read_transactions(&self) -> Result<(), InjectionError> {
+        if self.workload != Workload::Transactions {
+            return Ok(());
+        }
+        let result = read_transaction_topics(&self.reader.client, &self.reader.recorder).await;
+        result.map_err(InjectionError::Lasting)
     }
 
     async fn heal(&self) -> Result<(), InjectionError> {

@@ -15,11 +15,14 @@ const GOALS_TIMEOUT: Duration = Duration::from_mins(5);
 const PAGE_RECORDS: u32 = 200;
 /// The required number of successful commits per group.
 const COMMITS_MIN: u64 = 10;
+/// The required numbers of committed and aborted transactions.
+const TRANSACTION_COMMITS_MIN: u64 = 100;
+const TRANSACTION_ABORTS_MIN: u64 = 15;
 
 /// Returns the required number of successful operations of each kind.
 const fn required_operations(workload: Workload) -> &'static [(OpKind, u64)] {
     match workload {
-        Workload::Log => &[(OpKind::Send, 150), (OpKind::Poll, 100)],
+        Workload::Log | Workload::Transactions => &[(OpKind::Send, 150), (OpKind::Poll, 100)],
         Workload::Idempotent | Workload::Compacted => &[(OpKind::Send, 150)],
         Workload::Group => &[(OpKind::Send, 150), (OpKind::Poll, 150), (OpKind::Group, 150)],
         Workload::Topics => &[(OpKind::Send, 150), (OpKind::Metadata, 10)],
@@ -44,6 +47,10 @@ pub(super) async fn wait_reached(
             Workload::Idempotent => recorder.fenced() > 0,
             Workload::Compacted => is_compacted(client, keys).await,
             Workload::Group => GROUPS.iter().all(|group| recorder.commits(group) >= COMMITS_MIN),
+            Workload::Transactions => {
+                let ended = recorder.transactions();
+                ended.ok >= TRANSACTION_COMMITS_MIN && ended.fail >= TRANSACTION_ABORTS_MIN
+            }
             Workload::Log | Workload::Topics => true,
         };
         if done { Ok(()) } else { Err(workload.to_string()) }

@@ -49,7 +49,7 @@ use crate::history::{Header, Key};
 use crate::index::OpKind;
 use crate::recorder::{Recorder, Tally};
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Load, LoadConfig, Workload};
+use crate::workload::{Load, LoadConfig, Workload, create_transaction_topics};
 use executor::FaultExecutor;
 use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
 use progress::{STATUS_INTERVAL, print_status};
@@ -163,9 +163,7 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
     let client = Client::secured(addresses, TOPIC, source, REQUEST_TIMEOUT, security)?
         .with_keys(settings.workload.record_keys());
     let kafka = cluster.nodes.iter().map(|node| (node.site.id, node.site.kafka)).collect();
-    if settings.workload == Workload::Compacted {
-        enable_compaction(&client).await?;
-    }
+    prepare_topics(settings.workload, &client).await?;
     let keys: Vec<Key> = cluster.keys().collect();
     let config = LoadConfig {
         workload: settings.workload,
@@ -209,6 +207,7 @@ async fn run_in(settings: &Settings, mut environment: Environment) -> io::Result
             values,
             final_recorder,
         ),
+        workload: settings.workload,
         timeout: if failures.is_empty() { HEAL_TIMEOUT } else { DEGRADED_HEAL_TIMEOUT },
     };
     match final_phase.run().await {
@@ -226,7 +225,8 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
         binary: settings.binary.clone(),
         engine: settings.engine.clone(),
         flags: if settings.flags.is_empty() {
-            let flags = if settings.workload == Workload::Compacted {
+            let flags = if matches!(settings.workload, Workload::Compacted | Workload::Transactions)
+            {
                 COMPACTION_FLAGS
             } else {
                 DEFAULT_FLAGS
@@ -239,6 +239,15 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
         topic: TOPIC.to_owned(),
         partitions: settings.partitions,
         is_closed: settings.is_closed,
+    }
+}
+
+/// Creates and configures the topics that the workload needs.
+async fn prepare_topics(workload: Workload, client: &Client) -> io::Result<()> {
+    match workload {
+        Workload::Compacted => enable_compaction(client).await,
+        Workload::Transactions => create_transaction_topics(client).await.map_err(io::Error::other),
+        Workload::Log | Workload::Idempotent | Workload::Group | Workload::Topics => Ok(()),
     }
 }
 

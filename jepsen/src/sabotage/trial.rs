@@ -95,6 +95,38 @@ const fn group(
     Trial { bug, workload: Workload::Group, partitions: 4, flags: &[], load: 20, acts, signs }
 }
 
+/// Returns a trial with transactions. Producers abort, stall, disappear and fence each other on their own.
+const fn transactions(
+    bug: &'static str,
+    acts: &'static [(u64, Kind, u64)],
+    signs: &'static [Symptom],
+) -> Trial {
+    Trial { workload: Workload::Transactions, partitions: 1, load: 20, ..log(bug, acts, signs) }
+}
+
+/// Faults that interrupt requests and markers, and move the leaders of partitions and coordinators.
+const FAILOVERS: &[(u64, Kind, u64)] = &[
+    (2_000, Kind::KillLeader, 300),
+    (4_000, Kind::PauseLeader, 1_500),
+    (6_000, Kind::IsolateLeader, 1_500),
+    (8_000, Kind::KillLeader, 300),
+];
+/// Restarts that make every replica restore its checkpoint.
+const RESTARTS: &[(u64, Kind, u64)] =
+    &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
+
+/// The symptoms of records that are visible although their transaction has not committed.
+const UNCOMMITTED: &[Symptom] =
+    &[Symptom::Anomaly(Name::AbortedRead), Symptom::Anomaly(Name::OpenRead)];
+/// The symptoms of a transaction that ends differently in its partitions, or never ends in one of them.
+const NOT_ATOMIC: &[Symptom] = &[
+    Symptom::Anomaly(Name::TornTransaction),
+    Symptom::Anomaly(Name::AbortedRead),
+    Symptom::Anomaly(Name::OpenRead),
+    Symptom::Anomaly(Name::LostOutput),
+    Symptom::Anomaly(Name::StuckStableOffset),
+];
+
 /// The symptoms of acknowledged records that are lost or overwritten.
 const LOST: &[Symptom] = &[Symptom::Anomaly(Name::MissingAcked), Symptom::Anomaly(Name::LostWrite)];
 /// The symptoms of a retried batch that is appended twice.
@@ -378,6 +410,19 @@ pub const TRIALS: &[Trial] = &[
         &[(1_500, Kind::Descriptors, 1_500)],
         &[Symptom::Anomaly(Name::LastingShortage)],
     ),
+    transactions("lso-is-hw", &[], UNCOMMITTED),
+    transactions("aborts-unlisted", &[], UNCOMMITTED),
+    transactions("aborts-lost-on-restart", RESTARTS, UNCOMMITTED),
+    transactions("open-not-checkpointed", RESTARTS, NOT_ATOMIC),
+    transactions("guard-ignored", FAILOVERS, NOT_ATOMIC),
+    transactions("marker-any-serial", FAILOVERS, NOT_ATOMIC),
+    transactions("late-end-taken", &[], NOT_ATOMIC),
+    transactions("markers-before-decision", FAILOVERS, NOT_ATOMIC),
+    transactions("complete-before-markers", FAILOVERS, NOT_ATOMIC),
+    transactions("timeout-keeps-epoch", &[], NOT_ATOMIC),
+    transactions("compact-past-lso", &[], NOT_ATOMIC),
+    transactions("aborted-supersedes", &[], NOT_ATOMIC),
+    transactions("pending-offsets-stable", FAILOVERS, &[Symptom::Anomaly(Name::DuplicateOutput)]),
 ];
 
 impl fmt::Display for Trial {
@@ -445,14 +490,19 @@ mod tests {
         Bug::BackupKeepsDeleted,
     ];
 
+    /// Bugs that the `transactions` workload cannot expose: it has too few producers to cause an eviction, and it makes
+    /// no backups or mirrors.
+    const OUT_OF_REACH: [Bug; 2] = [Bug::OpenProducerEvicted, Bug::CopyTakesAborted];
+
     #[test]
     fn every_bug_has_one_trial_and_an_expected_symptom() {
-        for bug in Bug::ALL.iter().filter(|bug| !DETECTED_ELSEWHERE.contains(bug)) {
+        let without_trial = [DETECTED_ELSEWHERE.as_slice(), &OUT_OF_REACH].concat();
+        for bug in Bug::ALL.iter().filter(|bug| !without_trial.contains(bug)) {
             let trials = TRIALS.iter().filter(|trial| trial.bug == bug.name());
             let symptoms: Vec<&[Symptom]> = trials.map(|trial| trial.signs).collect();
             assert!(matches!(symptoms.as_slice(), [[_, ..]]), "{}: {symptoms:?}", bug.name());
         }
-        assert_eq!(TRIALS.len() + DETECTED_ELSEWHERE.len(), Bug::ALL.len());
+        assert_eq!(TRIALS.len() + without_trial.len(), Bug::ALL.len());
         assert_eq!(VARIABLE, sabotage::VARIABLE);
     }
 

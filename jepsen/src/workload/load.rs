@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer};
+use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, transactions};
 use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
@@ -70,6 +70,9 @@ impl Load {
                 }
             };
         }
+        if config.workload == Workload::Transactions {
+            transactions::start(config.seed, (http, kafka), source, recorder, (&mut tasks, &stop))?;
+        }
         Ok(Self { stop, tasks, values })
     }
 
@@ -89,7 +92,8 @@ fn role_of(workload: Workload, slot: u32) -> ClientRole {
         | Workload::Idempotent
         | Workload::Group
         | Workload::Compacted
-        | Workload::Topics => ClientRole::Write,
+        | Workload::Topics
+        | Workload::Transactions => ClientRole::Write,
     }
 }
 

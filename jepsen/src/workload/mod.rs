@@ -6,6 +6,7 @@ mod consumer;
 mod load;
 mod pace;
 mod producer;
+mod transactions;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use std::fmt;
 
 pub use load::Load;
 pub(crate) use pace::seeded_rng;
+pub use transactions::{create_transaction_topics, read_transaction_topics};
 pub(crate) use writer::with_state;
 
 use crate::history::{Header, RetentionMode, SubscribedBy};
@@ -45,6 +47,8 @@ pub enum Workload {
     Compacted,
     /// Most clients append and read. The others create and delete topics, trim logs and change retention.
     Topics,
+    /// Clients append and read. Additional clients write, copy and read transactions on two topics of their own.
+    Transactions,
 }
 
 impl fmt::Display for Workload {
@@ -55,6 +59,7 @@ impl fmt::Display for Workload {
             Self::Group => "group",
             Self::Compacted => "compacted",
             Self::Topics => "topics",
+            Self::Transactions => "transactions",
         })
     }
 }
@@ -77,7 +82,9 @@ impl Workload {
         header.kept = match self {
             // Retention or compaction deletes records in these workloads.
             Self::Topics | Self::Compacted => RetentionMode::Limited,
-            Self::Log | Self::Idempotent | Self::Group => RetentionMode::UntilTrimmed,
+            Self::Log | Self::Idempotent | Self::Group | Self::Transactions => {
+                RetentionMode::UntilTrimmed
+            }
         };
         if self == Self::Group {
             header.subscribed_by = SubscribedBy::Subscribe;

@@ -44,6 +44,22 @@ pub(in crate::client) struct Connections {
     open: Mutex<BTreeMap<u8, (Stream, i32)>>,
 }
 
+/// A connection that its client no longer uses, but that is still open.
+pub(super) struct DetachedConnection {
+    stream: Box<Stream>,
+    last_id: i32,
+    timeout: Duration,
+}
+
+impl DetachedConnection {
+    /// Sends one request, waits for the response and discards it.
+    pub(super) async fn send<R: Request>(mut self, version: i16, request: R) {
+        let requests = [request];
+        let response = exchange(&mut self.stream, self.last_id, version, &requests);
+        drop(timeout(self.timeout, response).await);
+    }
+}
+
 impl Connections {
     pub(in crate::client) fn new(
         addresses: Vec<(u8, SocketAddr)>,
@@ -62,6 +78,12 @@ impl Connections {
             self.security.clone(),
             timeout,
         )
+    }
+
+    /// Removes the open connection to `node` from the pool, without closing it.
+    pub(super) async fn detach(&self, node: u8) -> Option<DetachedConnection> {
+        let (stream, last_id) = self.open.lock().await.remove(&node)?;
+        Some(DetachedConnection { stream: Box::new(stream), last_id, timeout: self.timeout })
     }
 
     /// Returns all nodes, starting with `first`.
