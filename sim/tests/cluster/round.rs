@@ -10,7 +10,9 @@ use jepsen::history::{Header, Key, Partition, Reader};
 use jepsen::index::Index;
 use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
-use jepsen::workload::{Load, LoadConfig, Workload};
+use jepsen::workload::{
+    Load, LoadConfig, Workload, create_transaction_topics, read_transaction_topics,
+};
 use protocol::TopicName;
 use raft::NodeId;
 use rand::RngExt;
@@ -40,6 +42,18 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of examples shown per anomaly.
 const SHOWN_MAX: usize = 5;
+/// The workloads that a round draws from.
+const WORKLOADS: [Workload; 7] = [
+    Workload::Log,
+    Workload::Idempotent,
+    Workload::Group,
+    Workload::Group,
+    Workload::Compacted,
+    Workload::Topics,
+    Workload::Transactions,
+];
+/// The environment variable that selects one workload for all rounds.
+const WORKLOAD_VARIABLE: &str = "SIM_WORKLOAD";
 
 /// The parameters of a round.
 pub struct Round {
@@ -83,18 +97,13 @@ impl Totals {
 
 impl Round {
     pub fn random(rng: &mut StdRng, number: u64) -> Self {
-        let workloads = [
-            Workload::Log,
-            Workload::Idempotent,
-            Workload::Group,
-            Workload::Group,
-            Workload::Compacted,
-            Workload::Topics,
-        ];
-        let workload = workloads[rng.random_range(0..workloads.len())];
+        let drawn = WORKLOADS[rng.random_range(0..WORKLOADS.len())];
+        let workload = selected_workload().unwrap_or(drawn);
+        // The transactional clients come on top of these.
+        let (clients, rate) = if workload == Workload::Transactions { (4, 10) } else { (8, 40) };
         Self {
             number,
-            config: LoadConfig { workload, clients: 8, rate: 40, seed: rng.random() },
+            config: LoadConfig { workload, clients, rate, seed: rng.random() },
             partitions: rng.random_range(1..=3),
             time: Duration::from_secs(rng.random_range(10..40)),
             ends_with_blackout: rng.random_range(0..3) == 0,
@@ -128,6 +137,13 @@ impl Round {
         let is_compacted = config.workload.record_keys().is_some();
         let setting = is_compacted.then_some(("cleanup.policy", "compact"));
         cluster.create_topic(&topic, self.partitions, setting).await;
+        let (http, _) = self.clients(&topic, cluster.nodes(), cluster);
+        let has_transactions = config.workload == Workload::Transactions;
+        let extra_topics = http.transaction_topics().map(|name| TopicName::new(&name).unwrap());
+        if has_transactions {
+            create_transaction_topics(&http).await.unwrap();
+            cluster.settle().await;
+        }
 
         let nodes = cluster.plan(self.operation, *time / 4);
         let header = self.header(&topic, &nodes);
@@ -147,12 +163,18 @@ impl Round {
             FinalReader::new(seed, (http.clone(), None), targets, values, final_recorder);
         reader.write_all().await.unwrap();
         reader.read_all(0).await.unwrap();
+        if has_transactions {
+            read_transaction_topics(&http, &recorder).await.unwrap();
+        }
         self.compare_disks(&topic, cluster, &mut reader);
         if self.ends_with_blackout {
             cluster.lose_quorum().await;
             cluster.blackout();
             cluster.settle().await;
             reader.read_all(1).await.unwrap();
+            if has_transactions {
+                read_transaction_topics(&http, &recorder).await.unwrap();
+            }
         }
         recorder.finish().unwrap();
         totals.add(&check_history(cluster));
@@ -160,6 +182,9 @@ impl Round {
         cluster.assert_removed_node_rejected().await;
         self.fail_over(&topic, cluster, &http).await;
         cluster.delete_topic(&topic).await;
+        for topic in extra_topics.iter().filter(|_| has_transactions) {
+            cluster.delete_topic(topic).await;
+        }
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
     }
 
@@ -266,6 +291,13 @@ async fn request_assignment(
         (None, false) => Uuid::new_v4().to_string(),
     };
     client.join(node, group, &name, SESSION_TIMEOUT).await
+}
+
+/// Returns the workload that the environment selects, if any.
+fn selected_workload() -> Option<Workload> {
+    let name = std::env::var(WORKLOAD_VARIABLE).ok()?;
+    let workload = WORKLOADS.into_iter().find(|workload| workload.to_string() == name);
+    Some(workload.unwrap_or_else(|| panic!("{WORKLOAD_VARIABLE}: no workload {name:?}")))
 }
 
 /// Returns the name that histories use for a node.
