@@ -113,15 +113,45 @@ def idempotent():
     reader.close()
 
 
-def no_transactions():
-    """They are refused at once: librdkafka would ask again after most errors, and tell of a timeout."""
-    producer = Producer({**connection.librdkafka, "transactional.id": f"t-{run}"})
+def transactions():
+    """Only committed records and offsets are visible, and a new producer fences the old one."""
+    name = topic("transactions")
+    settings = {**connection.librdkafka, "transactional.id": f"t-{run}"}
+    reader = consumer("transactions")
+    old = Producer(settings)
+    old.init_transactions(DEADLINE)
+
+    def write(producer, value, offset):
+        producer.begin_transaction()
+        producer.produce(name, value)
+        assert producer.flush(DEADLINE) == 0
+        offsets = [TopicPartition(name, 0, offset)]
+        producer.send_offsets_to_transaction(offsets, reader.consumer_group_metadata(), DEADLINE)
+
+    write(old, "first", 1)
+    old.commit_transaction(DEADLINE)
+    write(old, "aborted", 2)
+    old.abort_transaction(DEADLINE)
+    assert reader.committed([TopicPartition(name, 0)], DEADLINE)[0].offset == 1
+    write(old, "fenced", 3)
+    new = Producer(settings)
+    new.init_transactions(DEADLINE)
     try:
-        producer.init_transactions(DEADLINE)
+        old.commit_transaction(DEADLINE)
     except KafkaException as refused:
-        assert refused.args[0].fatal() and not refused.args[0].retriable(), refused
+        assert refused.args[0].fatal() and refused.args[0].code() == KafkaError._FENCED, refused
     else:
-        raise AssertionError("transactions are served")
+        raise AssertionError("a fenced producer committed")
+    write(new, "last", 4)
+    new.commit_transaction(DEADLINE)
+    assert reader.committed([TopicPartition(name, 0)], DEADLINE)[0].offset == 4
+    reader.assign([TopicPartition(name, 0, 0)])
+    assert [record.value() for record in read(reader, 2)] == [b"first", b"last"]
+    reader.close()
+    reader = consumer("uncommitted", **{"isolation.level": "read_uncommitted"})
+    reader.assign([TopicPartition(name, 0, 0)])
+    assert [record.value() for record in read(reader, 4)] == [b"first", b"aborted", b"fenced", b"last"]
+    reader.close()
 
 
 def group():
@@ -198,7 +228,7 @@ def administration():
     assert name not in admin.list_topics(timeout=DEADLINE).topics
 
 
-for part in [codecs_and_acks, idempotent, no_transactions, group, offsets, administration]:
+for part in [codecs_and_acks, idempotent, transactions, group, offsets, administration]:
     start = time.monotonic()
     part()
     print(f"confluent-kafka: {part.__name__} ({time.monotonic() - start:.1f} s)", flush=True)

@@ -25,6 +25,7 @@ import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.CreateTopicsOptions;
 import org.apache.kafka.clients.admin.DescribeClusterOptions;
+import org.apache.kafka.clients.admin.FinalizedVersionRange;
 import org.apache.kafka.clients.admin.GroupListing;
 import org.apache.kafka.clients.admin.MemberToRemove;
 import org.apache.kafka.clients.admin.NewPartitions;
@@ -32,6 +33,7 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.admin.RemoveMembersFromConsumerGroupOptions;
+import org.apache.kafka.clients.admin.TransactionState;
 import org.apache.kafka.clients.consumer.CloseOptions;
 import org.apache.kafka.clients.consumer.CloseOptions.GroupMembershipOperation;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -62,6 +64,7 @@ import org.apache.kafka.common.errors.InvalidPartitionsException;
 import org.apache.kafka.common.errors.InvalidReplicationFactorException;
 import org.apache.kafka.common.errors.InvalidTopicException;
 import org.apache.kafka.common.errors.OffsetOutOfRangeException;
+import org.apache.kafka.common.errors.ProducerFencedException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.errors.SecurityDisabledException;
 import org.apache.kafka.common.errors.ThrottlingQuotaExceededException;
@@ -107,6 +110,7 @@ public class Client extends Parts {
         parts.put("leaders", Client::leaders);
         parts.put("producers", Client::producers);
         parts.put("quotas", Client::quotas);
+        parts.put("transactions", Client::transactions);
         parts.put("not_served", Client::notServed);
         if (args.length > 1) {
             parts.keySet().retainAll(List.of(args).subList(1, args.length));
@@ -583,7 +587,8 @@ public class Client extends Parts {
         Set<Integer> nodes = get(cluster.nodes()).stream().map(Node::id).collect(Collectors.toSet());
         same(nodes, Set.of(1, 2, 3));
         require(nodes.contains(get(cluster.controller()).id()), get(cluster.controller()));
-        same(get(admin.describeFeatures().featureMetadata()).finalizedFeatures(), Map.of());
+        same(get(admin.describeFeatures().featureMetadata()).finalizedFeatures(),
+                Map.of("transaction.version", new FinalizedVersionRange((short) 2, (short) 2)));
         var rules = admin.describeAcls(AclBindingFilter.ANY).values();
         if (CONNECTION.containsKey("security.protocol")) {
             get(rules);
@@ -660,13 +665,40 @@ public class Client extends Parts {
     static void notServed() throws Exception {
         Class<UnsupportedVersionException> error = UnsupportedVersionException.class;
         refused(error, admin.describeDelegationToken().delegationTokens());
-        refused(error, admin.describeTransactions(List.of("t")).all());
-        refused(error, admin.listTransactions().all());
-        try (var producer = producer(Map.of("transactional.id", "java-" + RUN, "max.block.ms", 20_000))) {
+    }
+
+    /** An operator sees an open transaction and terminates it. Its records stay invisible. */
+    static void transactions() throws Exception {
+        String topic = topic("transactions", 1);
+        String id = "java-" + RUN;
+        TopicPartition partition = new TopicPartition(topic, 0);
+        try (var producer = producer(Map.of("transactional.id", id))) {
             producer.initTransactions();
-            throw new AssertionError("transactions are served");
-        } catch (KafkaException expected) {
-            require(expected.getMessage().contains("Ottla has no transactions"), expected);
+            producer.beginTransaction();
+            get(producer.send(new ProducerRecord<>(topic, "terminated")));
+            var described = get(admin.describeTransactions(List.of(id)).description(id));
+            same(described.state(), TransactionState.ONGOING);
+            same(described.topicPartitions(), Set.of(partition));
+            require(get(admin.listTransactions().all()).stream().anyMatch(each -> each.transactionalId().equals(id)),
+                    "the transaction is not listed");
+            get(admin.forceTerminateTransaction(id).result());
+            try {
+                producer.commitTransaction();
+                throw new AssertionError("a fenced producer committed");
+            } catch (KafkaException expected) {
+                require(expected instanceof ProducerFencedException, expected);
+            }
+        }
+        try (var producer = producer(Map.of("transactional.id", id));
+                var reader = consumer("transactions", Map.of("isolation.level", "read_committed"))) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            producer.send(new ProducerRecord<>(topic, "committed"));
+            producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(0)), reader.groupMetadata());
+            producer.commitTransaction();
+            same(reader.committed(Set.of(partition)).get(partition).offset(), 0L);
+            reader.assign(List.of(partition));
+            same(read(reader, 1).get(0).value(), "committed");
         }
     }
 }
