@@ -5,12 +5,14 @@ type Excuse struct {
 	Place, Kafka, Ottla, Why string
 }
 
+const markerEpoch = "a marker has the epoch of its transaction and not the next one, because the coordinator does the fencing"
+
 // meant are differences by intention; docs/reference/kafka-compatibility.md tells users of those that they notice.
 var meant = []Excuse{
 	{"api_versions/*: ApiKeys[*]", "there", "nothing",
-		"what is not served is not offered: transactions, tokens, share and streams groups"},
+		"what is not served is not offered: WriteTxnMarkers, tokens, share and streams groups"},
 	{"api_versions/*: *Features*", "*", "*",
-		"features are switched where brokers of several versions are upgraded; there are none here"},
+		"Ottla announces only transaction.version"},
 
 	{"*: *[__consumer_offsets]", "there", "nothing", "there is no such topic"},
 	{"metadata/neither name nor id: ErrorCode", "UNKNOWN_SERVER_ERROR", "no error",
@@ -61,8 +63,9 @@ var meant = []Excuse{
 	{"old_tools/quorum, *: *", "*", "*", "the log of the metadata is another one, and brokers are the controllers"},
 	{"cluster/the quorum: *", "*", "*", "the log of the metadata is another one, and brokers are the controllers"},
 
-	{"produce/in a transaction without one: *.ErrorCode", "no error", "INVALID_REQUEST", "there are no transactions"},
-	{"produce/the end of produced: *.Offset", "*", "*", "what was sent in a transaction is not there"},
+	{"produce/in a transaction without one: *.ErrorCode", "no error", "INVALID_RECORD",
+		"Kafka appends the batch outside the transaction, where an abort cannot remove it"},
+	{"produce/the end of produced: *.Offset", "*", "*", "Kafka has appended that batch"},
 	{"produce*: *.LogStartOffset", "0", "-1", "with an error nobody reads it"},
 	{"produce_wrong_batches/no batch: *.ErrorCode", "CORRUPT_MESSAGE", "INVALID_RECORD",
 		"clients send it again after the one, in vain"},
@@ -75,7 +78,8 @@ var meant = []Excuse{
 	{"produce_wrong_batches/bytes that are not compressed so: *.ErrorCode", "UNKNOWN_SERVER_ERROR", "INVALID_RECORD",
 		"Kafka fails, Ottla says what is wrong"},
 	{"produce_wrong_batches/the time of the server: *.ErrorCode", "no error", "INVALID_RECORD", "only a leader may say so"},
-	{"produce_wrong_batches/a transaction: *.ErrorCode", "*", "INVALID_RECORD", "there are no transactions"},
+	{"produce_wrong_batches/a transaction: *.ErrorCode", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "INVALID_RECORD",
+		"the request has no transactional id, so no permission is missing"},
 	{"produce_wrong_batches/a first offset: *.ErrorCode", "INVALID_RECORD", "no error",
 		"the leader gives the offsets, whatever a client says"},
 	{"produce_wrong_batches/*: *.BaseOffset", "*", "*", "Kafka has taken one batch more, or one less"},
@@ -85,14 +89,22 @@ var meant = []Excuse{
 		"no producer has such an epoch"},
 	{"produce_in_sequence/producers: *.LastTimestamp", "some", "-1", "it is not kept"},
 	{"producer_ids/the next epoch*: ProducerEpoch", "0", "4", "a producer keeps its id; Kafka gives it a new one"},
-	{"producer_ids/for transactions*: ErrorCode", "*", "UNSUPPORTED_VERSION", "there are no transactions"},
+
+	{"*_transactions/described after *: *.StartTimestamp", "some", "-1", "only an active transaction has a start time"},
+	{"*_transactions/producers after *: *.LastTimestamp", "some", "-1", "it is kept only while a transaction is open"},
+	{"*_transactions/producers *: *.CoordinatorEpoch", "0", "-1", "a marker names its transaction, so coordinators need no epoch"},
+	{"explicit_transactions/described *: *.Partitions", "[1 0]", "[0 1]", "Ottla sorts them"},
+	{"implicit_transactions/writing again *: *.LogAppendTime", "some", "-1", "Kafka returns the producer's time for a duplicate"},
+	{"implicit_transactions/* records *: *.RecordBatches[1].ProducerEpoch", "2", "1", markerEpoch},
+	{"implicit_transactions/* records *: *.RecordBatches[3].ProducerEpoch", "3", "2", markerEpoch},
+	{"implicit_transactions/producers after *: *.ProducerEpoch", "*", "*", markerEpoch},
+	{"implicit_transactions/producers after *: *.LastSequence", "-1", "0", markerEpoch},
 
 	{"fetch/bytes*below none: *.ErrorCode", "UNKNOWN_SERVER_ERROR", "no error", "Kafka fails, Ottla takes it as none"},
 	{"fetch/a topic twice: Topics[1]", "nothing", "there", "each is answered"},
 	{"fetch_sessions/*: SessionID", "*", "0", "there are no sessions: clients name their partitions each time"},
 	{"delete_records/the latest time of none: *", "*", "*", "Kafka names a record that is gone"},
 
-	{"find_coordinator/of a transaction: *.ErrorCode", "*", "UNSUPPORTED_VERSION", "there are no transactions"},
 	{"find_coordinator/of *: *.ErrorCode", "no error", "INVALID_GROUP_ID",
 		"groups have names of up to 255 characters that can be seen"},
 	{"*/*: Groups[joined]*", "*", "*", "a group is there once a member has joined, not once one has asked for its id"},

@@ -406,6 +406,7 @@ func deleteRecords(s *Server) {
 
 func producerIDs(s *Server) {
 	s.producer()
+	s.transactionsReady()
 	init := func(what string, fields Fields) {
 		all := Fields{"ProducerID": -1, "ProducerEpoch": -1}
 		for name, value := range fields {

@@ -39,6 +39,10 @@ var steps = []Step{
 	{"static_consumers", staticConsumers},
 	{"old_members", oldMembers},
 	{"old_tools", oldTools},
+	{"explicit_transactions", explicitTransactions},
+	{"implicit_transactions", implicitTransactions},
+	{"fencing", fencing},
+	{"list_transactions", listTransactions},
 }
 
 // nowhere is a topic that there never is.

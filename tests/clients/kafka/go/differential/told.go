@@ -27,7 +27,7 @@ var unlike = []string{"ErrorMessage", "ThrottleMillis", "UnknownTags", "Version"
 var someFields = []string{
 	"Port", "ClusterID", "ProducerID", "LeaderEpoch", "PartitionLeaderEpoch", "LogAppendTime", "TotalBytes", "UsableBytes",
 	"LastTimestamp", "Dir", "Size", "MemberEpoch", "Epoch", "AssignmentEpoch", "HeartbeatIntervalMillis",
-	"FinalizedFeaturesEpoch",
+	"FinalizedFeaturesEpoch", "StartTimestamp",
 }
 
 // onlyOne are settings that only one of them has. Those of Kafka are about files, tiers and followers.
@@ -216,6 +216,10 @@ func batches(log []byte) []kmsg.RecordBatch {
 		batch := kmsg.NewRecordBatch()
 		if batch.ReadFrom(log) != nil {
 			break
+		}
+		if batch.Attributes&controlBit != 0 {
+			// A marker has the time of the server's clock.
+			batch.FirstTimestamp, batch.MaxTimestamp = 0, 0
 		}
 		all = append(all, batch)
 		log = log[batch.Length+12:]
