@@ -2,7 +2,8 @@
 
 The load is an idempotent producer over HTTP and one over the Kafka protocol, and a consumer group of each kind. After every
 restart all of them must make progress, and topics and groups are changed through every node. At the end each acknowledged
-record must be in the log exactly once, and every group must have read it.
+record must be in the log exactly once, and every group must have read it. Transactions must be refused until
+the upgrade is finalized, and work from then on.
 """
 
 import itertools
@@ -24,7 +25,14 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Message,
+    Producer,
+    TopicPartition,
+)
 
 DEADLINE_S = 300
 NODES = (1, 2, 3)
@@ -227,6 +235,60 @@ def administer(load: Load, step: int) -> None:
             assert call(other, "GET", f"/v1/groups/{group}")["group"] == group
 
 
+def require_no_transactions(load: Load, node: int) -> None:
+    """Checks that a node of the new version refuses transactions over both protocols."""
+    body = json.dumps({"records": [{"topic": "load", "value": "refused"}]}).encode()
+    url = f"http://{load.cluster.http[node]}/v1/transactions"
+    try:
+        urllib.request.urlopen(urllib.request.Request(url, body, {"content-type": "application/json"}), timeout=60).close()
+    except urllib.error.HTTPError as error:
+        message = error.read().decode()
+        assert 400 <= error.code < 500 and "finalize" in message, f"{error.code} {message}"
+    else:
+        raise AssertionError("an HTTP transaction was accepted before finalize")
+    try:
+        Producer({**load.bootstrap, "log_level": 0, "transactional.id": "early"}).init_transactions(DEADLINE_S)
+    except KafkaException as error:
+        assert not error.args[0].retriable(), error
+    else:
+        raise AssertionError("a transactional producer was initialized before finalize")
+
+
+def transact_across(load: Load, binary: str, restart: Callable[[int], None]) -> None:
+    """Restarts each node during a Kafka transaction. The second transaction is aborted, and the others are committed."""
+    assert load.cluster.ottla(binary, "topic", "create", "atomic", "-p", str(PARTITIONS)).returncode == 0
+    producer = Producer({**load.bootstrap, "transactional.id": "upgraded", "transaction.timeout.ms": 3 * DEADLINE_S * 1000})
+    producer.init_transactions(DEADLINE_S)
+    # The old version created this group.
+    group = Consumer({**load.bootstrap, "group.id": "step-1-1"})
+    committed = []
+    for node in NODES:
+        values = [f"kafka-{node}-{partition}" for partition in range(PARTITIONS)]
+        producer.begin_transaction()
+        for partition, value in enumerate(values):
+            producer.produce("atomic", value, partition=partition)
+        producer.send_offsets_to_transaction([TopicPartition("atomic", 0, node)], group.consumer_group_metadata(), DEADLINE_S)
+        assert producer.flush(DEADLINE_S) == 0
+        restart(node)
+        if node == NODES[1]:
+            producer.abort_transaction(DEADLINE_S)
+        else:
+            producer.commit_transaction(DEADLINE_S)
+            committed += values
+            offset = node
+        assert group.committed([TopicPartition("atomic", 0)], DEADLINE_S)[0].offset == offset
+
+        records = [{"topic": "atomic", "partition": index, "value": f"http-{node}-{index}"} for index in range(PARTITIONS)]
+        headers = {"idempotency-key": f"atomic-{node}"}
+        load.until("an HTTP transaction", partial(load.cluster.request, node, "POST", "/v1/transactions", {"records": records}, headers))
+        committed += [record["value"] for record in records]
+    group.close()
+    load.until(
+        "exactly the committed records are visible",
+        lambda: sorted(load.cluster.ottla(binary, "consume", "atomic", "--no-follow").stdout.split()) == sorted(committed),
+    )
+
+
 def run(cluster: Cluster, old: str, new: str) -> None:
     for node in NODES:
         cluster.start(node, old)
@@ -257,6 +319,8 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         for binary in (new, old, new):
             for node in NODES:
                 restart(node, binary)
+                if binary == new:
+                    require_no_transactions(load, node)
                 if node == NODES[0]:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
@@ -264,8 +328,7 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         assert level() > before
         load.make_progress()
         load.is_finalized = True
-        for node in NODES:
-            restart(node, new)
+        transact_across(load, new, lambda node: restart(node, new))
         count = load.finish(new)
     finally:
         load.http_member.kill()
