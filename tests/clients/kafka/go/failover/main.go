@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"kafka-clients/demo"
 	"kafka-clients/parts"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -55,9 +56,9 @@ func main() {
 }
 
 func failover(ctx context.Context, name string, client client) {
-	cluster := start(ctx, parts.Argument("OTTLA"))
-	defer cluster.stop()
-	seeds := kgo.SeedBrokers(cluster.addresses()...)
+	cluster := demo.Start(ctx, parts.Argument("OTTLA"))
+	defer cluster.Stop()
+	seeds := kgo.SeedBrokers(cluster.Addresses()...)
 	asking := parts.Must(kgo.NewClient(seeds))
 	defer asking.Close()
 	admin := kadm.NewClient(asking)
@@ -68,7 +69,7 @@ func failover(ctx context.Context, name string, client client) {
 	ended := make(chan struct{})
 	for range members {
 		go func() {
-			client.consume(reading, cluster.addresses(), journals)
+			client.consume(reading, cluster.Addresses(), journals)
 			ended <- struct{}{}
 		}()
 	}
@@ -82,7 +83,7 @@ func failover(ctx context.Context, name string, client client) {
 	defer last()
 	produced := make(chan struct{})
 	go func() {
-		client.produce(producing, cluster.addresses(), journals)
+		client.produce(producing, cluster.Addresses(), journals)
 		close(produced)
 	}()
 	parts.Until(ctx, "every partition has a record that the group has read", journals.haveBegun)
@@ -91,7 +92,7 @@ func failover(ctx context.Context, name string, client client) {
 	for partition, leader := range settledLeaders(ctx, admin) {
 		pause(ctx, between)
 		deaths[time.Now()] = fmt.Sprintf("node %d, which led partition %d", leader, partition)
-		revive := cluster.kill(leader)
+		revive := cluster.Kill(leader)
 		pause(ctx, between)
 		revive()
 		settledLeaders(ctx, admin)

@@ -1,4 +1,5 @@
-package main
+// Package demo runs a cluster with `ottla demo`, and kills and restarts its nodes.
+package demo
 
 import (
 	"bytes"
@@ -23,7 +24,8 @@ type node struct {
 	Log   string `json:"log"`
 }
 
-type cluster struct {
+// Cluster is a running cluster of three nodes.
+type Cluster struct {
 	nodes []node
 	data  string
 	demo  *exec.Cmd
@@ -32,9 +34,10 @@ type cluster struct {
 	pipes   []io.Closer
 }
 
-func start(ctx context.Context, ottla string) *cluster {
+// Start returns once the cluster is ready.
+func Start(ctx context.Context, ottla string) *Cluster {
 	data := parts.Must(os.MkdirTemp("", "ottla-failover-"))
-	started := &cluster{data: data, demo: exec.Command(ottla, "demo", "--any-port", "--data", data, "--format", "json")}
+	started := &Cluster{data: data, demo: exec.Command(ottla, "demo", "--any-port", "--data", data, "--format", "json")}
 	output := parts.Must(started.demo.StdoutPipe())
 	parts.Check(started.demo.Start())
 	context.AfterFunc(ctx, func() { started.demo.Process.Signal(os.Interrupt) })
@@ -46,7 +49,8 @@ func start(ctx context.Context, ottla string) *cluster {
 	return started
 }
 
-func (cluster *cluster) addresses() []string {
+// Addresses returns the Kafka addresses of the nodes.
+func (cluster *Cluster) Addresses() []string {
 	var addresses []string
 	for _, node := range cluster.nodes {
 		addresses = append(addresses, node.Kafka)
@@ -54,8 +58,8 @@ func (cluster *cluster) addresses() []string {
 	return addresses
 }
 
-// kill ends a node at once, and gives what starts it again as it was.
-func (cluster *cluster) kill(id int32) (revive func()) {
+// Kill ends a node at once, and gives what starts it again as it was.
+func (cluster *Cluster) Kill(id int32) (revive func()) {
 	at := slices.IndexFunc(cluster.nodes, func(node node) bool { return node.ID == id })
 	node := &cluster.nodes[at]
 	line := parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", node.PID)))
@@ -74,8 +78,8 @@ func (cluster *cluster) kill(id int32) (revive func()) {
 	}
 }
 
-// stop ends all nodes, and removes what they had.
-func (cluster *cluster) stop() {
+// Stop ends all nodes, and removes what they had.
+func (cluster *Cluster) Stop() {
 	cluster.demo.Process.Signal(os.Interrupt)
 	for i, revived := range cluster.revived {
 		revived.Process.Signal(syscall.SIGTERM)
