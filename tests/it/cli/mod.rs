@@ -14,6 +14,7 @@ pub mod search;
 pub mod selection;
 pub mod spellings;
 pub mod tour;
+pub mod transactions;
 pub mod units;
 pub mod usage;
 pub mod waits;

@@ -4,3 +4,4 @@ pub mod consumer;
 pub mod faults;
 pub mod groups;
 pub mod producer;
+pub mod transactions;

@@ -8,3 +8,4 @@ mod mirrors;
 mod model;
 mod restores;
 pub mod site;
+mod transactions;
