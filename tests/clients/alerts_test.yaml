@@ -67,3 +67,19 @@ tests:
           - { labels: '{alertname="OttlaMirrorBehind",topic="bad"}', value: 1 }
           - { labels: '{alertname="OttlaMirrorDown",topic="bad"}', value: 1 }
           - { labels: '{alertname="OttlaMirrorMissedRecords",topic="bad"}', value: 1 }
+  - name: only an old transaction that withholds offsets fires, once for its topic
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_topic_open_transaction_age_seconds{job="ottla",instance="n1",topic="busy"}', values: 0.1+0x20 }
+      - { series: 'ottla_topic_unstable_offsets{job="ottla",instance="n1",topic="busy"}', values: 9000+0x20 }
+      - { series: 'ottla_topic_open_transaction_age_seconds{job="ottla",instance="n1",topic="unwritten"}', values: 0+60x20 }
+      - { series: 'ottla_topic_unstable_offsets{job="ottla",instance="n1",topic="unwritten"}', values: 0+0x20 }
+      - { series: 'ottla_topic_open_transaction_age_seconds{job="ottla",instance="n1",topic="stuck"}', values: 0+60x20 }
+      - { series: 'ottla_topic_unstable_offsets{job="ottla",instance="n1",topic="stuck"}', values: 1+0x20 }
+      - { series: 'ottla_topic_open_transaction_age_seconds{job="ottla",instance="n2",topic="stuck"}', values: 0+60x20 }
+      - { series: 'ottla_topic_unstable_offsets{job="ottla",instance="n2",topic="stuck"}', values: 1+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="OttlaTransactionBlocksConsumers",topic="stuck"}', value: 1 }]

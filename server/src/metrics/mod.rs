@@ -6,6 +6,7 @@
 //!   topics       the traffic of topics and the lag of consumer groups
 //!   partitions   offsets and replicas of each partition, in a separate scrape
 //!   mirrors      the state and lag of mirrored topics
+//!   transactions commits, aborts, and the transactions that hold consumers back
 //!   memory       the usage and limit of each cache and queue
 //!   process      CPU time, memory, threads and file descriptors
 //! ```
@@ -16,6 +17,7 @@ mod node;
 mod partitions;
 mod process;
 mod topics;
+mod transactions;
 
 use crate::broker::Broker;
 use crate::security::Tls;
@@ -27,6 +29,7 @@ use process::ProcessMetrics;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use topics::TopicMetrics;
+use transactions::TransactionMetrics;
 
 pub(crate) use memory::MemoryReporter;
 pub(crate) use partitions::encode_partitions;
@@ -45,6 +48,7 @@ pub(crate) fn registry(
     registry.register_collector(Box::new(NodeMetrics { broker: broker.clone(), tls }));
     registry.register_collector(Box::new(TopicMetrics(broker.clone())));
     registry.register_collector(Box::new(MirrorMetrics(broker.clone())));
+    registry.register_collector(Box::new(TransactionMetrics(broker.clone())));
     registry.register_collector(Box::new(NodeMemory { broker: broker.clone(), reporters }));
     register(registry);
     root

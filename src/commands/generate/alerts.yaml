@@ -93,6 +93,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Consumer group {{ $labels.group }} lags on {{ $labels.topic }} by {{ $value | humanizeDuration }}.
+      - alert: OttlaTransactionBlocksConsumers
+        expr: >-
+          max by (job, cluster, namespace, topic) (ottla_topic_open_transaction_age_seconds) > 300
+          and sum by (job, cluster, namespace, topic) (ottla_topic_unstable_offsets) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A transaction that has been open for {{ $value | humanizeDuration }} holds back the consumers of {{ $labels.topic }}.
       - alert: OttlaMirrorBehind
         expr: >-
           max by (job, cluster, namespace, topic) (ottla_mirror_lag_seconds) > 60

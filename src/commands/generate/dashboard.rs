@@ -87,6 +87,33 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
+        "Transactions",
+        &[
+            (
+                "Transactions per second",
+                COUNT_UNIT,
+                &[
+                    ("sum(rate(ottla_transactions_committed_total[1m]))", "committed"),
+                    (
+                        "sum by (cause) (rate(ottla_transactions_aborted_total[1m])) > 0",
+                        "aborted by {{cause}}",
+                    ),
+                ],
+            ),
+            (
+                "Age of the oldest open transaction",
+                "s",
+                &[
+                    ("max(ottla_topic_open_transaction_age_seconds) or vector(0)", "all topics"),
+                    (
+                        "topk(20, max by (topic) (ottla_topic_open_transaction_age_seconds))",
+                        "{{topic}}",
+                    ),
+                ],
+            ),
+        ],
+    ),
+    (
         "Request latency",
         &[
             (

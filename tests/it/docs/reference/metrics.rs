@@ -15,8 +15,12 @@ const INTRODUCTION: &str = "# Metrics\n\n\
     [Monitoring](../operate/monitoring.md) for the alerts and the dashboard.";
 
 /// The labels of the metrics that may have no series in this test, by name prefix.
-const LABELS_WITHOUT_SERIES: [(&str, &str); 2] =
-    [("ottla_mirror_", "topic"), ("ottla_slow_requests", "stage")];
+const LABELS_WITHOUT_SERIES: [(&str, &str); 4] = [
+    ("ottla_mirror_", "topic"),
+    ("ottla_slow_requests", "stage"),
+    ("ottla_topic_open_transaction_", "topic"),
+    ("ottla_topic_unstable_", "topic"),
+];
 
 /// Formats the metrics in the scraped text as a table.
 fn metrics_table(scraped: &str) -> String {
