@@ -15,6 +15,7 @@ import { restrictedUser } from './permissions.mjs';
 import { recordTools } from './records.mjs';
 import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
+import { transactions } from './transactions.mjs';
 
 const { values, positionals } = parseArgs({
     allowPositionals: true,
@@ -34,6 +35,7 @@ const PAGES = [
     ['topics/orders/settings', 'retention.ms', 'settings'],
     ['groups', 'billing', 'groups'],
     ['groups/billing', 'Records behind', 'group'],
+    ['transactions', 'There are no transactional ids', 'transactions'],
     ['brokers', 'serves this page', 'brokers'],
     ['moves', 'No moves are in progress', 'moves'],
     ['timeline', 'What happened', 'timeline'],
@@ -82,6 +84,7 @@ try {
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
+    await transactions(browser, positionals[0], accessible);
 } finally {
     await browser.close();
     await nodes.stop();

@@ -4,3 +4,4 @@ pub mod memory;
 pub mod monitoring;
 pub mod slow_requests;
 pub mod traces;
+pub mod transactions;

@@ -128,6 +128,11 @@ impl Principal {
         }
     }
 
+    /// Returns whether the client may perform an operation on at least one transactional id.
+    pub(crate) fn may_any_transactional_id(&self, operation: Operation) -> bool {
+        self.permissions.may_some(operation, ResourceKind::TransactionalId)
+    }
+
     /// Returns the authorization error. Its text does not reveal whether the resource exists.
     pub(super) fn denied(&self, operation: Operation, resource: &str) -> Error {
         let verb = format!("{operation:?}").to_lowercase();

@@ -16,6 +16,7 @@ const CLUSTER_OPERATIONS: &[Operation] = &[Create, Alter, Describe, DescribeConf
 const TOPIC_OPERATIONS: &[Operation] =
     &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
 const GROUP_OPERATIONS: &[Operation] = &[Read, Delete, Describe];
+const TRANSACTIONAL_ID_OPERATIONS: &[Operation] = &[Write, Describe];
 
 /// The resources to check besides the cluster.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -26,6 +27,8 @@ pub(super) struct PermissionsParams {
     topic: Option<String>,
     /// The name of a consumer group. The group does not have to exist.
     group: Option<String>,
+    /// A transactional id. The id does not have to exist.
+    transactional_id: Option<String>,
 }
 
 /// The operations that the caller may perform.
@@ -41,6 +44,12 @@ pub(super) struct CallerPermissions {
     topic: Option<Vec<Operation>>,
     /// The operations that are allowed on the group that the query names, or null if it names none.
     group: Option<Vec<Operation>>,
+    /// The operations that are allowed on at least one transactional id. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    any_transactional_id: Vec<Operation>,
+    /// The operations that are allowed on the transactional id that the query names. Absent if it names none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transactional_id: Option<Vec<Operation>>,
 }
 
 /// Lists the operations that the caller may perform.
@@ -75,6 +84,14 @@ pub(super) async fn caller_permissions(
         any_topic: allowed(TOPIC_OPERATIONS, may_on_any_topic),
         topic: query.topic.map(|topic| allowed(TOPIC_OPERATIONS, |it| may_on_topic(it, &topic))),
         group: query.group.map(|group| allowed(GROUP_OPERATIONS, |it| may_on_group(it, &group))),
+        any_transactional_id: allowed(TRANSACTIONAL_ID_OPERATIONS, |it| {
+            principal.may_any_transactional_id(it)
+        }),
+        transactional_id: query.transactional_id.map(|id| {
+            allowed(TRANSACTIONAL_ID_OPERATIONS, |it| {
+                principal.check_transactional_id(it, &id).is_ok()
+            })
+        }),
     })
 }
 

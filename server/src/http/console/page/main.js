@@ -11,12 +11,14 @@ import { Denied, usePermissions } from './permissions.js';
 import { go, href, useRoute } from './route.js';
 
 /** The pages: what the keyboard calls each, its name, and its module, which is loaded when it is first seen. A page
- * that `describesCluster` requires Describe on the cluster.
- * @type {Record<string, { key: string, name: string, describesCluster?: boolean, load: () => Promise<any> }>} */
+ * that `describesCluster` requires Describe on the cluster, and one that `describesIds` is listed for users who may describe
+ * a transactional id.
+ * @type {Record<string, { key: string, name: string, describesCluster?: boolean, describesIds?: boolean, load: () => Promise<any> }>} */
 const PAGES = {
     overview: { key: 'o', name: 'Overview', describesCluster: true, load: () => import('./pages/overview.js') },
     topics: { key: 't', name: 'Topics', load: () => import('./pages/topics.js') },
     groups: { key: 'c', name: 'Consumer groups', load: () => import('./pages/groups.js') },
+    transactions: { key: 'x', name: 'Transactions', describesIds: true, load: () => import('./pages/transactions.js') },
     brokers: { key: 'b', name: 'Brokers', load: () => import('./pages/brokers.js') },
     moves: { key: 'm', name: 'Moves', describesCluster: true, load: () => import('./pages/moves.js') },
     timeline: { key: 'l', name: 'Timeline', describesCluster: true, load: () => import('./pages/timeline.js') },
@@ -29,7 +31,10 @@ const NAME = document.title === 'Ottla' ? '' : document.title;
 
 /** Returns the pages that the user may open, each with its name in the address.
  * @param {import('./permissions.js').Permissions} may */
-const permittedPages = (may) => Object.entries(PAGES).filter(([, page]) => !page.describesCluster || may.cluster('describe'));
+const permittedPages = (may) =>
+    Object.entries(PAGES).filter(
+        ([, page]) => (!page.describesCluster || may.cluster('describe')) && (!page.describesIds || may.anyTransactionalId('describe')),
+    );
 
 function Page({ name, route, cluster, health, may }) {
     const page = Object.hasOwn(PAGES, name) ? PAGES[name] : undefined;

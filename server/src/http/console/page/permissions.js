@@ -7,10 +7,11 @@ import { useLive } from './live.js';
 const REFRESH_MS = 15_000;
 
 /** @typedef {(operation: string) => boolean} Check
- * @typedef {{ isLoaded: boolean, user: string | null, cluster: Check, anyTopic: Check, topic: Check, group: Check }} Permissions */
+ * @typedef {{ isLoaded: boolean, user: string | null, cluster: Check, anyTopic: Check, topic: Check, group: Check,
+ *     anyTransactionalId: Check, transactionalId: Check }} Permissions */
 
-/** Loads the user's permissions on the cluster and, if given, on one topic or group.
- * @param {{ topic: string } | { group: string }} [resource] @returns {Permissions} */
+/** Loads the user's permissions on the cluster and, if given, on one topic, group or transactional id.
+ * @param {{ topic: string } | { group: string } | { transactional_id: string }} [resource] @returns {Permissions} */
 export function usePermissions(resource) {
     const { data, error } = useLive(`v1/permissions${resource ? `?${new URLSearchParams(resource)}` : ''}`, REFRESH_MS);
     // An older node behind the same load balancer lacks this route. Everything is offered then.
@@ -24,6 +25,8 @@ export function usePermissions(resource) {
         anyTopic: check('any_topic'),
         topic: check('topic'),
         group: check('group'),
+        anyTransactionalId: check('any_transactional_id'),
+        transactionalId: check('transactional_id'),
     };
 }
 

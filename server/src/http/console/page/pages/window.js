@@ -2,14 +2,16 @@
 /** A page of records of several partitions, in the order of their times. Each partition has a window of offsets, so that going
  * earlier or later passes over nothing and repeats nothing. */
 
+import { extendBackwards, extendForwards, stableEnd } from './gaps.js';
+
 /** Records that are asked for at once, over all partitions. */
 const ASKED_MAX = 2000;
 
 /** @typedef {import('./record-list.js').Record} Record
  * @typedef {{ from: string, before: string, after: string, limit: number }} Wanted
  * @typedef {{ partition: number, log_start_offset: number | null, high_watermark: number | null }} Bounds
- * @typedef {{ records: Record[], starts: Map<number, number>, ends: Map<number, number>,
- *     isCut: boolean }} Window */
+ * @typedef {{ records: Record[], starts: Map<number, number>, ends: Map<number, number> }} Window
+ * @typedef {import('./gaps.js').Range} Range */
 
 /** `0:12,1:9` and back.
  * @param {Map<number, number>} places */
@@ -31,8 +33,12 @@ export async function load(wanted, partitions, fetch) {
     let each = Math.max(1, Math.min(wanted.limit, Math.floor(ASKED_MAX / partitions.length)));
     for (;;) {
         const answer = await fetch(request(wanted, partitions, each));
-        const page = choose(wanted, answer, each);
-        if (each === 1 || !page.isCut) return { answer, ...page };
+        const { ranges, cut } = covered(wanted, answer, each);
+        if (each === 1 || cut.size === 0) {
+            const extend = isBackwards(wanted) ? extendBackwards : extendForwards;
+            await extend(ranges.filter((range) => !cut.has(range)), each, fetch);
+            return { answer, ...choose(wanted, ranges) };
+        }
         each = Math.ceil(each / 4);
     }
 }
@@ -53,34 +59,42 @@ function request({ from, before, after }, partitions, each) {
     return new URLSearchParams({ offsets, max_records_each: String(each), decode: 'schema' });
 }
 
-/** The records of an answer that belong on the page, and which offsets it covers. Partitions are merged by the times of their
- * next records: within one the order is that of the offsets, whatever its times are.
- * @param {Wanted} wanted @param {any} answer @param {number} each @returns {Window} */
-function choose(wanted, answer, each) {
-    const backwards = isBackwards(wanted);
+/** The range of offsets that an answer covers in each partition. A page that is read backwards lacks the newest records of a
+ * partition in `cut`.
+ * @param {Wanted} wanted @param {any} answer @param {number} each @returns {{ ranges: Range[], cut: Set<Range> }} */
+function covered(wanted, answer, each) {
     const bounds = read(wanted.before);
-    /** @type {Map<number, Record[]>} */
-    const queues = new Map();
-    const [starts, ends] = [new Map(), new Map()];
-    let isCut = false;
+    const isOldest = wanted.from === 'earliest' && wanted.before === '' && wanted.after === '';
+    /** @type {Range[]} */
+    const ranges = [];
+    const cut = new Set();
     // Answers come in any order, and of records of the same time the first partition's go first.
-    const partitions = [...answer.partitions].sort((a, b) => a.partition - b.partition);
-    for (const { partition, next_offset: next, log_start_offset: first, high_watermark: last } of partitions) {
+    for (const it of [...answer.partitions].sort((a, b) => a.partition - b.partition)) {
+        const { partition, next_offset: next, log_start_offset: first } = it;
         if (next === undefined) continue;
-        const own = answer.records.filter((/** @type {Record} */ it) => it.partition === partition);
-        const bound = bounds.get(partition) ?? last;
-        if (backwards && own.length < each && next < bound) {
-            isCut = true;
-            starts.set(partition, bound);
-            ends.set(partition, bound);
+        const last = stableEnd(it);
+        const own = answer.records.filter((/** @type {Record} */ record) => record.partition === partition);
+        const bound = Math.min(bounds.get(partition) ?? last, last);
+        if (isBackwards(wanted) && own.length < each && next < bound) {
+            ranges.push({ partition, first, last, start: bound, end: bound, records: [] });
+            cut.add(ranges.at(-1));
             continue;
         }
-        const end = bounds.get(partition) ?? next;
-        const records = own.filter((/** @type {Record} */ it) => it.offset < end);
-        queues.set(partition, backwards ? records.reverse() : records);
-        starts.set(partition, backwards ? Math.max(first, end - each) : (records[0]?.offset ?? next));
-        ends.set(partition, end);
+        const end = bounds.has(partition) ? bound : Math.min(next, last);
+        const records = own.filter((/** @type {Record} */ record) => record.offset < end);
+        ranges.push({ partition, first, last, start: isOldest ? first : (records[0]?.offset ?? end), end, records });
     }
+    return { ranges, cut };
+}
+
+/** The records that belong on the page, and which offsets it covers. Partitions are merged by the times of their next records:
+ * within one the order is that of the offsets, whatever its times are.
+ * @param {Wanted} wanted @param {Range[]} ranges @returns {Window} */
+function choose(wanted, ranges) {
+    const backwards = isBackwards(wanted);
+    const queues = new Map(ranges.map((it) => [it.partition, backwards ? it.records.reverse() : it.records]));
+    const starts = new Map(ranges.map((it) => [it.partition, it.start]));
+    const ends = new Map(ranges.map((it) => [it.partition, it.end]));
     /** @type {Record[]} */
     const records = [];
     while (records.length < wanted.limit) {
@@ -94,5 +108,5 @@ function choose(wanted, answer, each) {
     for (const [partition, [left]] of queues) {
         if (left) (backwards ? starts : ends).set(partition, backwards ? left.offset + 1 : left.offset);
     }
-    return { records, starts, ends, isCut };
+    return { records, starts, ends };
 }
