@@ -33,6 +33,7 @@ use super::cli::stop::ShutdownSignals;
 use clap::{Args, Subcommand};
 use client::Client;
 use nodes::{NodesArgs, TemporaryCluster, TemporaryClusterOptions};
+use options::transactions::TransactionsArgs;
 use options::{
     ChurnArgs, ConnectionsArgs, DecommissionArgs, EndToEndArgs, FailoverArgs, IdleArgs,
     ProduceArgs, ScanArgs, SuiteArgs, WorkArgs,
@@ -56,6 +57,7 @@ Examples:
   ottla bench e2e --demo --rate 1000 --path single --subscribers 200
   ottla bench produce --server a:8080 --duration 60s --format json
   ottla bench failover --demo --times 30 --fault kill
+  ottla bench transactions --demo                            cost of transactions, and small transactions per second
   ottla bench work --demo                                    system calls, flushes and bytes per request")]
 pub(super) struct BenchArgs {
     #[command(subcommand)]
@@ -78,6 +80,8 @@ enum BenchCommand {
     E2e(Box<EndToEndArgs>),
     /// Measure writes while consumers repeatedly read preloaded records
     Mixed(Box<ScanArgs>),
+    /// Measure transactional against idempotent write throughput, and small transactions per second
+    Transactions(TransactionsArgs),
     /// Count the flushes, frames and system calls per request; machine load barely affects these counts
     Work(WorkArgs),
     /// Kill, stop and pause leaders; measure the gap in acknowledgements and check for lost records
@@ -101,6 +105,7 @@ impl BenchCommand {
             Self::Consume(_) => "consume",
             Self::E2e(_) => "e2e",
             Self::Mixed(_) => "mixed",
+            Self::Transactions(_) => "transactions",
             Self::Work(_) => "work",
             Self::Failover(_) => "failover",
             Self::Decommission(_) => "decommission",
@@ -133,6 +138,7 @@ pub(super) async fn run(
         BenchCommand::Mixed(args) => {
             run_plan(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
+        BenchCommand::Transactions(args) => transactions(&args, client, results, stop).await,
         BenchCommand::Work(args) => {
             let options = TemporaryClusterOptions::unsecured(args.engine);
             run_on_temporary_nodes(options, client, results, stop, scenarios::work::run)
@@ -266,6 +272,23 @@ async fn run_on_temporary_topic(
             Err(Failure { hint: hint.or(combined.hint.clone()), ..combined })
         }
     }
+}
+
+async fn transactions(
+    args: &TransactionsArgs,
+    client: &Client,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
+) -> Result<(), Failure> {
+    let load = args.check()?;
+    let options = TemporaryClusterOptions {
+        auth_mode: args.closed.auth_mode(),
+        ..TemporaryClusterOptions::unsecured(args.engine.clone())
+    };
+    let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+        scenarios::transactions::run(args, &load, nodes, client, output).await
+    };
+    run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
 }
 
 async fn failover(

@@ -7,4 +7,5 @@ pub(super) mod recorder;
 pub(super) mod schedule;
 pub(super) mod steady;
 pub(super) mod subscriber;
+pub(super) mod transactions;
 pub(super) mod workers;

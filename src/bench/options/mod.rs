@@ -2,6 +2,7 @@
 
 pub(super) mod batch;
 pub(super) mod rate;
+pub(super) mod transactions;
 
 use super::nodes::{BenchSecureFlag, NodesArgs};
 use crate::cli::acks::AcksArg;

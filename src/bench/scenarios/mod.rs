@@ -8,4 +8,5 @@ pub(super) mod idle;
 pub(super) mod plan;
 pub(super) mod run;
 pub(super) mod suite;
+pub(super) mod transactions;
 pub(super) mod work;

@@ -110,6 +110,17 @@ pub(in crate::bench) async fn fetch(
     Ok((partition, connection))
 }
 
+/// Sends a request in a flexible version and returns its response.
+pub(in crate::bench) async fn call<R: Request>(
+    connection: Connection,
+    version: i16,
+    request: &R,
+) -> io::Result<(R::Response, Connection)> {
+    let (response, connection) =
+        connection.exchange_frames(&encode_frame(version, request)).await?;
+    Ok((decode_response::<R>(&response, version)?, connection))
+}
+
 fn encode_frame<R: Request>(version: i16, request: &R) -> Bytes {
     let api = find_api(R::KEY).expect("the API key is in the table of supported APIs");
     let client_id = Some("ottla-bench".to_owned());

@@ -4,6 +4,7 @@ pub(super) mod connection;
 pub(super) mod fetcher;
 pub(super) mod kafka;
 pub(super) mod login;
+pub(super) mod producer;
 pub(super) mod record;
 pub(super) mod request;
 pub(super) mod target;

@@ -283,3 +283,26 @@ async fn bench_leaves_an_existing_cluster_unchanged() {
     assert!(!rejected.status.success());
     assert_eq!(topics().await, before, "after a rejected run");
 }
+
+#[test]
+fn the_transaction_loads_read_back_what_they_committed() {
+    let report =
+        report("bench transactions --demo --duration 1s --warm-up 0s --producers 2 --batch 10");
+    let cases = report["cases"].as_array().unwrap();
+    let names: Vec<&Value> = cases.iter().map(|case| &case["name"]).collect();
+    assert_eq!(names, ["idempotent", "transactional", "small"]);
+    // Each producer completes at least one repetition, however slow the machine is.
+    for (case, records_each) in cases.iter().zip([60, 60, 3]) {
+        let records = case["verified"]["records"].as_u64().unwrap();
+        assert!(records >= 2 * records_each && records % records_each == 0, "{case}");
+        assert_eq!(case["transactions_per_second"].is_null(), case["name"] == "idempotent");
+    }
+    for (flags, message) in [
+        ("--commit-interval 2m", "--commit-interval must be 1ms to 1m"),
+        ("--batch 1MiB", "× --partitions 6"),
+    ] {
+        let output = ottla(&format!("bench transactions --demo {flags}"));
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+    }
+}
