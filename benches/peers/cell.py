@@ -15,7 +15,8 @@ RECORD_BYTES = 100
 # Strace is attached for so long.
 TAIL_SECONDS = 3
 # Records that may be acknowledged by the same barrier, of a cell: all that are under way at once.
-UNDER_WAY = {"single": 64, "batched": 8192}
+UNDER_WAY = {"single": 64, "batched": 8192, "transactional": 8192, "small-transactions": 48}
+SMALL_TRANSACTION_RECORDS = 3
 # Replicas that must have made a barrier.
 MAJORITY = 2
 
@@ -109,10 +110,12 @@ def watched(
         raise RuntimeError(f"{cluster.name} {cell}: {lost} acknowledged records are not there")
     millions = result["records"] / 1e6
     per_thousand = 1000 * syncs / max(acknowledged, 1)
+    transactions = result["records"] / SMALL_TRANSACTION_RECORDS / result["seconds"]
     return {
         "system": cluster.name,
         "tier": cluster.tier,
         "cell": cell,
+        **({"transactions_per_second": transactions} if cell == "small-transactions" else {}),
         "records_per_second": result["records"] / result["seconds"],
         "megabytes_per_second": result["records"] * RECORD_BYTES / result["seconds"] / 1e6,
         "p50_ms": result["p50_ms"],

@@ -3,6 +3,7 @@
 from statistics import median
 
 COLUMNS = (
+    ("transactions/s", "transactions_per_second", ",.0f"),
     ("records/s", "records_per_second", ",.0f"),
     ("MB/s", "megabytes_per_second", ".2f"),
     ("p50 ms", "p50_ms", ".1f"),
@@ -20,14 +21,15 @@ def lines(report: dict) -> list[str]:
     cells = report["cells"]
     for tier, cell in dict.fromkeys((one["tier"], one["cell"]) for one in cells):
         rows = [one for one in cells if (one["tier"], one["cell"]) == (tier, cell)]
+        columns = [column for column in COLUMNS if column[1] in rows[0]]
         text += ["", f"**{tier}, {cell}**", ""]
-        text.append("| system | " + " | ".join(head for head, _, _ in COLUMNS) + " |")
-        text.append("|---|" + "---:|" * len(COLUMNS))
+        text.append("| system | " + " | ".join(head for head, _, _ in columns) + " |")
+        text.append("|---|" + "---:|" * len(columns))
         for system in report["systems"]:
             runs = [one for one in rows if one["system"] == system]
             if not runs:
                 continue
-            values = (format(median(run[key] for run in runs), form) for _, key, form in COLUMNS)
+            values = (format(median(run[key] for run in runs), form) for _, key, form in columns)
             note = "" if all(run["tier_proven"] for run in runs) else " (tier not proven)"
             failed = sum(run["failed"] for run in runs)
             note += f" ({failed} failed)" if failed else ""

@@ -27,7 +27,7 @@ func main() {
 	system := flag.String("system", "", "ottla, ottla-kafka, kafka, nats, rabbitmq or etcd")
 	addresses := flag.String("addresses", "", "host:port of each node, in the nodes' order")
 	tier := flag.String("tier", string(MajorityFsync), "leader-cache, majority-cache or majority-fsync")
-	cell := flag.String("cell", "single", "single, batched or failover")
+	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions or failover")
 	name := flag.String("name", "peers", "what the logs are called")
 	logs := flag.Int("logs", 6, "partitions, streams or queues")
 	warm := flag.Duration("warm", 3*time.Second, "before the window")
@@ -61,6 +61,11 @@ func run(name string, plan Plan, spans Spans) error {
 		result = single(system, plan.Logs, spans)
 	case Batched:
 		result = batched(system, plan.Logs, spans)
+	case Transactional, SmallTransactions:
+		if result, err = transactions(system, plan, spans); err == nil {
+			say(result)
+		}
+		return err
 	default:
 		return fmt.Errorf("no cell %q", plan.Cell)
 	}

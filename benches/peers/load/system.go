@@ -26,6 +26,10 @@ const (
 	// Batched: records are handed over as fast as the client takes them; it gathers them as it does
 	// when nobody configures it.
 	Batched Cell = "batched"
+	// Transactional: the load of Batched, with a commit every 100 ms.
+	Transactional Cell = "transactional"
+	// SmallTransactions: transactions of one record in each of three partitions, and one group offset.
+	SmallTransactions Cell = "small-transactions"
 	// Failover: a record every few milliseconds, while leaders are killed.
 	Failover Cell = "failover"
 )
