@@ -36,6 +36,7 @@ fn table(header: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
 fn parse_permissions(cell: &str) -> Vec<Permission> {
     let parse = |text: &str| match text.split([' ', ';']).collect::<Vec<_>>()[..] {
         [operation, "on", _, resource, ..] => {
+            let resource = resource.replace("transactional", "transactional_id");
             Some((operation.replace("Configs", "_Configs").to_uppercase(), resource.to_uppercase()))
         }
         _ => None,
@@ -104,15 +105,19 @@ impl Node {
         let mut users = Vec::new();
         for permission in required {
             let name = format!("without{}", suffix(permission));
-            let all = ["TOPIC", "GROUP", "CLUSTER"].map(|it| acl(&name, "ALLOW", ("ALL", it), "*"));
+            let all = ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID"]
+                .map(|it| acl(&name, "ALLOW", ("ALL", it), "*"));
             // Also deny the two cluster permissions that can substitute for topic permissions.
             let denied = [
                 (&*permission.0, &*permission.1),
                 ("CREATE", "CLUSTER"),
                 ("IDEMPOTENT_WRITE", "CLUSTER"),
             ];
-            self.add_user(&name, [all, denied.map(|it| acl(&name, "DENY", it, "*"))].concat())
-                .await;
+            self.add_user(
+                &name,
+                [&all[..], &denied.map(|it| acl(&name, "DENY", it, "*"))].concat(),
+            )
+            .await;
             users.push((name, false));
         }
         let name = format!("only{}", required.iter().map(suffix).collect::<String>());
@@ -204,8 +209,10 @@ impl ApiChecker {
         for (user, is_allowed) in self.node.users_for(&parse_permissions(required)).await {
             let mut connection = self.node.kafka(&user, PASSWORD).await.unwrap();
             let response = format!("{:?}", connection.call(version, &request).await);
-            // TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
-            let is_denied = (29..=31).any(|code| response.contains(&format!("error_code: {code}")));
+            // TOPIC_, GROUP_, CLUSTER_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+            let is_denied = [29, 30, 31, 53]
+                .iter()
+                .any(|code| response.contains(&format!("error_code: {code}")));
             assert_eq!(!is_denied, is_allowed, "{} by {user}: {response}", R::NAME);
         }
         self.checked.insert(R::NAME);
@@ -250,6 +257,12 @@ async fn each_kafka_request_requires_its_documented_permission() {
         consumer_group_heartbeat { it.group_id = g(); it.member_id = g(); it.member_epoch = 1; it.subscribed_topic_names = Some(vec![t()]) }
         describe_groups { it.groups.push(g()) }
         consumer_group_describe { it.group_ids.push(g()) }
+        add_partitions_to_txn { it.transactional_id = g(); push_default(&mut it.topics).name = t(); it.topics[0].partitions.push(0) }
+        add_offsets_to_txn { it.transactional_id = g(); it.group_id = g() }
+        txn_offset_commit { it.transactional_id = g(); it.group_id = g(); push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
+        end_txn { it.transactional_id = g() }
+        describe_transactions { it.transactional_ids.push(g()) }
+        list_transactions {}
         delete_groups { it.groups_names.push(g()) }
         delete_topics { it.topic_names.push(t()) }
         create_acls { _ = push_default(&mut it.creations) }
@@ -270,6 +283,43 @@ async fn each_kafka_request_requires_its_documented_permission() {
         checker.checked,
         served.iter().map(|it| find_api(it.api_key).unwrap().name).collect()
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transactional_id_is_hidden_from_and_unusable_by_other_users() {
+    let mut node = Node::start(&[]).await;
+    for user in ["ann", "eve"] {
+        let id = acl(user, "ALLOW", ("WRITE", "TRANSACTIONAL_ID"), user);
+        node.add_user(user, vec![id, acl(user, "ALLOW", ("WRITE", "TOPIC"), "t")]).await;
+    }
+    let find =
+        api::find_coordinator::Request { key: "ann".into(), key_type: 1, ..Default::default() };
+    let init = api::init_producer_id::Request {
+        transactional_id: Some("ann".into()),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    let mut ann = node.kafka("ann", PASSWORD).await.unwrap();
+    eventually("the owner has a producer id", async || {
+        let is_found = ann.call(2, &find).await.error_code == 0;
+        (is_found && ann.call(4, &init).await.error_code == 0).then_some(())
+    })
+    .await;
+
+    let denied = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0;
+    let mut eve = node.kafka("eve", PASSWORD).await.unwrap();
+    assert_eq!(eve.call(2, &find).await.error_code, denied);
+    assert_eq!(eve.call(4, &init).await.error_code, denied);
+    let mut produce = produce_request("t", &["a"]);
+    produce.transactional_id = Some("ann".into());
+    assert_eq!(eve.call(12, &produce).await.responses[0].partition_responses[0].error_code, denied);
+    let list = api::list_transactions::Request::default();
+    eventually("the owner sees its id", async || {
+        (ann.call(0, &list).await.transaction_states.len() == 1).then_some(())
+    })
+    .await;
+    let listed = eve.call(0, &list).await;
+    assert_eq!((listed.error_code, listed.transaction_states.len()), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,27 @@
+//! Transactions in both Kafka protocols, before and after KIP-890.
+
+mod coordinator;
+mod failures;
+mod offsets;
+mod producer;
+mod reads;
+mod session;
+
+use crate::consumers::create_topic;
+use crate::http::cluster::Cluster;
+use server::config::Config;
+
+/// Starts one node with the given topics, each with one partition. Also returns the node's Kafka address.
+async fn start(topics: &[&str], configure: impl Fn(&mut Config)) -> (Cluster, Vec<String>) {
+    let cluster = Cluster::start_with(1, configure).await;
+    for topic in topics {
+        create_topic(cluster.broker(0), topic, 1).await;
+    }
+    let addresses = addresses_of(&cluster);
+    (cluster, addresses)
+}
+
+fn addresses_of(cluster: &Cluster) -> Vec<String> {
+    let servers = cluster.servers.iter().flatten();
+    servers.map(|server| server.kafka_addresses()[0].to_string()).collect()
+}
