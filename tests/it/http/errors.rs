@@ -1,11 +1,14 @@
 //! Triggers every row of the error table over HTTP, and checks the response against the row.
 
+use crate::harness::transactions::TransactionalProducer;
 use crate::http::cluster::{Client, Cluster, HttpServer, eventually};
 use protocol::batch::{BatchBuilder, Compression};
 use protocol::{ErrorKind, WriteOutcome};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use server::broker::NotServed;
 use server::http::Limits;
+use server::transaction::TransactionalId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,6 +29,11 @@ const TRIGGERED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
         ErrorKind::NotAllowed,
         "tests/it/security/secured.rs",
         "an_authenticated_user_is_authorized_according_to_the_acls",
+    ),
+    (
+        ErrorKind::InvalidTransactionTimeout,
+        "tests/it/kafka/transactions/coordinator.rs",
+        "invalid_requests_are_rejected_and_change_nothing",
     ),
 ];
 
@@ -88,6 +96,7 @@ async fn every_error_in_the_error_table_can_be_triggered() {
     body_errors(&mut observed, &cluster.client(0)).await;
     producer_errors(&mut observed, &cluster.client(0)).await;
     group_errors(&mut observed, &cluster.client(0)).await;
+    transaction_errors(&mut observed, &cluster).await;
     limit_errors(&mut observed, &cluster).await;
     damaged_log_error(&mut observed, &mut cluster).await;
     cluster.stop().await;
@@ -336,6 +345,45 @@ async fn producer_errors(observed: &mut ObservedErrors, client: &Client) {
     assert_eq!(client.json(records).await["high_watermark"], 2);
 }
 
+/// Triggers the errors for transactional ids, and for offsets that an open transaction holds.
+async fn transaction_errors(observed: &mut ObservedErrors, cluster: &Cluster) {
+    let client = cluster.client(0);
+    let abort = |id: &str| client.request(Method::POST, &format!("/v1/transactions/{id}/abort"));
+    let mut producer = TransactionalProducer::start(cluster, "p").await;
+    observed.trigger(ErrorKind::UnknownTransaction, client.get("/v1/transactions/none")).await;
+    observed.trigger(ErrorKind::UnknownTransaction, abort("none")).await;
+    observed.trigger(ErrorKind::InvalidTransactionState, abort("p")).await;
+    producer.send_offset("pending", "t", 0, 0).await;
+    let offsets = client.get("/v1/groups/pending/offsets?partitions=t:0");
+    observed.trigger(ErrorKind::UnstableOffsets, offsets).await;
+    producer.abort().await;
+
+    let record = json!({ "topic": "keyed", "key": "k", "value": "x".repeat(100_000) });
+    let mut timeouts = (1..50).cycle();
+    let body = eventually("a transaction times out before its commit", async || {
+        let path = format!("/v1/transactions?timeout_ms={}", timeouts.next().unwrap());
+        let request = client.request(Method::POST, &path).json(&json!({ "records": [record] }));
+        let body: Value = request.send().await.unwrap().json().await.unwrap();
+        (body["error_code"] == ErrorKind::TransactionAborted.row().code).then_some(body)
+    })
+    .await;
+    observed.check_body(ErrorKind::TransactionAborted, &body, false);
+}
+
+/// Triggers the error for a transactional id whose previous transaction cannot end, because one of its partitions is on
+/// the stopped node. The broker is called directly, because the HTTP and Kafka handlers translate this error.
+async fn concurrent_transactions_error(observed: &mut ObservedErrors, cluster: &Cluster, id: &str) {
+    let (id, kind) = (TransactionalId::new(id).unwrap(), ErrorKind::ConcurrentTransactions);
+    let mut nodes = [0, 2].into_iter().cycle();
+    eventually("the coordinator waits for the marker", async || {
+        let transactions = cluster.broker(nodes.next().unwrap()).transactions();
+        let result = Box::pin(transactions.init_producer(&id, 60_000, None)).await;
+        matches!(result, Err(NotServed::Failed(error)) if error.kind == kind).then_some(())
+    })
+    .await;
+    observed.0.insert(kind.row().code, kind);
+}
+
 /// Triggers the errors for exceeding the limits of the HTTP server.
 async fn limit_errors(observed: &mut ObservedErrors, cluster: &Cluster) {
     let server = HttpServer::start(
@@ -492,6 +540,9 @@ async fn unavailability_errors(observed: &mut ObservedErrors, mut cluster: Clust
     .await;
     observed.check_response(ErrorKind::OutcomeUnknown, Method::POST, response).await;
 
+    let mut producer = TransactionalProducer::start(&cluster, "blocked").await;
+    producer.produce("one", remote.as_i64().unwrap().try_into().unwrap(), &["open"]).await;
+
     cluster.stop_node(1).await;
     eventually("the leader has too few in-sync replicas", async || {
         let body: Value = produce().send().await.unwrap().json().await.unwrap();
@@ -521,6 +572,8 @@ async fn unavailability_errors(observed: &mut ObservedErrors, mut cluster: Clust
     assert_eq!((&rejected["partition"], &rejected["offset"]), (&remote, &Value::Null));
     assert_eq!(rejected["error_code"], ErrorKind::BrokerUnavailable.row().code);
     assert_eq!(rejected["outcome"], "not_appended");
+
+    concurrent_transactions_error(observed, &cluster, "blocked").await;
 
     // Without a quorum, the leader cannot confirm its leadership, and soon loses it.
     let local_path = format!("/v1/topics/three/partitions/{local}/records");

@@ -11,3 +11,4 @@ mod root_certificates;
 mod sasl;
 mod single_sign_on;
 mod terminal;
+mod transactions;

@@ -1,0 +1,79 @@
+//! The permissions of atomic writes and of transactional ids over HTTP.
+
+use super::node::{Node, log_in_plain};
+use crate::harness::transactions::TransactionalProducer;
+use crate::security::secured::admin_credentials;
+use protocol::kafka::ErrorCode;
+use reqwest::Client;
+use serde_json::{Value, json};
+
+async fn allow(node: &Node, operation: &str, resource: &str, name: &str) {
+    let cluster = node.send_as_admin("GET /v1/cluster", Value::Null).await["cluster_id"].take();
+    let acl = json!({
+        "principal": "User:alice", "host": "*", "permission": "ALLOW", "operation": operation,
+        "resource_type": resource, "pattern_type": "LITERAL", "resource_name": name,
+    });
+    node.send_as_admin(&format!("POST /v3/clusters/{}/acls", cluster.as_str().unwrap()), acl).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_reach_only_what_the_caller_is_allowed() {
+    let node = Node::start(&[]).await;
+    node.cluster.create_default_topic("in").await;
+    node.cluster.create_default_topic("out").await;
+    let alice = node.add_user("alice").await;
+    let body = json!({
+        "records": [{ "topic": "t", "partition": 0 }, { "topic": "out", "partition": 0 }],
+        "group": "g", "offsets": [{ "topic": "in", "partition": 0, "offset": 0 }],
+    });
+    let write = async |client: &Client| -> Value {
+        let request = client.post(node.url("/v1/transactions")).header("idempotency-key", "k");
+        request.json(&body).send().await.unwrap().json().await.unwrap()
+    };
+    for (operation, resource, name) in [
+        ("READ", "GROUP", "g"),
+        ("READ", "TOPIC", "in"),
+        ("WRITE", "TOPIC", "t"),
+        ("WRITE", "TOPIC", "out"),
+    ] {
+        let error = write(&alice).await;
+        assert_eq!(error["error_code"], 40301, "{error}");
+        assert!(error["message"].as_str().unwrap().ends_with(&format!("{name:?}")), "{error}");
+        allow(&node, operation, resource, name).await;
+    }
+    let receipt = write(&alice).await;
+    assert_eq!(receipt["batches"][1]["offset"], 0, "a denied request appended: {receipt}");
+    assert_eq!(write(&node.cluster.client).await["duplicate"], false, "users share keys");
+    assert_eq!(write(&alice).await["duplicate"], true);
+
+    node.cluster.create_default_topic("secret").await;
+    let (admin, password) = admin_credentials(&node.security_dir);
+    for id in ["a-hidden", "b", "c-hidden", "d", "e-hidden"] {
+        let mut connection = node.kafka(None).await;
+        assert_eq!(log_in_plain(&mut connection, &admin, &password).await, ErrorCode(0));
+        let mut producer = TransactionalProducer::over(vec![connection], id).await;
+        if id == "b" {
+            producer.produce("t", 0, &["x"]).await;
+            producer.produce("secret", 0, &["x"]).await;
+        }
+    }
+    let get = async |path: &str| -> Value {
+        alice.get(node.url(path)).send().await.unwrap().json().await.unwrap()
+    };
+    assert_eq!(get("/v1/transactions").await, json!({ "transactions": [], "next": null }));
+    allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "b").await;
+    allow(&node, "DESCRIBE", "TRANSACTIONAL_ID", "d").await;
+    // Not even the cursor names a hidden id.
+    for (query, id, next) in [("limit=1", "b", json!("b")), ("limit=2&after=b", "d", Value::Null)] {
+        let page = get(&format!("/v1/transactions?{query}")).await;
+        assert_eq!(page["transactions"].as_array().unwrap().len(), 1, "{page}");
+        assert_eq!(page["transactions"][0]["transactional_id"], id, "{page}");
+        assert_eq!(page["next"], next, "{page}");
+    }
+    let view = get("/v1/transactions/b").await;
+    assert_eq!(view["partitions"], json!([{ "topic": "t", "partition": 0 }]), "{view}");
+    let abort = async || node.send(&alice, "POST /v1/transactions/b/abort", Value::Null).await;
+    assert_eq!(abort().await.status(), 403);
+    allow(&node, "WRITE", "TRANSACTIONAL_ID", "b").await;
+    assert_eq!(abort().await.status(), 200);
+}
