@@ -643,7 +643,12 @@ fn committed_offsets(
         (tp.clone(), offsets.and_then(|it| it.get(tp)).cloned(), unstable.contains(tp))
     };
     match partitions {
-        None => offsets.into_iter().flat_map(Offsets::iter).map(|(tp, _)| row(tp)).collect(),
+        None => {
+            // A transaction may be committing the first offset of a partition.
+            let mut all = unstable.clone();
+            all.extend(offsets.into_iter().flat_map(Offsets::iter).map(|(tp, _)| tp));
+            all.into_iter().map(row).collect()
+        }
         Some(partitions) => partitions.iter().map(row).collect(),
     }
 }
