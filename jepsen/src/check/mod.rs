@@ -36,6 +36,7 @@ mod nonlinear_commit;
 mod nonlinear_register;
 mod nonmonotonic_poll;
 mod nonmonotonic_send;
+mod outcomes;
 mod poll_skip;
 mod precommitted_read;
 mod redelivered;

@@ -12,6 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::anomaly::{Anomaly, Findings, Name};
+use super::outcomes::Outcomes;
 use super::transactions;
 use super::zombie_write::count_fenced;
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
@@ -53,17 +54,6 @@ pub struct FaultCoverage {
     /// The distinct reasons for skipping the fault.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reasons: BTreeSet<String>,
-}
-
-/// The number of operations of one kind, by outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Outcomes {
-    /// Operations that took effect.
-    pub ok: u64,
-    /// Operations that definitely did not take effect.
-    pub fail: u64,
-    /// Operations whose outcome is unknown.
-    pub info: u64,
 }
 
 /// The result of checking a history.

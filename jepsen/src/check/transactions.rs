@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Evidence, Findings, Name};
-use super::summary::Outcomes;
+use super::outcomes::Outcomes;
 use crate::history::Key;
 use crate::history::transaction::{FinalState, INPUTS, Page, RecordId, Step, Write};
 use crate::index::Index;

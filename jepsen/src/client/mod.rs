@@ -17,6 +17,7 @@ pub mod payload;
 pub(crate) mod tls;
 mod topic;
 mod transaction;
+mod transaction_record;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -39,7 +40,7 @@ use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
 pub(crate) use kafka::{DelayedEnd, Session, TransactionClient};
 pub use topic::AdminOutcome;
-pub(crate) use transaction::TransactionRecord;
+pub(crate) use transaction_record::TransactionRecord;
 
 /// How long the client waits for a response after the broker's deadline.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);

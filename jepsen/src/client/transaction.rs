@@ -1,4 +1,4 @@
-//! The HTTP requests of the `transactions` workload, and the names and records that it uses with both protocols.
+//! The HTTP requests of the `transactions` workload.
 
 use std::net::IpAddr;
 
@@ -6,40 +6,14 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::kafka::TransactionClient;
+use super::transaction_record::{TransactionRecord, group_of, locate};
 use super::{Client, Failure, FetchBody, classify_no_response, classify_response};
 use crate::cluster::error_chain;
 use crate::history::Key;
 use crate::history::transaction::{Page, RecordId};
 
-/// The size of a record's value. Values are padded, so that segments fill and are compacted within a short run.
-const VALUE_BYTES: usize = 1000;
 /// The maximum number of records in one read.
 const PAGE_RECORDS: usize = 16;
-
-/// A record of a transaction.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TransactionRecord {
-    pub(crate) partition: Key,
-    /// The record key, which matters to compaction.
-    pub(crate) key: RecordId,
-    pub(crate) id: RecordId,
-}
-
-impl TransactionRecord {
-    pub(super) fn value(&self) -> String {
-        format!("{:<VALUE_BYTES$}", self.id.to_string())
-    }
-}
-
-/// Returns the topic and partition of `key`. The names derive from the name of the main topic.
-pub(super) fn locate(main: &str, key: Key) -> (String, u32) {
-    (format!("{main}-{}", if key.0 < 2 { "in" } else { "out" }), key.0 % 2)
-}
-
-/// Returns the consumer group of the copier that reads `input`.
-pub(super) fn group_of(main: &str, input: Key) -> String {
-    format!("{main}-copier-{}", input.0)
-}
 
 impl Client {
     /// Returns the names of the input and output topics of the `transactions` workload.

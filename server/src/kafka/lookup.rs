@@ -2,6 +2,7 @@
 
 use super::state::Client;
 use crate::metadata::{Image, Topic};
+use protocol::api::Isolation;
 use protocol::kafka::ErrorCode;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
@@ -83,4 +84,9 @@ impl Client {
         let listed = if 2 * alive.len() > all.len() { alive } else { all };
         listed.into_iter().filter_map(|id| self.address(image, id)).collect()
     }
+}
+
+/// Converts the `isolation_level` field of `Fetch` and `ListOffsets`.
+pub(super) const fn isolation(level: i8) -> Isolation {
+    if level == 0 { Isolation::Uncommitted } else { Isolation::Committed }
 }

@@ -15,7 +15,7 @@ use protocol::kafka::{
 use tokio::time::sleep;
 
 use super::super::Failure;
-use super::super::transaction::{TransactionRecord, group_of, locate};
+use super::super::transaction_record::{TransactionRecord, group_of, locate};
 use super::connection::DetachedConnection;
 use super::{
     BYTES_MAX, Connections, FETCH_VERSION, INIT_PRODUCER_ID_VERSION, KafkaClient, error_name,

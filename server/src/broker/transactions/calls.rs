@@ -1,6 +1,5 @@
 //! Inter-broker calls for transactions. They need feature level 2.
 
-use super::describe::TransactionFilter;
 use crate::broker::groups::TransactionOffsets;
 use crate::broker::replicas::Produced;
 use crate::broker::routing::{Call, Message, RetrySafety, plain_messages};
@@ -8,7 +7,7 @@ use crate::coordinator::transactions::{AbortCause, BeginRequest, CommitRequest, 
 use crate::error::{Error, ErrorKind};
 use crate::transaction::{ProducerEpoch, Protocol, TransactionKey, TransactionalId};
 use bytes::Bytes;
-use protocol::api::{TransactionPartition, TransactionSummary};
+use protocol::api::{TransactionPartition, TransactionState, TransactionSummary};
 use protocol::batch::{Decision, RecordBatch};
 use raft::GroupId;
 use serde::{Deserialize, Serialize};
@@ -104,6 +103,21 @@ pub(in crate::broker) struct DescribeTransaction {
 /// The fields of a `TransactionView`, and the serial of the open transaction.
 pub(in crate::broker) type Description =
     (TransactionSummary, Vec<TransactionPartition>, bool, Option<u64>);
+
+/// The selection of a listing.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TransactionFilter {
+    /// The states to list. All are listed if this is empty.
+    pub states: Vec<TransactionState>,
+    /// The start of the ids to list.
+    pub prefix: String,
+    /// If set, only ids whose active transaction is at least this old are listed.
+    pub age_min_ms: Option<u64>,
+    /// The last id of the previous page.
+    pub after: Option<String>,
+    /// The maximum number of ids.
+    pub limit: usize,
+}
 
 /// Requests the first matching ids of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]

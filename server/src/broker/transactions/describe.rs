@@ -1,7 +1,9 @@
 //! What operators see of transactions, and how they abort one.
 
 use super::Transactions;
-use super::calls::{AbortTransaction, DescribeTransaction, Description, ListTransactions};
+use super::calls::{
+    AbortTransaction, DescribeTransaction, Description, ListTransactions, TransactionFilter,
+};
 use super::coordinator::Leader;
 use super::producer::REQUEST_TIMEOUT;
 use crate::broker::replicas::READ_TIMEOUT;
@@ -14,7 +16,6 @@ use protocol::api::{
     TransactionPage, TransactionPartition, TransactionState, TransactionSummary, TransactionView,
 };
 use protocol::{PartitionId, TopicName};
-use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,21 +23,6 @@ use tokio::time::Instant;
 
 /// The maximum number of ids in one page of a listing.
 pub const LISTED_TRANSACTIONS_MAX: usize = 1000;
-
-/// The selection of a listing.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct TransactionFilter {
-    /// The states to list. All are listed if this is empty.
-    pub states: Vec<TransactionState>,
-    /// The start of the ids to list.
-    pub prefix: String,
-    /// If set, only ids whose active transaction is at least this old are listed.
-    pub age_min_ms: Option<u64>,
-    /// The last id of the previous page.
-    pub after: Option<String>,
-    /// The maximum number of ids.
-    pub limit: usize,
-}
 
 /// The transactions of the coordinators and partitions that a node leads.
 #[derive(Debug, Clone)]

@@ -25,14 +25,13 @@ mod request;
 mod write;
 
 pub(super) use crate::coordinator::transactions::{BeginRequest, CommitRequest};
+pub use calls::TransactionFilter;
 pub(super) use calls::{
     AbortTransaction, AppendInTransaction, CommitInTransaction, DescribeTransaction,
     EndParticipant, Enlist, GetOrphanDecision, ListTransactions,
 };
 pub use coordinator::Connection;
-pub use describe::{
-    BlockedPartition, LISTED_TRANSACTIONS_MAX, TransactionFilter, TransactionStats,
-};
+pub use describe::{BlockedPartition, LISTED_TRANSACTIONS_MAX, TransactionStats};
 pub use producer::ProducerRequest;
 pub use request::AtomicWrite;
 pub use write::TransactionalWrite;

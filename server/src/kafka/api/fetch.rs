@@ -1,7 +1,6 @@
 //! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
 //! response indicates that no session was created, so the client lists its partitions in every request.
 
-use super::transactions;
 use crate::broker::{LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
@@ -68,7 +67,7 @@ async fn read_partitions(client: &Client, request: &Request) -> Option<FetchRead
         // Errors are returned without waiting.
         wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
     };
-    let isolation = transactions::isolation(request.isolation_level);
+    let isolation = lookup::isolation(request.isolation_level);
     let results = tokio::select! {
         biased;
         () = client.until_unreadable(&image, &topics) => return None,
@@ -91,7 +90,7 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
             break read;
         }
     };
-    let isolation = transactions::isolation(request.isolation_level);
+    let isolation = lookup::isolation(request.isolation_level);
     let mut results = results.into_iter();
     let mut validations = validations.iter();
     let mut moved = Vec::new();

@@ -2,7 +2,6 @@
 
 use super::fetch::check_epoch;
 use super::topics::{distinct, find_duplicates};
-use super::transactions;
 use crate::broker::{LocalPartition, NotServed};
 use crate::config::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::kafka::errors;
@@ -47,7 +46,7 @@ pub(in crate::kafka) async fn list_offsets(
 ) -> list_offsets::Response {
     use list_offsets::{PartitionResponse, Response, Topic, TopicResponse};
     let image = client.broker().cluster().metadata();
-    let isolation = transactions::isolation(request.isolation_level);
+    let isolation = lookup::isolation(request.isolation_level);
     let duplicates = &find_duplicates(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|requested| (topic.name.as_str(), requested.partition_index))
     }));

@@ -5,13 +5,16 @@ pub(in crate::kafka) mod describe;
 pub(in crate::kafka) mod members;
 pub(in crate::kafka) mod offsets;
 
-use crate::kafka::api::transactions::DISABLED_MESSAGE;
 use crate::kafka::errors;
 use crate::kafka::lookup::Address;
 use crate::kafka::state::Client;
 use crate::security::Operation;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
+
+/// The explanation for clients of a cluster whose feature level has no transactions.
+const TRANSACTIONS_DISABLED: &str =
+    "transactions need feature level 2; upgrade all nodes, then run `ottla cluster finalize`";
 
 /// The coordinator key types in the Kafka protocol: consumer groups, transactional ids and share group state.
 const KEY_TYPE_GROUP: i8 = 0;
@@ -67,7 +70,7 @@ async fn coordinator_address(
             transactions.find_coordinator(&id).await
         }
         KEY_TYPE_TRANSACTION => {
-            return Err((client.no_transactions_code(), Some(DISABLED_MESSAGE.to_owned())));
+            return Err((client.no_transactions_code(), Some(TRANSACTIONS_DISABLED.to_owned())));
         }
         KEY_TYPE_SHARE => {
             let message = "share groups are not supported".to_owned();

@@ -9,17 +9,7 @@ pub(in crate::kafka) mod writes;
 use crate::kafka::state::Client;
 use crate::security::Operation;
 use crate::transaction::{Protocol, TransactionalId};
-use protocol::api::Isolation;
 use protocol::kafka::ErrorCode;
-
-/// The explanation for clients of a cluster whose feature level has no transactions.
-pub(in crate::kafka) const DISABLED_MESSAGE: &str =
-    "transactions need feature level 2; upgrade all nodes, then run `ottla cluster finalize`";
-
-/// Converts the `isolation_level` field of `Fetch` and `ListOffsets`.
-pub(in crate::kafka) const fn isolation(level: i8) -> Isolation {
-    if level == 0 { Isolation::Uncommitted } else { Isolation::Committed }
-}
 
 /// Returns the protocol of a request, given the first version of its API that uses the second protocol.
 const fn protocol_of(version: i16, second_protocol_since: i16) -> Protocol {
