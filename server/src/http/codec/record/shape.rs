@@ -73,6 +73,18 @@ enum Encoding {
     Base64,
 }
 
+/// The encoding of a record's value.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum ValueEncoding {
+    /// The bytes are the string's UTF-8 text.
+    Utf8,
+    /// The bytes are the base64-decoded string.
+    Base64,
+    /// The bytes are the source text of the JSON, even if it is a string or null.
+    Json,
+}
+
 /// The result of a produce request.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct Offsets {
@@ -183,13 +195,13 @@ pub(in crate::http) struct Fetched {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// The value as text, or as base64 if `value_encoding` is `base64`. With `decode=json`, it is any JSON if
-    /// `value_encoding` is `json`.
-    value: Option<String>,
+    /// Any JSON if `value_encoding` is `json`, which needs `decode=json`. Otherwise a string, which is base64 if
+    /// `value_encoding` is `base64`, or null for a tombstone.
+    value: serde_json::Value,
     /// The encoding of the value: `base64` if it is not valid UTF-8, or `json` (only with `decode=json`). Omitted for text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    value_encoding: Option<Encoding>,
+    value_encoding: Option<ValueEncoding>,
     /// The decoded key. Present only with `decode=schema`, for a key in the wire format of a schema registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
