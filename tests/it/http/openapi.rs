@@ -118,3 +118,13 @@ fn every_openapi_reference_resolves() {
         assert!(api.pointer(pointer).is_some(), "{reference}");
     }
 }
+
+#[test]
+fn the_schema_of_a_fetched_record_allows_decoded_json_values() {
+    let api = openapi();
+    let fields = &api["components"]["schemas"]["Fetched"]["properties"];
+    assert!(fields["value"].is_object() && fields["value"].get("type").is_none(), "{fields}");
+    let reference = fields["value_encoding"]["$ref"].as_str().unwrap();
+    let encoding = api.pointer(reference.trim_start_matches('#')).unwrap();
+    assert_eq!(encoding["enum"], serde_json::json!(["utf8", "base64", "json"]));
+}
