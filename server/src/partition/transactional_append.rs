@@ -94,7 +94,7 @@ impl Partition {
         turn: &Arc<Turn>,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        if !self.transactions.has_room() {
+        if !turn.reserve(|| self.transactions.room()) {
             let name = self.group.name();
             let message =
                 format!("{name} is at its limit of {OPEN_TRANSACTIONS_MAX} open transactions");

@@ -104,10 +104,9 @@ impl PartitionTransactions {
         first_offset.is_some_and(|first| first <= offset)
     }
 
-    /// Returns whether the partition can admit another transaction.
-    pub(super) fn has_room(&self) -> bool {
-        let unapplied = self.gate.unapplied();
-        self.applied.lock().open.len() + unapplied < OPEN_TRANSACTIONS_MAX
+    /// Returns how many more transactions the partition can admit, as of the last applied entry.
+    pub(super) fn room(&self) -> usize {
+        OPEN_TRANSACTIONS_MAX.saturating_sub(self.applied.lock().open.len())
     }
 
     /// Applies an `Open` command that was proposed in `term`.

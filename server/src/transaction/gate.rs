@@ -28,8 +28,8 @@ pub(crate) struct Gate(Mutex<Slots>);
 struct Slots {
     term: Term,
     by_producer: BTreeMap<i64, Slot>,
-    /// The sum of `unapplied` over all slots.
-    unapplied: usize,
+    /// The sum of [`Slot::pending`] over all slots.
+    pending: usize,
 }
 
 #[derive(Debug)]
@@ -42,6 +42,15 @@ struct Slot {
     latest: Option<GateChange>,
     /// The number of submitted changes that the state machine has not applied yet.
     unapplied: usize,
+    /// Whether the holder of the turn has reserved room for a change that it has not submitted yet.
+    has_reservation: bool,
+}
+
+impl Slot {
+    /// Returns the number of changes that the applied state does not include yet.
+    fn pending(&self) -> usize {
+        self.unapplied + usize::from(self.has_reservation)
+    }
 }
 
 /// A transaction that may write to a partition.
@@ -91,6 +100,7 @@ impl Gate {
             ended: None,
             latest: None,
             unapplied: 0,
+            has_reservation: false,
         });
         slot.tickets += 1;
         let turn = Arc::clone(&slot.turn);
@@ -102,11 +112,6 @@ impl Gate {
         self.update(term, producer_id, |slot| slot.unapplied = slot.unapplied.saturating_sub(1));
     }
 
-    /// Returns the number of changes that are in the log but not applied yet.
-    pub(crate) fn unapplied(&self) -> usize {
-        self.0.lock().unapplied
-    }
-
     /// Runs `change` on a slot, and removes the slot if nothing refers to it. Returns `None` if the term has ended.
     fn update<T>(
         &self,
@@ -116,9 +121,9 @@ impl Gate {
     ) -> Option<T> {
         let slots = &mut *self.0.lock();
         let slot = slots.by_producer.get_mut(&producer_id).filter(|_| slots.term == term)?;
-        slots.unapplied -= slot.unapplied;
+        slots.pending -= slot.pending();
         let result = change(slot);
-        slots.unapplied += slot.unapplied;
+        slots.pending += slot.pending();
         if slot.tickets == 0 && slot.unapplied == 0 {
             slots.by_producer.remove(&producer_id);
         }
@@ -168,7 +173,22 @@ impl Drop for Ticket {
     }
 }
 
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.ticket.update(|slot| slot.has_reservation = false);
+    }
+}
+
 impl Turn {
+    /// Reserves room to open a transaction, and returns whether there was any. `room` returns how many more
+    /// transactions the applied state allows. The reservation ends with the turn, unless a change is submitted.
+    pub(crate) fn reserve(&self, room: impl FnOnce() -> usize) -> bool {
+        self.ticket.update(|slot| slot.has_reservation = true);
+        // The lock keeps a change from leaving the count after `room` has missed it in the applied state.
+        let slots = self.ticket.gate.0.lock();
+        slots.pending <= room()
+    }
+
     /// Returns the observer of a proposal, which holds the turn until the entry is in the log. `change` is the entry's
     /// effect on the producer's transaction, and `next` is notified after the turn is released.
     pub(crate) fn into_observer(
@@ -192,6 +212,7 @@ impl ProposalObserver for TurnObserver {
             turn.ticket.update(|slot| {
                 slot.latest = Some(change);
                 slot.unapplied += 1;
+                slot.has_reservation = false;
             });
         }
         self.next.iter().for_each(|next| next.submitted());
@@ -247,6 +268,18 @@ mod tests {
         drop((ticket, observer));
         assert_eq!(gate.ticket(TERM, 1).unwrap().latest(), Some(GateChange::Ended));
         gate.applied(TERM, 1);
-        assert!(gate.0.lock().by_producer.is_empty() && gate.unapplied() == 0);
+        let slots = gate.0.lock();
+        assert!(slots.by_producer.is_empty() && slots.pending == 0);
+    }
+
+    #[tokio::test]
+    async fn two_producers_cannot_both_take_the_last_room() {
+        let gate = Arc::new(Gate::default());
+        let turn = async |id| gate.ticket(TERM, id).unwrap().turn(later()).await.unwrap();
+        let first = turn(1).await;
+        assert!(first.reserve(|| 1));
+        assert!(!turn(2).await.reserve(|| 1));
+        drop(first);
+        assert!(turn(2).await.reserve(|| 1), "an unused reservation is released");
     }
 }
