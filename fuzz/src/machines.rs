@@ -24,7 +24,7 @@ pub fn coordinator(input: &[u8]) {
 
 /// Applies length-prefixed commands to the state machine of a partition.
 pub fn partition(input: &[u8]) {
-    apply_commands(input, || PartitionMachine::new(ReplicatedState::default()));
+    apply_commands(input, || PartitionMachine::with_state(ReplicatedState::default()));
 }
 
 /// Checks that a restored checkpoint round-trips. The first byte selects the state machine.
@@ -33,7 +33,7 @@ pub fn checkpoints(input: &[u8]) {
     match selector % 3 {
         0 => check_restore(state, || MetadataMachine::new(Software::current(u32::MAX)).0),
         1 => check_restore(state, || CoordinatorMachine::new().0),
-        _ => check_restore(state, || PartitionMachine::new(ReplicatedState::default())),
+        _ => check_restore(state, || PartitionMachine::with_state(ReplicatedState::default())),
     }
 }
 

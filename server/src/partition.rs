@@ -522,5 +522,5 @@ fn end_offset(batch: &RecordBatch) -> Offset {
 #[doc(hidden)]
 pub use self::{
     PartitionFetchParams as Reading, PartitionFetchResult as Found, PartitionReadError as Refused,
-    ReplicatedState as Replicated,
+    machine::Replicated,
 };

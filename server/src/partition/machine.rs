@@ -92,9 +92,24 @@ struct Checkpoint {
 
 impl PartitionMachine {
     /// Creates a state machine that stores its state in `state`, which must be empty.
-    pub fn new(state: ReplicatedState) -> Self {
+    pub fn with_state(state: ReplicatedState) -> Self {
         Self { state }
     }
+
+    /// The constructor of earlier releases.
+    #[doc(hidden)]
+    pub fn new(state: Replicated) -> Self {
+        let Replicated { producers, compactions } = state;
+        Self::with_state(ReplicatedState { producers, compactions, ..ReplicatedState::default() })
+    }
+}
+
+/// The [`ReplicatedState`] of earlier releases, which programs may construct field by field.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct Replicated {
+    pub producers: Arc<ProducerStateManager>,
+    pub compactions: CompactionDecisions,
 }
 
 impl Machine for PartitionMachine {
@@ -185,23 +200,23 @@ mod tests {
 
     #[test]
     fn a_checkpoint_restores_the_producer_state() {
-        let mut machine = PartitionMachine::new(ReplicatedState::default());
+        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
         apply_batch(&mut machine, Some(7), 0);
         apply_batch(&mut machine, None, 1);
         apply_batch(&mut machine, Some(8), 2);
-        let mut other = PartitionMachine::new(ReplicatedState::default());
+        let mut other = PartitionMachine::with_state(ReplicatedState::default());
         other.restore(&machine.checkpoint()).unwrap();
         assert_eq!(other.checkpoint(), machine.checkpoint());
         assert_ne!(
             other.checkpoint(),
-            PartitionMachine::new(ReplicatedState::default()).checkpoint()
+            PartitionMachine::with_state(ReplicatedState::default()).checkpoint()
         );
     }
 
     #[test]
     fn a_checkpoint_restores_the_compaction_goal() {
         let state = ReplicatedState::default();
-        let mut machine = PartitionMachine::new(state.clone());
+        let mut machine = PartitionMachine::with_state(state.clone());
         let goal = Goal { upto: Offset::new(9), tombstones_below: Offset::new(4) };
         let command = storage::codec::encode(&Command::Compact(Compact { goal, at_ms: 5 }));
         let position = Position::new(Term::new(1), Index::new(1));
@@ -209,7 +224,7 @@ mod tests {
         machine.apply(position, b"of a later version").unwrap_err();
         assert_eq!(state.compactions.snapshot().goal(), goal);
         let other = ReplicatedState::default();
-        let mut restored = PartitionMachine::new(other.clone());
+        let mut restored = PartitionMachine::with_state(other.clone());
         restored.restore(&machine.checkpoint()).unwrap();
         assert_eq!(other.compactions.snapshot(), state.compactions.snapshot());
         restored.restore(&[]).unwrap();
@@ -218,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_legacy_checkpoint_without_partition_state_restores_as_empty() {
-        let mut machine = PartitionMachine::new(ReplicatedState::default());
+        let mut machine = PartitionMachine::with_state(ReplicatedState::default());
         let empty = machine.checkpoint();
         apply_batch(&mut machine, Some(7), 0);
         machine.restore(&[]).unwrap();

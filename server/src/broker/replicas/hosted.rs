@@ -90,7 +90,7 @@ impl Replicas {
             ReplicatedState { transactions: Arc::new(transactions), ..ReplicatedState::default() }
         };
         let replicated = self.all_replicated().entry(group).or_insert_with(empty).clone();
-        let machine = Box::new(PartitionMachine::new(replicated));
+        let machine = Box::new(PartitionMachine::with_state(replicated));
         let opened = self.router.node().open(spec, machine).await;
         if opened.is_err() {
             self.all_replicated().remove(&group);
