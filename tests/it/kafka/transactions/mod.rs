@@ -1,8 +1,12 @@
 //! Transactions in both Kafka protocols, before and after KIP-890.
 
 mod coordinator;
+mod eviction;
 mod failures;
+mod limits;
+mod moves;
 mod offsets;
+mod orphans;
 mod producer;
 mod reads;
 mod session;
