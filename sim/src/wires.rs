@@ -43,6 +43,8 @@ const DIALLING_PORT: u16 = 50_000;
 #[derive(Debug, Clone, Copy)]
 struct Link {
     is_cut: bool,
+    /// Whether data is held back on the connections that the receiver has opened.
+    holds_responses: bool,
     delay_ms_max: u64,
 }
 
@@ -84,7 +86,7 @@ pub fn address_of(machine: NodeId, port: u16) -> SocketAddr {
 impl SimNetwork {
     /// Creates a fully connected network of `nodes`, all initially powered off.
     pub fn new(seed: u64, nodes: &[NodeId], trace: Arc<Trace>) -> Self {
-        let healthy = Link { is_cut: false, delay_ms_max: DELAY_MS_MAX };
+        let healthy = Link { is_cut: false, holds_responses: false, delay_ms_max: DELAY_MS_MAX };
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| ((*from, *to), healthy)));
         let state = State {
             rng: StdRng::seed_from_u64(seed),
@@ -129,6 +131,13 @@ impl SimNetwork {
         self.changed.send_replace(());
     }
 
+    /// Holds back or releases what `from` sends on the connections that `to` has opened. Its own requests overtake those
+    /// responses, as they do when one TCP connection waits for a retransmission.
+    pub fn hold_responses(&self, from: NodeId, to: NodeId, is_held: bool) {
+        self.lock().links.get_mut(&(from, to)).unwrap().holds_responses = is_held;
+        self.changed.send_replace(());
+    }
+
     /// Sets the maximum delay of one direction of a link. `None` restores the default.
     pub fn set_delay(&self, from: NodeId, to: NodeId, delay_ms_max: Option<u64>) {
         let delay_ms_max = delay_ms_max.unwrap_or(DELAY_MS_MAX);
@@ -150,6 +159,14 @@ impl SimNetwork {
         sleep(Duration::from_millis(delay)).await;
         let mut changes = self.changed.subscribe();
         while !self.is_open(from, to) {
+            changes.changed().await.unwrap();
+        }
+    }
+
+    /// Waits until a link no longer holds back responses.
+    async fn await_release(&self, from: NodeId, to: NodeId) {
+        let mut changes = self.changed.subscribe();
+        while self.lock().links[&(from, to)].holds_responses {
             changes.changed().await.unwrap();
         }
     }
@@ -249,6 +266,9 @@ impl Relay {
             chunk.clear();
             let Ok(count @ 1..) = source.read_buf(&mut chunk).await else { return from };
             let bytes = &chunk[..count];
+            if to == self.ends[0] {
+                self.network.await_release(from, to).await;
+            }
             self.network.transmit_delay(from, to).await;
             let checksum = crc32c::crc32c(bytes);
             self.network

@@ -20,7 +20,8 @@ use protocol::kafka::{ErrorCode, fetch, init_producer_id, list_offsets, produce}
 use super::{Appended, Failure, FetchOptions, FetchedPage, ReportedState};
 use crate::history::{Key, ProducerStamp};
 pub(super) use connection::Connections;
-pub(crate) use transaction::{DelayedEnd, Session, TransactionClient};
+pub(crate) use transaction::DelayedEnd;
+pub use transaction::{Session, TransactionClient};
 
 /// The last Produce and Fetch versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 12;

@@ -37,10 +37,11 @@ use crate::timeouts::scaled_by_load;
 use ::client::Security;
 pub use group::MemberAssignment;
 use http::{Http, NoResponseError, PendingRequest};
+pub(crate) use kafka::DelayedEnd;
 use kafka::{Connections, KafkaClient};
-pub(crate) use kafka::{DelayedEnd, Session, TransactionClient};
+pub use kafka::{Session, TransactionClient};
 pub use topic::AdminOutcome;
-pub(crate) use transaction_record::TransactionRecord;
+pub use transaction_record::TransactionRecord;
 
 /// How long the client waits for a response after the broker's deadline.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);

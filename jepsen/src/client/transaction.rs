@@ -22,7 +22,7 @@ impl Client {
     }
 
     /// Returns a transactional client with its own connections, if this client uses the Kafka protocol.
-    pub(crate) fn transaction_client(&self, source: Option<IpAddr>) -> Option<TransactionClient> {
+    pub fn transaction_client(&self, source: Option<IpAddr>) -> Option<TransactionClient> {
         Some(self.kafka.as_ref()?.transaction_client(source, self.nodes()))
     }
 

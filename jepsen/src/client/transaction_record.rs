@@ -8,11 +8,13 @@ const VALUE_BYTES: usize = 1000;
 
 /// A record of a transaction.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TransactionRecord {
-    pub(crate) partition: Key,
+pub struct TransactionRecord {
+    /// The partition of the record.
+    pub partition: Key,
     /// The record key, which matters to compaction.
-    pub(crate) key: RecordId,
-    pub(crate) id: RecordId,
+    pub key: RecordId,
+    /// The identity of the record, which is stored as its value.
+    pub id: RecordId,
 }
 
 impl TransactionRecord {

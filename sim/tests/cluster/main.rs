@@ -8,6 +8,7 @@
 //!     ├── member ── a node: the server on a machine
 //!     ├── operation ── lost disks, brokers that join and leave, upgrades
 //!     ├── drill ─── guarantees that histories cannot show
+//!     ├── transaction_drill ── rare interleavings of transactions
 //!     ├── outside ─ how clients and attackers reach the nodes
 //!     ├── sasl ──── clients that authenticate with a password
 //!     ├── membership ── invariants of Raft group membership
@@ -36,7 +37,7 @@ mod outside;
 mod round;
 mod sasl;
 
-use cluster::Cluster;
+use cluster::{Cluster, TransactionDrill};
 use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
@@ -67,8 +68,15 @@ async fn simulate(run: Run) -> Summary {
     cluster.start_all().await;
     cluster.settle().await;
     let mut totals = round::Totals::default();
+    let drills = TransactionDrill::selected();
     while trace.seconds() < time.as_secs_f64() {
-        Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
+        if drills.is_empty() {
+            Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
+        }
+        for drill in &drills {
+            cluster.transaction_drill(*drill, totals.rounds).await;
+            totals.rounds += 1;
+        }
     }
     Summary { nodes: cluster.nodes().len(), figures: totals.figures(), coverage: cluster.coverage }
 }

@@ -186,6 +186,10 @@ impl Round {
             cluster.delete_topic(topic).await;
         }
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
+        if has_transactions {
+            let drill = cluster.draw_transaction_drill();
+            cluster.transaction_drill(drill, self.number).await;
+        }
     }
 
     /// Returns an HTTP client, and a client that uses the Kafka protocol where possible.

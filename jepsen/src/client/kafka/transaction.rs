@@ -23,7 +23,7 @@ use super::{
 use crate::history::Key;
 use crate::history::transaction::{Page, RecordId};
 
-/// The maximum number of attempts of one request.
+/// The default limit on the attempts of one request.
 const ATTEMPTS_MAX: u32 = 12;
 /// The pause before a retry.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -58,13 +58,14 @@ const FATAL: [ErrorCode; 5] = [
 
 /// A client of the `transactions` workload.
 #[derive(Debug)]
-pub(crate) struct TransactionClient {
+pub struct TransactionClient {
     connections: Connections,
     /// The name of the main topic.
     main: String,
     nodes: Vec<u8>,
     /// The node that last served each route.
     routes: BTreeMap<Route, u8>,
+    attempts_max: u32,
 }
 
 /// The destination of a request.
@@ -77,7 +78,7 @@ enum Route {
 
 /// An initialized transactional producer.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     transactional_id: String,
     producer_id: i64,
     epoch: i16,
@@ -118,11 +119,27 @@ impl KafkaClient {
         nodes: Vec<u8>,
     ) -> TransactionClient {
         let connections = self.connections.new_pool(source, self.connections.timeout);
-        TransactionClient { connections, main: self.topic.clone(), nodes, routes: BTreeMap::new() }
+        TransactionClient {
+            connections,
+            main: self.topic.clone(),
+            nodes,
+            routes: BTreeMap::new(),
+            attempts_max: ATTEMPTS_MAX,
+        }
     }
 }
 
 impl TransactionClient {
+    /// Sets the maximum number of attempts of one request.
+    pub fn with_attempts(self, attempts_max: u32) -> Self {
+        Self { attempts_max, ..self }
+    }
+
+    /// Returns the node that the client takes for its transaction coordinator.
+    pub fn coordinator(&self) -> Option<u8> {
+        self.routes.get(&Route::TransactionCoordinator).copied()
+    }
+
     /// Sends a request until it succeeds. `error_of` returns the error code of a response, or `None` if the response is
     /// incomplete. A failure is definite only if the first attempt was rejected with a fatal error.
     async fn call<R: Request>(
@@ -133,7 +150,7 @@ impl TransactionClient {
         error_of: fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response, Failure> {
         let mut reason = String::new();
-        for attempt in 0..ATTEMPTS_MAX {
+        for attempt in 0..self.attempts_max {
             let first = self.nodes.first().copied().unwrap_or(1);
             let node = *self.routes.entry(route).or_insert(first);
             let is_misrouted = match self.connections.call(node, version, request, GRACE).await {
@@ -170,7 +187,7 @@ impl TransactionClient {
     }
 
     /// Starts a session. This ends the open transaction of the transactional id and fences its earlier sessions.
-    pub(crate) async fn init(
+    pub async fn init(
         &mut self,
         name: &str,
         timeout: Duration,
@@ -204,7 +221,7 @@ impl TransactionClient {
     }
 
     /// Writes one record in the session's transaction. After a failure, the session must not be used again.
-    pub(crate) async fn send(
+    pub async fn send(
         &mut self,
         session: &mut Session,
         record: &TransactionRecord,
@@ -275,11 +292,7 @@ impl TransactionClient {
     }
 
     /// Commits or aborts the session's transaction.
-    pub(crate) async fn end(
-        &mut self,
-        session: &mut Session,
-        decision: Decision,
-    ) -> Result<(), Failure> {
+    pub async fn end(&mut self, session: &mut Session, decision: Decision) -> Result<(), Failure> {
         let (route, request) = (Route::TransactionCoordinator, session.end_request(decision));
         let response = self.call(route, session.version(), &request, |it| Some(it.error_code));
         let response = response.await?;
@@ -292,8 +305,7 @@ impl TransactionClient {
 
     /// Gives up the connection to the coordinator, as if a commit request on it had timed out on its way.
     pub(crate) async fn delay_commit(&self, session: &Session) -> Option<DelayedEnd> {
-        let node = *self.routes.get(&Route::TransactionCoordinator)?;
-        let connection = self.connections.detach(node).await?;
+        let connection = self.connections.detach(self.coordinator()?).await?;
         Some(DelayedEnd(connection, session.end_request(Decision::Commit)))
     }
 
@@ -320,7 +332,7 @@ impl TransactionClient {
     }
 
     /// Reads committed records.
-    pub(crate) async fn read_committed(&mut self, key: Key, from: u64) -> Result<Page, Failure> {
+    pub async fn read_committed(&mut self, key: Key, from: u64) -> Result<Page, Failure> {
         let (topic, partition) = self.locate(key);
         let partitions = vec![fetch::Partition {
             partition,

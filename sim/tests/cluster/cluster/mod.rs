@@ -2,8 +2,10 @@
 
 mod drill;
 mod operation;
+mod transaction_drill;
 
 pub use operation::Operation;
+pub use transaction_drill::TransactionDrill;
 
 use crate::faults::{Fault, State};
 use crate::member::{Member, Process, Topology};
