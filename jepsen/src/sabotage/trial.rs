@@ -104,13 +104,6 @@ const fn transactions(
     Trial { workload: Workload::Transactions, partitions: 1, load: 20, ..log(bug, acts, signs) }
 }
 
-/// Faults that interrupt requests and markers, and move the leaders of partitions and coordinators.
-const FAILOVERS: &[(u64, Kind, u64)] = &[
-    (2_000, Kind::KillLeader, 300),
-    (4_000, Kind::PauseLeader, 1_500),
-    (6_000, Kind::IsolateLeader, 1_500),
-    (8_000, Kind::KillLeader, 300),
-];
 /// Restarts that make every replica restore its checkpoint.
 const RESTARTS: &[(u64, Kind, u64)] =
     &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
@@ -413,16 +406,9 @@ pub const TRIALS: &[Trial] = &[
     transactions("lso-is-hw", &[], UNCOMMITTED),
     transactions("aborts-unlisted", &[], UNCOMMITTED),
     transactions("aborts-lost-on-restart", RESTARTS, UNCOMMITTED),
-    transactions("open-not-checkpointed", RESTARTS, NOT_ATOMIC),
-    transactions("guard-ignored", FAILOVERS, NOT_ATOMIC),
-    transactions("marker-any-serial", FAILOVERS, NOT_ATOMIC),
     transactions("late-end-taken", &[], NOT_ATOMIC),
-    transactions("markers-before-decision", FAILOVERS, NOT_ATOMIC),
-    transactions("complete-before-markers", FAILOVERS, NOT_ATOMIC),
     transactions("timeout-keeps-epoch", &[], NOT_ATOMIC),
-    transactions("compact-past-lso", &[], NOT_ATOMIC),
     transactions("aborted-supersedes", &[], NOT_ATOMIC),
-    transactions("pending-offsets-stable", FAILOVERS, &[Symptom::Anomaly(Name::DuplicateOutput)]),
 ];
 
 impl fmt::Display for Trial {
@@ -474,8 +460,8 @@ mod tests {
     use storage::sabotage::{self, Bug};
 
     /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
-    /// by the simulation, a test of `raft`, and the model test of backups and mirrors.
-    const DETECTED_ELSEWHERE: [Bug; 12] = [
+    /// by the simulation, a test of `raft`, and integration tests.
+    const DETECTED_ELSEWHERE: [Bug; 21] = [
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
         Bug::MemberIdReused,
@@ -488,21 +474,25 @@ mod tests {
         Bug::CopyAltersRefused,
         Bug::BackupKeepsLost,
         Bug::BackupKeepsDeleted,
+        Bug::OpenNotCheckpointed,
+        Bug::GuardIgnored,
+        Bug::MarkerAnySerial,
+        Bug::MarkersBeforeDecision,
+        Bug::CompleteBeforeMarkers,
+        Bug::CompactPastLso,
+        Bug::PendingOffsetsStable,
+        Bug::OpenProducerEvicted,
+        Bug::CopyTakesAborted,
     ];
-
-    /// Bugs that the `transactions` workload cannot expose: it has too few producers to cause an eviction, and it makes
-    /// no backups or mirrors.
-    const OUT_OF_REACH: [Bug; 2] = [Bug::OpenProducerEvicted, Bug::CopyTakesAborted];
 
     #[test]
     fn every_bug_has_one_trial_and_an_expected_symptom() {
-        let without_trial = [DETECTED_ELSEWHERE.as_slice(), &OUT_OF_REACH].concat();
-        for bug in Bug::ALL.iter().filter(|bug| !without_trial.contains(bug)) {
+        for bug in Bug::ALL.iter().filter(|bug| !DETECTED_ELSEWHERE.contains(bug)) {
             let trials = TRIALS.iter().filter(|trial| trial.bug == bug.name());
             let symptoms: Vec<&[Symptom]> = trials.map(|trial| trial.signs).collect();
             assert!(matches!(symptoms.as_slice(), [[_, ..]]), "{}: {symptoms:?}", bug.name());
         }
-        assert_eq!(TRIALS.len() + without_trial.len(), Bug::ALL.len());
+        assert_eq!(TRIALS.len() + DETECTED_ELSEWHERE.len(), Bug::ALL.len());
         assert_eq!(VARIABLE, sabotage::VARIABLE);
     }
 
