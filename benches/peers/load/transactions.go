@@ -16,6 +16,8 @@ import (
 const (
 	// How long a transaction of the transactional cell accepts records.
 	commitInterval = 100 * time.Millisecond
+	// The delay before a request in a transaction is retried.
+	transactionRetry = 20 * time.Millisecond
 	// The number of producers in the small-transactions cell.
 	smallProducers = 16
 	// The number of partitions in a small transaction.
@@ -54,6 +56,10 @@ func openTransactional(plan Plan, id string, options ...kgo.Opt) (*kgo.Client, e
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.TransactionalID(id),
+		// Kafka rejects a write while the previous transaction is still ending. franz-go refreshes its metadata
+		// before it retries, which by default it does only every five seconds.
+		kgo.MetadataMinAge(transactionRetry),
+		kgo.RetryBackoffFn(func(int) time.Duration { return transactionRetry }),
 	)...)
 	if err != nil {
 		return nil, err
@@ -218,7 +224,7 @@ func sendOffset(ctx context.Context, client *kgo.Client, name, topic string, off
 		if !kerr.IsRetriable(err) && !errors.Is(err, kerr.ConcurrentTransactions) {
 			return err
 		}
-		time.Sleep(lookAgain)
+		time.Sleep(transactionRetry)
 	}
 }
 
