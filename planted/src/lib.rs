@@ -116,6 +116,7 @@ bugs! {
     AbortedSupersedes   = "aborted-supersedes"    "compaction lets an aborted record replace a committed one";
     PendingOffsetsStable = "pending-offsets-stable" "a consumer gets the old offset while a transaction is committing a new one";
     CopyTakesAborted    = "copy-takes-aborted"    "backups and mirrors copy the records of aborted transactions";
+    AckWholeWindow      = "ack-whole-window"      "a follower's response counts for all entries that are in flight to it";
 }
 
 impl Bug {

@@ -1,4 +1,4 @@
-//! Heartbeat and election counters for all groups of a node.
+//! Heartbeat, election and replication counters for all groups of a node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,6 +9,9 @@ pub(crate) struct RaftCounters {
     pub(crate) heartbeats_dropped: Counter,
     pub(crate) elections: Counter,
     pub(crate) transfers: Counter,
+    pub(crate) pipelined_appends: Counter,
+    pub(crate) full_windows: Counter,
+    pub(crate) reordered_appends: Counter,
 }
 
 /// A monotonic counter.
@@ -38,7 +41,27 @@ pub struct GroupCounters {
     pub transfers: u64,
 }
 
+/// The counts of pipelined replication by the leaders on a node since startup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PipelineCounters {
+    /// AppendEntries requests that were sent while earlier entries were in flight to the same follower.
+    pub pipelined_appends: u64,
+    /// Pipelined requests that filled their follower's window.
+    pub full_windows: u64,
+    /// Pipelined requests that arrived before an earlier one and had to be sent again.
+    pub reordered_appends: u64,
+}
+
 impl RaftCounters {
+    pub(crate) fn pipeline(&self) -> PipelineCounters {
+        PipelineCounters {
+            pipelined_appends: self.pipelined_appends.get(),
+            full_windows: self.full_windows.get(),
+            reordered_appends: self.reordered_appends.get(),
+        }
+    }
+
     pub(crate) fn snapshot(&self) -> GroupCounters {
         GroupCounters {
             heartbeats: self.heartbeats.get(),

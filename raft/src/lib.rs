@@ -24,6 +24,7 @@ mod machine;
 mod member;
 mod node;
 mod offline;
+mod prompt_commits;
 mod role;
 mod throttle;
 mod timing;
@@ -31,7 +32,7 @@ pub mod transport;
 mod watermark;
 
 pub use adapter::ticket::{ProposalObserver, Timeline};
-pub use counters::GroupCounters;
+pub use counters::{GroupCounters, PipelineCounters};
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::handle::{Group, GroupSpec, ReplicaProgress};
 pub use group::membership::{Membership, Step};

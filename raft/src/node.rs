@@ -5,8 +5,9 @@ use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::{LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
+use crate::adapter::pipeline::Links;
 use crate::adapter::replica::Replica;
-use crate::counters::{GroupCounters, RaftCounters};
+use crate::counters::{GroupCounters, PipelineCounters, RaftCounters};
 use crate::group::announcer::{self, LeadershipChangeLogger};
 use crate::group::budget::ProposalBudget;
 use crate::group::loss::LostEntries;
@@ -97,6 +98,7 @@ struct Inner {
     counters: Arc<RaftCounters>,
     leadership_logger: Arc<LeadershipChangeLogger>,
     rate_limiters: Arc<CatchUpRateLimiters>,
+    links: Arc<Links>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -173,6 +175,12 @@ impl Handler for GroupRegistry {
             if request.kind == RpcKind::CLAIMS {
                 return claims::handle_claims(request.from, &request.body, |id| self.liveness(id));
             }
+            if request.kind == RpcKind::PROMPT_COMMITS {
+                if let Some(group) = self.group(request.group) {
+                    group.inner.replica.prompt_commits.subscribe(request.from);
+                }
+                return Ok(Vec::new());
+            }
             let Some(kind) = RpcKind::from_byte(request.kind) else {
                 return Ok(reject(format!("unknown request {}", request.kind)));
             };
@@ -237,6 +245,7 @@ impl Node {
                 transport,
                 registry,
                 counters: Arc::default(),
+                links: Arc::default(),
                 leadership_logger: Arc::default(),
                 tasks: TaskTracker::new(),
                 closing: CancellationToken::new(),
@@ -336,9 +345,14 @@ impl Node {
         if let Some(message) = lost_entries.describe() {
             tracing::warn!(group = %id, node = %options.id, "{}: {message}", spec.name);
         }
-        let rate_limiters = Arc::clone(&self.inner.rate_limiters);
-        let network =
-            Network::new(transport.clone(), Arc::clone(&replica), options.timing, rate_limiters);
+        let network = Network {
+            transport: transport.clone(),
+            replica: Arc::clone(&replica),
+            timing: options.timing,
+            rate_limiters: Arc::clone(&self.inner.rate_limiters),
+            links: Arc::clone(&self.inner.links),
+            counters: Arc::clone(&self.inner.counters),
+        };
         let config = Arc::new(config(&spec.name, options.timing)?);
         let log_store = LogStore::new(Arc::clone(&replica));
         let raft = Raft::new(member.raft_id(), config, network, log_store, machine)
@@ -398,6 +412,7 @@ impl Node {
             member,
             timing: options.timing,
             log: replica.log.clone(),
+            transport: self.inner.transport.clone(),
             raft,
             replica,
             role,
@@ -584,6 +599,11 @@ impl Node {
     /// Returns the heartbeat and election counters of this node's groups since startup.
     pub fn group_counters(&self) -> GroupCounters {
         self.inner.counters.snapshot()
+    }
+
+    /// Returns the counters of pipelined replication since startup.
+    pub fn pipeline_counters(&self) -> PipelineCounters {
+        self.inner.counters.pipeline()
     }
 
     /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` connection.

@@ -49,6 +49,8 @@ pub(crate) enum RpcKind {
 impl RpcKind {
     /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::liveness::claims`].
     pub(crate) const CLAIMS: u8 = 6;
+    /// The `kind` byte of a follower's subscription, which has no body: see [`crate::prompt_commits`].
+    pub(crate) const PROMPT_COMMITS: u8 = 7;
 
     pub(crate) fn byte(self) -> u8 {
         match self {

@@ -213,6 +213,9 @@ impl RaftLogStorage<Types> for LogStore {
                 base_offset: header.base_offset,
             });
         }
+        if let Some(last) = headers.last() {
+            self.replica.log_end.send_replace(last.position.index.next().get());
+        }
         Ok(())
     }
 

@@ -10,9 +10,12 @@
 //!   machine     RaftStateMachine over Machine: applies headers, advances watermarks
 //!   checkpoint  machine state at a segment boundary; also used as the snapshot
 //!   codec       zero-copy AppendEntries; all other messages use storage::codec
+//!   append      measures and splits AppendEntries requests
+//!   pipeline    the window of AppendEntries requests to one follower
 //!   network     RaftNetworkV2    over Transport
 //! ```
 
+pub(crate) mod append;
 pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod config;
@@ -22,6 +25,7 @@ mod handle_tests;
 pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod pipeline;
 pub(crate) mod replica;
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,17 @@
 //! The state shared by a replica's log store, state machine and group handle.
 
 use crate::adapter::config::StoredMembership;
+use crate::adapter::pipeline::Window;
 use crate::followers::{FollowerObserver, Followers};
+use crate::prompt_commits::PromptCommits;
 use crate::{Member, Watermark};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
 use storage::{GroupId, Index, Log, Marker, Offset, Position};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// Shared by log store, state machine, snapshot builder and supervisor of one replica.
 pub(crate) struct Replica {
@@ -26,10 +30,17 @@ pub(crate) struct Replica {
     voters: RwLock<BTreeSet<u64>>,
     /// The followers' replication progress while this replica is leader.
     pub(crate) followers: Followers,
+    /// The index after the last entry that was appended since the replica was opened.
+    pub(crate) log_end: watch::Sender<u64>,
+    /// The latest replication window of each voting follower by Raft id, and when it was recorded.
+    windows: Mutex<BTreeMap<u64, (Window, Instant)>>,
+    pub(crate) prompt_commits: PromptCommits,
     /// Notified when more of the log may have become purgeable.
     pub(crate) purgeable: Notify,
 }
 
+/// How long the window of a follower counts while only other followers respond.
+const WINDOW_LIFETIME: Duration = Duration::from_secs(1);
 /// Why the locks here are never poisoned.
 const UNPOISONED: &str = "no one panics while holding a replica's small locks";
 
@@ -46,12 +57,31 @@ impl Replica {
             checkpointed: Mutex::default(),
             voters: RwLock::default(),
             followers: Followers::default(),
+            log_end: watch::Sender::new(0),
+            windows: Mutex::default(),
+            prompt_commits: PromptCommits::default(),
             purgeable: Notify::new(),
         }
     }
 
     pub(crate) fn update_voters(&self, membership: &StoredMembership) {
         *self.voters.write().expect(UNPOISONED) = membership.voter_ids().collect();
+    }
+
+    pub(crate) fn record_window(&self, follower: Member, window: Window, now: Instant) {
+        let mut windows = self.windows.lock().expect(UNPOISONED);
+        windows.insert(follower.raft_id(), (window, now));
+        windows.retain(|_, (_, recorded_at)| now < *recorded_at + WINDOW_LIFETIME);
+    }
+
+    /// Returns the largest window of a follower. A commit may have to wait for any of them.
+    pub(crate) fn window(&self) -> Window {
+        let windows = self.windows.lock().expect(UNPOISONED);
+        windows
+            .values()
+            .map(|(window, _)| *window)
+            .max_by_key(|window| window.requests)
+            .unwrap_or_default()
     }
 
     /// Returns whether `member` is a voter.

@@ -5,7 +5,9 @@ use super::proposal::{
     Ordered, Payload, Proposal, ProposalProgress, leading_term, propose_alone, propose_sequence,
 };
 use super::state::{GroupHealth, Inner};
+use crate::adapter::codec::RpcKind;
 use crate::adapter::log_store::blocking;
+use crate::transport::ConnectionClass;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Watermark};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -120,6 +122,22 @@ impl Group {
     /// Returns the time of this follower's last contact with its leader.
     pub fn last_leader_contact(&self) -> Option<Instant> {
         self.inner.liveness.heartbeat.last_contact()
+    }
+
+    /// Asks the leader to tell this follower of commits without delay for about the next minute. Call it for every read
+    /// that the follower serves: most calls send nothing.
+    pub fn request_prompt_commits(&self) {
+        let Role::Following { term, leader: Some(leader) } = self.role() else { return };
+        if !self.inner.replica.prompt_commits.begin_renewal(term) {
+            return;
+        }
+        let (transport, id) = (self.inner.transport.clone(), self.id());
+        let deadline = Instant::now() + self.inner.timing.election_min;
+        self.inner.tasks.spawn(async move {
+            let (class, kind) = (ConnectionClass::Control, RpcKind::PROMPT_COMMITS);
+            // After a failure, or with a leader of an earlier release, commits only arrive later.
+            drop(transport.call(leader, class, kind, id, Vec::new(), deadline).await);
+        });
     }
 
     /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.

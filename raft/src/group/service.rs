@@ -3,10 +3,10 @@
 use super::guard::MessageValidator;
 use super::state::Inner;
 use crate::NodeId;
+use crate::adapter::append::{catch_up_bytes, has_produced_records};
 use crate::adapter::codec::{self, RpcKind};
 use crate::adapter::config::Types;
 use crate::adapter::log_store::blocking;
-use crate::adapter::network::{catch_up_bytes, has_produced_records};
 use crate::transport::{HandlerResult, ProtocolViolation};
 use bytes::Bytes;
 use openraft::raft::{

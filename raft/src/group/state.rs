@@ -8,6 +8,7 @@ use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
 use crate::liveness::replica::ReplicaLiveness;
 use crate::throttle::CatchUpRateLimiters;
+use crate::transport::Transport;
 use crate::{Member, NodeId, NotAppended, Role, Timing};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::{Arc, Mutex};
@@ -35,6 +36,7 @@ pub(crate) struct Inner {
     pub(crate) member: Member,
     pub(crate) timing: Timing,
     pub(crate) log: Log,
+    pub(crate) transport: Transport,
     pub(crate) raft: RaftHandle,
     pub(crate) replica: Arc<Replica>,
     pub(crate) role: watch::Sender<Role>,

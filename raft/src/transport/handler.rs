@@ -37,7 +37,8 @@ pub type HandlerResult = Result<Vec<Bytes>, ProtocolViolation>;
 
 /// A handler for peer requests. Each request runs in its own task, so requests on one connection may complete out of
 /// order. The task runs to completion even if the connection is lost. It is dropped when the transport shuts down or,
-/// on a read connection, when the caller stops waiting.
+/// on a read connection, when the caller stops waiting. The requests of a data or catch-up connection are polled for the
+/// first time in the order of their arrival.
 pub trait Handler: Send + Sync + 'static {
     /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent to the peer.
     fn admit(&self, hello: &Hello) -> Result<(), String>;

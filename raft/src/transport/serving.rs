@@ -28,12 +28,14 @@ use bytes::Bytes;
 use futures::FutureExt;
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::future::ready;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use storage::GroupId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::coop::unconstrained;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -217,10 +219,14 @@ impl RequestReceiver {
         let reply_bytes = Arc::clone(&self.reply_bytes);
         let reply_bytes_max = self.local.limits.reply_bytes_max;
         let replies = self.replies.clone();
+        // The panic hook has already reported a panic. Catch it only so that the caller gets a response.
+        let serving = AssertUnwindSafe(async move { handler.handle(request).await }).catch_unwind();
+        let mut serving = serving.map(|result| result.map_err(drop)).boxed();
+        // Tasks start in any order, so pipelined entries are passed to their group before the task is spawned.
+        let is_ordered = matches!(self.class, ConnectionClass::Data | ConnectionClass::CatchUp);
+        let finished = is_ordered.then(|| unconstrained(&mut serving).now_or_never()).flatten();
+        let serving = finished.map_or(serving.left_future(), |result| ready(result).right_future());
         self.local.tasks.spawn("request", async move {
-            let serving = async { handler.handle(request).await };
-            // The panic hook has already reported a panic. Catch it only so that the caller gets a response.
-            let serving = AssertUnwindSafe(serving).catch_unwind();
             let result = match &cancellation {
                 Some(cancellation) => match cancellation.token.run_until_cancelled(serving).await {
                     Some(result) => result,
@@ -236,7 +242,7 @@ impl RequestReceiver {
                     drop(violations.try_send(violation.0));
                     return;
                 }
-                Err(_panic) => (MessageRole::Failure, vec!["the request handler panicked".into()]),
+                Err(()) => (MessageRole::Failure, vec!["the request handler panicked".into()]),
             };
             let message = Message { role, kind, group, correlation, body };
             let bytes_permit =

@@ -39,6 +39,11 @@ pub struct Metrics {
 }
 
 impl Broker {
+    /// Returns the counters of pipelined replication by the leaders on this node.
+    pub fn pipeline_counters(&self) -> raft::PipelineCounters {
+        self.components.router.node().pipeline_counters()
+    }
+
     /// Returns a snapshot of this node's metrics.
     pub fn metrics(&self) -> Metrics {
         let BrokerComponents { router, replicas, cluster, .. } = &*self.components;

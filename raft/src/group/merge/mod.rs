@@ -9,6 +9,9 @@
 //!   else ──▶ it joins the open merge ──▶ proposed after the in-flight one (see `linger`), when full, or after WAIT_MAX
 //! ```
 //!
+//! With a replication window of several requests, as many batches may be in flight as the window sends back to back. A
+//! merge then waits no longer than the window's interval, and does not linger.
+//!
 //! A merge is proposed only once. If it definitely did not enter the log, each of its batches is proposed individually,
 //! so a rejection always applies to a single batch.
 
@@ -16,6 +19,7 @@ mod linger;
 
 use super::proposal::{ProposalProgress, propose_alone, propose_once};
 use super::state::Inner;
+use crate::adapter::pipeline::Window;
 use crate::{Acks, Appended, Outcome, Payload, Proposal};
 use linger::Linger;
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
@@ -34,7 +38,7 @@ const WAIT_MAX: Duration = Duration::from_millis(25);
 
 /// The merge state of one group.
 pub(crate) struct Merger {
-    /// A single permit, held by the small batch or merge that is in flight.
+    /// One permit for each small batch or merge that may be in flight.
     in_flight: Semaphore,
     state: Mutex<State>,
 }
@@ -45,6 +49,8 @@ struct State {
     /// The number of batches for which the open merge still lingers. The sender is dropped when the last one arrives.
     awaited: Option<(usize, oneshot::Sender<()>)>,
     linger: Linger,
+    /// The number of permits in addition to the first.
+    extra_permits: usize,
 }
 
 /// A merge that still accepts batches, and the channel to the task that proposes it.
@@ -94,6 +100,15 @@ impl Merger {
         self.state.lock().expect("a batch is checked before it is merged under this lock")
     }
 
+    /// Returns a permit to the semaphore, unless the window has shrunk.
+    fn release(&self, permit: SemaphorePermit<'_>, window: Window) {
+        let extra_permits = &mut self.state().extra_permits;
+        if *extra_permits > extra_permits_for(window) {
+            *extra_permits -= 1;
+            permit.forget();
+        }
+    }
+
     /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `elapsed`. Returns a future
     /// that waits for the same number again, or `None` if lingering is not worthwhile.
     fn linger(&self, batches: usize, elapsed: Duration) -> Option<impl Future<Output = ()>> {
@@ -106,6 +121,10 @@ impl Merger {
             self.state().linger.record_result(in_time, Instant::now());
         })
     }
+}
+
+fn extra_permits_for(window: Window) -> usize {
+    usize::try_from(window.burst() - 1).unwrap_or(0)
 }
 
 impl OpenMerge {
@@ -158,7 +177,7 @@ impl<'a> MergeableProposal<'a> {
         merger: &Arc<Merger>,
         progress: &ProposalProgress,
     ) -> Outcome {
-        let _in_flight = match self.join(group, merger, progress) {
+        let in_flight = match self.join(group, merger, progress) {
             MergeDecision::Alone(permit) => Some(permit),
             MergeDecision::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
@@ -169,17 +188,26 @@ impl<'a> MergeableProposal<'a> {
                 Err(_elapsed) => return Outcome::Unknown("the deadline passed".into()),
             },
         };
-        propose_alone(group, self.proposal.clone(), None, self.deadline, progress).await
+        let outcome =
+            propose_alone(group, self.proposal.clone(), None, self.deadline, progress).await;
+        if let Some(permit) = in_flight {
+            merger.release(permit, group.replica.window());
+        }
+        outcome
     }
 
-    /// Adds the batch to the open merge, unless nothing is in flight.
+    /// Adds the batch to the open merge, unless it may be proposed at once.
     fn join<'g>(
         &self,
         group: &Arc<Inner>,
         merger: &'g Arc<Merger>,
         progress: &ProposalProgress,
     ) -> MergeDecision<'g> {
-        let State { open, awaited, .. } = &mut *merger.state();
+        let wanted = extra_permits_for(group.replica.window());
+        let State { open, awaited, extra_permits, .. } = &mut *merger.state();
+        if wanted > *extra_permits {
+            merger.in_flight.add_permits(wanted - std::mem::replace(extra_permits, wanted));
+        }
         if open.is_none()
             && let Ok(permit) = merger.in_flight.try_acquire()
         {
@@ -205,15 +233,18 @@ impl<'a> MergeableProposal<'a> {
 
 /// Waits until the merge is due, proposes it, and sends the outcome to its proposers.
 async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiver<Merge>) {
+    let window = group.replica.window();
+    let is_pipelined = window.requests > 1;
+    let wait = if is_pipelined { window.interval.min(WAIT_MAX) } else { WAIT_MAX };
     let (merge, in_flight) = tokio::select! {
         biased;
         full = &mut closed => (full, None),
-        permit = timeout(WAIT_MAX, merger.in_flight.acquire()) => {
+        permit = timeout(wait, merger.in_flight.acquire()) => {
             // If this merge became full just now, the next one is closed early.
             if let Some(open) = merger.state().open.take() {
                 open.close();
             }
-            (closed.await, permit.ok())
+            (closed.await, permit.ok().and_then(Result::ok))
         }
     };
     let Merge { records, waiters, progress } = merge.expect("an open merge ends by being closed");
@@ -223,11 +254,15 @@ async fn run(group: Arc<Inner>, merger: Arc<Merger>, mut closed: oneshot::Receiv
     let outcome = propose_once(&group, batch, earliest, latest, &progress).await;
     // Start counting before responding: the first caller may send its next batch before the last caller gets its
     // response.
-    let linger = in_flight.as_ref().and_then(|_| merger.linger(waiters.len(), started.elapsed()));
+    let may_linger = in_flight.is_some() && !is_pipelined;
+    let linger = may_linger.then(|| merger.linger(waiters.len(), started.elapsed())).flatten();
     for waiter in waiters {
         waiter.respond(&outcome);
     }
     if let Some(linger) = linger {
         linger.await;
+    }
+    if let Some(permit) = in_flight {
+        merger.release(permit, window);
     }
 }
