@@ -33,6 +33,7 @@ impl Collector for NodeMetrics {
         histogram(&mut out, "runtime_delay", help, &self.broker.monitor().delays())?;
         raft_groups(&mut out, &metrics)?;
         elections(&mut out, &metrics.elections)?;
+        pipeline(&mut out, &self.broker.pipeline_counters())?;
         storage(&mut out, &metrics.storage)?;
         disk(&mut out, &metrics)?;
         transport(&mut out, &metrics.transport)
@@ -140,6 +141,19 @@ fn elections(
     counter(out, "raft_elections", help, elections)?;
     let help = "Elections started by local replicas because of a leadership transfer";
     counter(out, "raft_transfers", help, transfers)
+}
+
+/// Encodes the counters of pipelined replication.
+fn pipeline(
+    out: &mut DescriptorEncoder<'_>,
+    counters: &raft::PipelineCounters,
+) -> Result<(), fmt::Error> {
+    let help = "Replication requests sent while earlier ones to the same follower were in flight";
+    counter(out, "raft_appends_pipelined", help, counters.pipelined_appends)?;
+    let help = "Pipelined requests that filled the replication window of their follower";
+    counter(out, "raft_windows_filled", help, counters.full_windows)?;
+    let help = "Pipelined requests that were sent again because they overtook an earlier one";
+    counter(out, "raft_appends_reordered", help, counters.reordered_appends)
 }
 
 /// Encodes the storage counters.
