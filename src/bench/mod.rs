@@ -22,6 +22,7 @@ mod measure;
 mod nodes;
 mod options;
 mod report;
+mod round_trip;
 mod scenarios;
 mod verify;
 mod wire;
@@ -54,6 +55,7 @@ Examples:
   ottla bench produce --demo                                 maximum throughput of three temporary nodes
   ottla bench produce --demo -p 1,16,256 --path single       compare several partition counts
   ottla bench produce --demo --rate 50%                      latency at half the maximum throughput
+  ottla bench produce --demo --round-trip 2ms                with network delay between the nodes
   ottla bench e2e --demo --rate 1000 --path single --subscribers 200
   ottla bench produce --server a:8080 --duration 60s --format json
   ottla bench failover --demo --times 30 --fault kill
@@ -283,6 +285,7 @@ async fn transactions(
     let load = args.check()?;
     let options = TemporaryClusterOptions {
         auth_mode: args.closed.auth_mode(),
+        round_trip: args.network.round_trip(),
         ..TemporaryClusterOptions::unsecured(args.engine.clone())
     };
     let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
@@ -298,8 +301,11 @@ async fn failover(
     stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(args.html.as_deref())?;
-    let (options, output) =
-        (TemporaryClusterOptions::unsecured(args.engine.clone()), &*results.output);
+    let options = TemporaryClusterOptions {
+        round_trip: args.network.round_trip(),
+        ..TemporaryClusterOptions::unsecured(args.engine.clone())
+    };
+    let output = &*results.output;
     let (mut nodes, client) = start_nodes(options, client, output, stop).await?;
     let report =
         Box::pin(stop.run_cancellable(scenarios::failover::run(args, &mut nodes, &client, output)))
@@ -322,6 +328,7 @@ async fn decommission(
     let engine = args.engine.clone();
     let options = TemporaryClusterOptions {
         node_count: scenarios::decommission::NODES,
+        round_trip: args.network.round_trip(),
         ..TemporaryClusterOptions::unsecured(engine)
     };
     let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
@@ -359,6 +366,7 @@ async fn select_cluster(
     }
     let options = TemporaryClusterOptions {
         auth_mode: args.closed.auth_mode(),
+        round_trip: args.network.round_trip(),
         ..TemporaryClusterOptions::unsecured(args.engine.clone())
     };
     let (nodes, client) = start_nodes(options, client, output, stop).await?;

@@ -1,5 +1,6 @@
 //! Selects the cluster for a benchmark: an existing cluster, or three nodes started in a temporary directory.
 
+use super::round_trip::RoundTripFlag;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 pub(super) use crate::commands::demo::{
@@ -22,6 +23,8 @@ pub(super) struct NodesArgs {
     pub(super) engine: Option<String>,
     #[command(flatten)]
     pub(super) closed: BenchSecureFlag,
+    #[command(flatten)]
+    pub(super) network: RoundTripFlag,
 }
 
 /// The `--secure` flag, shared by several subcommands.

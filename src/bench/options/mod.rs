@@ -5,6 +5,7 @@ pub(super) mod rate;
 pub(super) mod transactions;
 
 use super::nodes::{BenchSecureFlag, NodesArgs};
+use super::round_trip::RoundTripFlag;
 use crate::cli::acks::AcksArg;
 use crate::cli::duration;
 use crate::cli::exit::Exit;
@@ -216,6 +217,8 @@ pub(crate) struct FailoverArgs {
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
+    #[command(flatten)]
+    pub(super) network: RoundTripFlag,
     /// Number of times to inject each fault (1 to 1000)
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -271,6 +274,8 @@ pub(crate) struct DecommissionArgs {
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
+    #[command(flatten)]
+    pub(super) network: RoundTripFlag,
     /// State of the node when it is decommissioned
     #[arg(long, value_enum, default_value_t = DecommissionedNodeState::Alive)]
     pub(super) node: DecommissionedNodeState,

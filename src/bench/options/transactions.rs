@@ -3,6 +3,7 @@
 use super::batch::RequestSize;
 use super::{DurationArgs, Flush, Load, LoadArgs, RECORD_BYTES, WritePath};
 use crate::bench::nodes::BenchSecureFlag;
+use crate::bench::round_trip::RoundTripFlag;
 use crate::cli::acks::AcksArg;
 use crate::cli::duration;
 use crate::cli::exit::Exit;
@@ -31,6 +32,8 @@ pub(crate) struct TransactionsArgs {
     pub(in crate::bench) engine: Option<String>,
     #[command(flatten)]
     pub(in crate::bench) closed: BenchSecureFlag,
+    #[command(flatten)]
+    pub(in crate::bench) network: RoundTripFlag,
     /// How long each transaction of the transactional load writes before it commits (1ms to 1m)
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = duration::parse)]
     pub(in crate::bench) commit_interval: Duration,

@@ -8,6 +8,7 @@ use super::measure::baseline::{Baseline, BaselineFractions};
 use super::measure::cost::ResourceCost;
 use super::measure::flow::TrafficStats;
 use super::options::Load;
+use super::round_trip;
 use super::verify::write_outcomes::Comparison;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -26,6 +27,8 @@ pub(super) struct Report {
     pub(super) replicas: u32,
     /// The storage engine, if the run started the nodes itself.
     pub(super) engine: Option<String>,
+    /// The round-trip time that was added between the nodes.
+    pub(super) round_trip_ms: Option<f64>,
     pub(super) load: Load,
     pub(super) consumers: u32,
     /// The number of subscribers, each of which received every record.
@@ -62,6 +65,7 @@ pub(super) struct ConsumerDeliveryStats {
 impl Comparable for Report {
     const SETTINGS: &'static [&'static str] = &[
         "engine",
+        "round_trip_ms",
         "brokers",
         "replicas",
         "load.path",
@@ -151,7 +155,11 @@ impl Report {
     /// Describes the cluster that was measured.
     pub(super) fn describe_cluster(&self) -> String {
         match &self.engine {
-            Some(engine) => format!("{} temporary nodes, engine={engine}", self.brokers),
+            Some(engine) => format!(
+                "{} temporary nodes, engine={engine}{}",
+                self.brokers,
+                round_trip::describe(self.round_trip_ms)
+            ),
             None => format!("an existing {}-node cluster", self.brokers),
         }
     }

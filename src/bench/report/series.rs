@@ -116,6 +116,7 @@ impl SeriesReport {
 impl Comparable for SeriesReport {
     const SETTINGS: &'static [&'static str] = &[
         "runs[name].engine",
+        "runs[name].round_trip_ms",
         "runs[name].brokers",
         "runs[name].replicas",
         "runs[name].percent",

@@ -12,6 +12,7 @@ use crate::bench::measure::baseline;
 use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::{DecommissionArgs, DecommissionedNodeState, Load};
 use crate::bench::report::compare::Comparable;
+use crate::bench::round_trip;
 use crate::bench::verify::readback;
 use crate::bench::verify::write_outcomes::{Comparison, WriteOutcomeTracker};
 use crate::bench::wire::target::{self, Target};
@@ -54,6 +55,8 @@ pub(in crate::bench) struct DecommissionReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
+    /// The round-trip time that was added between the nodes.
+    round_trip_ms: Option<f64>,
     node: DecommissionedNodeState,
     /// The total size of the record values on the decommissioned node.
     bytes: u64,
@@ -109,6 +112,7 @@ pub(in crate::bench) async fn run(
         bench: "decommission",
         version: env!("CARGO_PKG_VERSION"),
         engine: nodes.engine().to_owned(),
+        round_trip_ms: nodes.round_trip_ms(),
         node: args.node,
         bytes: acknowledged.bytes,
         seconds,
@@ -224,8 +228,14 @@ async fn measure(
 }
 
 impl Comparable for DecommissionReport {
-    const SETTINGS: &'static [&'static str] =
-        &["engine", "node", "bytes", "limit_megabytes_per_second", "writes_per_second"];
+    const SETTINGS: &'static [&'static str] = &[
+        "engine",
+        "round_trip_ms",
+        "node",
+        "bytes",
+        "limit_megabytes_per_second",
+        "writes_per_second",
+    ];
     const FIGURES: &'static [&'static str] = &[
         "seconds",
         "megabytes_per_second",
@@ -239,11 +249,12 @@ impl Comparable for DecommissionReport {
     fn render(&self) -> String {
         let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.summary());
         format!(
-            "decommission: node {LEAVING_NODE} of {NODES} temporary nodes on one disk, engine={}\n\n\
+            "decommission: node {LEAVING_NODE} of {NODES} temporary nodes on one disk, engine={}{}\n\n\
              {} moved in {:.0} s: {:.1} MB/s; the rate limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
              {} writes per second, before the move: {}\n\
              {} writes per second, during the move: {}\n{}",
             self.engine,
+            round_trip::describe(self.round_trip_ms),
             Size(self.bytes),
             self.seconds,
             self.megabytes_per_second,

@@ -9,6 +9,7 @@ use crate::bench::load::steady::{AckTimes, SteadyProducer};
 use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::{FailoverArgs, Fault, Load};
 use crate::bench::report::compare::Comparable;
+use crate::bench::round_trip;
 use crate::bench::verify::readback::{self, ReadbackItem};
 use crate::bench::wire::record;
 use crate::bench::wire::target::{self, Target};
@@ -47,6 +48,8 @@ pub(in crate::bench) struct FailoverReport {
     version: &'static str,
     brokers: usize,
     engine: String,
+    /// The round-trip time that was added between the nodes.
+    round_trip_ms: Option<f64>,
     faults: Vec<AckGapDistribution>,
     /// The latency of all requests of the run.
     steady_ms: Option<Latency>,
@@ -136,6 +139,7 @@ pub(in crate::bench) async fn run(
         version: env!("CARGO_PKG_VERSION"),
         brokers: target.http.brokers.len(),
         engine,
+        round_trip_ms: nodes.round_trip_ms(),
         faults: gaps
             .into_iter()
             .map(|(fault, gaps)| AckGapDistribution::new(fault, gaps))
@@ -294,7 +298,7 @@ impl AckGapDistribution {
 }
 
 impl Comparable for FailoverReport {
-    const SETTINGS: &'static [&'static str] = &["engine", "brokers"];
+    const SETTINGS: &'static [&'static str] = &["engine", "round_trip_ms", "brokers"];
     const FIGURES: &'static [&'static str] = &[
         "faults[fault].p50_ms",
         "faults[fault].p90_ms",
@@ -313,8 +317,10 @@ impl FailoverReport {
     pub(in crate::bench) fn title(&self) -> String {
         format!(
             "failover: one partition, one producer, one record per request; time from the last \
-             acknowledgement before a fault to the first after it\n{} temporary nodes, engine={}",
-            self.brokers, self.engine,
+             acknowledgement before a fault to the first after it\n{} temporary nodes, engine={}{}",
+            self.brokers,
+            self.engine,
+            round_trip::describe(self.round_trip_ms),
         )
     }
 

@@ -160,6 +160,7 @@ pub(in crate::bench) async fn run(
         brokers: state.target.http.brokers.len(),
         replicas: state.target.replicas,
         engine: env.nodes.map(|nodes| nodes.engine().to_owned()),
+        round_trip_ms: env.nodes.and_then(TemporaryCluster::round_trip_ms),
         load: Load::clone(&state.load),
         consumers: if job.kind == WorkloadKind::Subscribe { 0 } else { job.readers },
         subscribers: if job.kind == WorkloadKind::Subscribe { job.readers } else { 0 },

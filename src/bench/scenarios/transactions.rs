@@ -7,6 +7,7 @@ use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::options::Load;
 use crate::bench::options::transactions::TransactionsArgs;
 use crate::bench::report::compare::Comparable;
+use crate::bench::round_trip;
 use crate::bench::verify::readback::{ReadbackItem, walk};
 use crate::bench::wire::producer::KafkaProducer;
 use crate::bench::wire::record::{RecordWriter, Tally};
@@ -34,6 +35,8 @@ pub(in crate::bench) struct TransactionsReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
+    /// The round-trip time that was added between the nodes.
+    round_trip_ms: Option<f64>,
     load: Load,
     commit_interval_ms: u128,
     cases: Vec<Case>,
@@ -96,6 +99,7 @@ pub(in crate::bench) async fn run(
         bench: "transactions",
         version: env!("CARGO_PKG_VERSION"),
         engine: nodes.engine().to_owned(),
+        round_trip_ms: nodes.round_trip_ms(),
         load: load.clone(),
         commit_interval_ms: args.commit_interval.as_millis(),
         cases: vec![idempotent, transactional, small],
@@ -199,6 +203,7 @@ async fn verify_offsets(target: &Target, written: &[(u32, Written)]) -> Result<(
 impl Comparable for TransactionsReport {
     const SETTINGS: &'static [&'static str] = &[
         "engine",
+        "round_trip_ms",
         "commit_interval_ms",
         "load.record_bytes",
         "load.records_per_request",
@@ -228,10 +233,11 @@ impl Comparable for TransactionsReport {
             ]);
         }
         format!(
-            "transactions: 3 temporary nodes, engine={}, producers={}, partitions={}, flush={}\n\n{}\n\n\
+            "transactions: 3 temporary nodes, engine={}{}, producers={}, partitions={}, flush={}\n\n{}\n\n\
              throughput with a commit every {} ms, relative to idempotent writes: {}\n\
              all committed records and offsets were read back",
             self.engine,
+            round_trip::describe(self.round_trip_ms),
             self.load.producers,
             self.load.partitions,
             self.load.flush.name(),

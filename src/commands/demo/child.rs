@@ -60,7 +60,9 @@ impl Child {
         let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
         command
             .arg("server")
-            .args(["--node-id", &node.id.to_string(), "--http", &node.http, "--peer", &node.peer])
+            .args(["--node-id", &node.id.to_string(), "--http", &node.http])
+            .args(["--peer", node.proxied_peer.as_ref().unwrap_or(&node.peer)])
+            .args(node.proxied_peer.is_some().then(|| format!("--advertise-peer={}", node.peer)))
             .args(["--kafka", &node.kafka, "--auto-create-topics"])
             .args(["--initial", &plan.initial_members(), "--exit-with-parent"])
             .arg("--data")

@@ -3,6 +3,7 @@
 //! ```text
 //!   plan       the addresses of the nodes, saved in the data directory so that a restart reuses them
 //!   child      starts, monitors and stops one node process
+//!   delay      a proxy that adds network delay between the nodes
 //!   temporary  a cluster whose data is deleted afterwards, for `ottla tour` and `ottla bench`
 //! ```
 //!
@@ -10,6 +11,7 @@
 //! even if the demo is killed.
 
 mod child;
+mod delay;
 mod plan;
 mod temporary;
 
@@ -406,6 +408,7 @@ mod tests {
     #[test]
     fn killing_a_node_is_suggested_only_with_several_nodes() {
         let node = |id| NodePlan {
+            proxied_peer: None,
             id,
             http: format!("127.0.0.1:{id}"),
             peer: String::new(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use server::free_port;
 use std::fs;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 /// The default number of nodes.
@@ -46,6 +46,9 @@ pub(crate) struct NodePlan {
     /// The Kafka listener address, as `host:port`; `none` in a plan written by an earlier version.
     #[serde(default = "no_listener")]
     pub(crate) kafka: String,
+    /// The address on which the node listens for peers, if a proxy listens on `peer`.
+    #[serde(skip)]
+    pub(crate) proxied_peer: Option<String>,
 }
 
 fn no_listener() -> String {
@@ -137,7 +140,7 @@ impl Plan {
             let is_in_use = ports == Ports::Default
                 && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
             let kafka = address(KAFKA_PORT + step, if is_in_use { Ports::Any } else { ports })?;
-            Ok(NodePlan { id, http, peer, kafka })
+            Ok(NodePlan { id, http, peer, kafka, proxied_peer: None })
         });
         let nodes: io::Result<Vec<NodePlan>> = nodes.collect();
         let to_failure = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
@@ -158,6 +161,20 @@ impl Plan {
             }
         }
         Ok(())
+    }
+
+    /// Returns a free address that no node of the plan uses.
+    pub(super) fn unused_address(&self) -> io::Result<SocketAddr> {
+        loop {
+            let address = free_port()?.local_addr()?;
+            let text = address.to_string();
+            let mut used = self.nodes.iter().flat_map(|node| {
+                [&node.http, &node.peer, &node.kafka].into_iter().chain(&node.proxied_peer)
+            });
+            if used.all(|other| *other != text) {
+                return Ok(address);
+            }
+        }
     }
 
     /// Formats the nodes as the value of `--initial`.

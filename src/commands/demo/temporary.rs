@@ -2,15 +2,18 @@
 //! deleted when they stop.
 
 use super::child::Child;
+use super::delay::DelayProxy;
 use super::plan::{NodePlan, Plan, Ports};
 use super::{admin_client, init_security, wait_until_ready};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use client::Client;
 use rustix::process::{Pid, Signal, kill_process};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::net::TcpListener;
 
 /// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if a node exits.
 const READY_TIMEOUT: Duration = Duration::from_mins(10);
@@ -36,12 +39,14 @@ pub(crate) struct TemporaryClusterOptions {
     pub(crate) engine: Option<String>,
     /// Whether the cluster is secured.
     pub(crate) auth_mode: ClusterAuthMode,
+    /// The round-trip time to add between the nodes.
+    pub(crate) round_trip: Option<Duration>,
 }
 
 impl TemporaryClusterOptions {
     /// Returns the options for an unsecured cluster of three nodes.
     pub(crate) fn unsecured(engine: Option<String>) -> Self {
-        Self { node_count: 3, engine, auth_mode: ClusterAuthMode::Unsecured }
+        Self { node_count: 3, engine, auth_mode: ClusterAuthMode::Unsecured, round_trip: None }
     }
 }
 
@@ -52,6 +57,8 @@ pub(crate) struct TemporaryCluster {
     /// The node processes, in the order of the plan.
     children: Vec<Child>,
     engine: String,
+    round_trip: Option<Duration>,
+    _proxies: Vec<DelayProxy>,
     /// Declared last, so that it is dropped after the processes that write to it.
     data: TempDir,
 }
@@ -65,8 +72,11 @@ impl TemporaryCluster {
         let to_failure =
             |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
         let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(to_failure)?;
-        let TemporaryClusterOptions { node_count, engine, auth_mode } = options;
-        let plan = Plan::load_or_create(data.path(), Some(node_count), Ports::Any)?;
+        let TemporaryClusterOptions { node_count, engine, auth_mode, round_trip } = options;
+        let mut plan = Plan::load_or_create(data.path(), Some(node_count), Ports::Any)?;
+        let proxies = start_proxies(&mut plan, round_trip).await.map_err(|error| {
+            Failure::new(Exit::Failed, format!("the delay proxies cannot be started: {error}"))
+        })?;
         if auth_mode == ClusterAuthMode::Secured {
             init_security(&plan, data.path())?;
         }
@@ -74,7 +84,8 @@ impl TemporaryCluster {
         let engine = engine.unwrap_or_else(|| DEFAULT_ENGINE.to_owned());
         let start = |node| Child::start(node, &plan, data.path(), Some(&engine));
         let children: Result<Vec<Child>, Failure> = plan.nodes.iter().map(start).collect();
-        let mut nodes = Self { children: children?, plan, engine, data };
+        let mut nodes =
+            Self { children: children?, plan, engine, round_trip, _proxies: proxies, data };
         let Self { plan, children, data, .. } = &mut nodes;
         if let Err(failure) =
             wait_until_ready(plan, children, data.path(), READY_TIMEOUT, &client).await
@@ -121,6 +132,11 @@ impl TemporaryCluster {
         &self.engine
     }
 
+    /// Returns the round-trip time that is added between the nodes, in milliseconds.
+    pub(crate) fn round_trip_ms(&self) -> Option<f64> {
+        self.round_trip.map(|time| time.div_duration_f64(Duration::from_millis(1)))
+    }
+
     /// Returns the temporary data directory.
     pub(crate) fn data(&self) -> &Path {
         self.data.path()
@@ -157,4 +173,20 @@ impl TemporaryCluster {
         let has_id = |(_, node): &(&Child, &NodePlan)| node.id == id;
         self.children.iter().zip(&self.plan.nodes).find(has_id).map(|(child, _)| child)
     }
+}
+
+/// Starts a proxy on the peer address of each node and moves the node to another port, if there is a delay to add.
+async fn start_proxies(
+    plan: &mut Plan,
+    round_trip: Option<Duration>,
+) -> io::Result<Vec<DelayProxy>> {
+    let Some(round_trip) = round_trip else { return Ok(Vec::new()) };
+    let mut proxies = Vec::new();
+    for index in 0..plan.nodes.len() {
+        let address = plan.unused_address()?;
+        let node = plan.nodes.get_mut(index).expect("the index is in range");
+        node.proxied_peer = Some(address.to_string());
+        proxies.push(DelayProxy::start(TcpListener::bind(&node.peer).await?, address, round_trip)?);
+    }
+    Ok(proxies)
 }

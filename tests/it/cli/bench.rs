@@ -217,6 +217,41 @@ fn bench_failover_loses_no_records() {
 }
 
 #[test]
+fn bench_round_trip_delays_replication_and_is_a_compared_setting() {
+    let previous = previous_result_file(&json!({"bench": "produce"}));
+    let line = "bench produce --demo --secure --round-trip 40ms --duration 2s --warm-up 0s -p 1 \
+                --producers 1 --batch 1 --no-baseline --compare";
+    let report = report(&format!("{line} {}", previous.path().display()));
+    assert_consumed_matches_acked(&report);
+    // Each record takes at least one round trip. A slow machine only lowers the count.
+    let records = report["comparison"]["acknowledged"]["records"].as_u64().unwrap();
+    assert!(records <= 2000 / 40, "{report}");
+    let setting = json!({"name": "round_trip_ms", "before": null, "after": 40.0});
+    let settings = report["compared"]["different_settings"].as_array().unwrap();
+    assert!(settings.contains(&setting), "{report}");
+}
+
+#[test]
+fn bench_round_trip_lets_a_killed_leader_fail_over_and_rejoin() {
+    let output = ottla("bench failover --demo --round-trip 2ms --times 1 --fault kill");
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("round-trip=2ms"), "{output:?}");
+}
+
+#[test]
+fn bench_round_trip_is_bounded_and_needs_temporary_nodes() {
+    for (line, expected) in [
+        ("bench produce --demo --round-trip 2", "must be 0ms to 100ms"),
+        ("bench produce --demo --round-trip far", "is not a duration"),
+        ("bench produce --round-trip 2ms", "--demo"),
+    ] {
+        let output = ottla(line);
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
+    }
+}
+
+#[test]
 fn bench_idle_reports_memory_and_leader_recovery_time() {
     let report = report("bench idle --demo --partitions 12 --duration 1s");
     let nodes = report["nodes"].as_array().unwrap();
