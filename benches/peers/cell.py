@@ -5,28 +5,35 @@ import os
 import subprocess
 import sys
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 import fsyncs
 from clusters.cluster import TICKS, Cluster, cpu_seconds, written_bytes
+from warmup import WarmUp
 
 LOGS = 6
 RECORD_BYTES = 100
-# Strace is attached for so long.
+# Strace is attached for at most so long.
 TAIL_SECONDS = 3
 # Records that may be acknowledged by the same barrier, of a cell: all that are under way at once.
 UNDER_WAY = {"single": 64, "batched": 8192, "transactional": 8192, "small-transactions": 48}
+UNDER_WAY |= {"live": 8192}
+# At a fixed rate, one sync is taken to cover at most the records of this period.
+FIXED_RATE_SYNC_SECONDS = 0.05
+# Two followers receive each record, but one of them may lag behind.
+DELAYED_COPIES_MIN = 1.5
 SMALL_TRANSACTION_RECORDS = 3
 # Replicas that must have made a barrier.
 MAJORITY = 2
 
 
-def proves(tier: str, cell: str, fsyncs_per_thousand: float) -> bool:
+def proves(tier: str, fsyncs_per_thousand: float, under_way: float) -> bool:
     """Whether as many barriers were made as the tier needs at the least; cache tiers make fewer.
 
     A barrier covers at most what was under way, and a majority makes its own.
     """
-    least = MAJORITY * 1000 / UNDER_WAY[cell]
+    least = MAJORITY * 1000 / under_way
     return (fsyncs_per_thousand >= least) == (tier == "majority-fsync")
 
 
@@ -42,7 +49,8 @@ class Load:
 
     def __init__(self, program: Path, cluster: Cluster, cell: str, **flags: object):
         command = [str(program), "-system", cluster.name, "-addresses", cluster.addresses()]
-        command += ["-tier", cluster.tier, "-cell", cell, "-name", cell]
+        command += ["-tier", cluster.tier, "-cell", cell, "-name", f"{cell}-{cluster.tier}"]
+        command += ["-round-trip", f"{cluster.round_trip_ms}ms"]
         for flag, value in flags.items():
             command += [f"-{flag}", str(value)]
         self.process = subprocess.Popen(
@@ -71,19 +79,32 @@ class Load:
         self.process.stdin.flush()
 
 
-def measure(program: Path, cluster: Cluster, cell: str, warm: float, seconds: float) -> dict:
+@dataclass
+class Settings:
+    """The bounds of the warm-up and the length of the measurement in seconds, and the rate of `end-to-end`."""
+
+    warm: float
+    warm_max: float
+    seconds: float
+    rate: int
+
+
+def measure(program: Path, cluster: Cluster, cell: str, settings: Settings) -> dict:
     with closing(fsyncs.counter()) as counter:
-        return watched(program, cluster, cell, warm, seconds, counter)
+        return watched(program, cluster, cell, settings, counter)
 
 
-def watched(
-    program: Path, cluster: Cluster, cell: str, warm: float, seconds: float, counter: fsyncs.Counter
-) -> dict:
+def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, counter: fsyncs.Counter) -> dict:
     pids = cluster.pids()
     counter.watch(pids)
-    tail = 0 if counter.in_window else TAIL_SECONDS
-    spans = {"warm": f"{max(warm, cluster.warm_seconds_min)}s", "window": f"{seconds}s", "tail": f"{tail}s"}
-    with Load(program, cluster, cell, logs=LOGS, **spans) as load:
+    tail = 0 if counter.in_window else min(TAIL_SECONDS, max(1, settings.seconds / 5))
+    warm_up = WarmUp(cell, pids, max(settings.warm, cluster.warm_seconds_min), settings.warm_max)
+    spans = {"window": f"{settings.seconds}s", "tail": f"{tail}s"}
+    delayed_before = cluster.delayed_bytes()
+    with Load(program, cluster, cell, logs=LOGS, rate=settings.rate, **spans) as load:
+        while warm_up.should_continue(load.event()):
+            load.tell("continue")
+        load.tell("measure")
         begin = load.event()
         client = [load.process.pid]
 
@@ -111,6 +132,10 @@ def watched(
     millions = result["records"] / 1e6
     per_thousand = 1000 * syncs / max(acknowledged, 1)
     transactions = result["records"] / SMALL_TRANSACTION_RECORDS / result["seconds"]
+    under_way = UNDER_WAY.get(cell, max(LOGS, settings.rate * FIXED_RATE_SYNC_SECONDS))
+    copies = (cluster.delayed_bytes() - delayed_before) / (result["acknowledged_in_all"] * RECORD_BYTES)
+    waits_for_followers = cell != "catch-up" and cluster.tier != "leader-cache"
+    is_delayed = copies >= DELAYED_COPIES_MIN and (not waits_for_followers or result["min_ms"] >= cluster.round_trip_ms)
     return {
         "system": cluster.name,
         "tier": cluster.tier,
@@ -118,13 +143,16 @@ def watched(
         **({"transactions_per_second": transactions} if cell == "small-transactions" else {}),
         "records_per_second": result["records"] / result["seconds"],
         "megabytes_per_second": result["records"] * RECORD_BYTES / result["seconds"] / 1e6,
-        "p50_ms": result["p50_ms"],
-        "p99_ms": result["p99_ms"],
+        **({} if cell == "catch-up" else {key: result[key] for key in ("min_ms", "p50_ms", "p99_ms")}),
+        "warm_up_seconds": warm_up.seconds,
+        "plateaued": warm_up.plateaued,
+        "round_trip_ms": cluster.round_trip_ms,
+        **({"delayed_per_byte": copies, "delay_proven": is_delayed} if cluster.round_trip_ms else {}),
         "broker_cpu_per_million": brokers / millions,
         "client_cpu_per_million": clients / millions,
         "fsyncs_per_thousand": per_thousand,
         "written_per_byte": written / (result["records"] * RECORD_BYTES),
-        "tier_proven": proves(cluster.tier, cell, per_thousand),
+        "tier_proven": cell == "catch-up" or proves(cluster.tier, per_thousand, under_way),
         # Cores that neither brokers nor load used: other work on the machine, and the kernel's own.
         "others_cores": max(0.0, busy - brokers - clients) / result["seconds"],
         "load_average": os.getloadavg()[0],

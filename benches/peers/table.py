@@ -13,6 +13,8 @@ COLUMNS = (
     ("fsyncs/1,000", "fsyncs_per_thousand", ".2f"),
     ("disk B/B", "written_per_byte", ".1f"),
     ("others' cores", "others_cores", ".2f"),
+    ("delayed B/B", "delayed_per_byte", ".1f"),
+    ("warm-up s", "warm_up_seconds", ".0f"),
 )
 
 
@@ -31,6 +33,8 @@ def lines(report: dict) -> list[str]:
                 continue
             values = (format(median(run[key] for run in runs), form) for _, key, form in columns)
             note = "" if all(run["tier_proven"] for run in runs) else " (tier not proven)"
+            note += "" if all(run.get("delay_proven", True) for run in runs) else " (delay not proven)"
+            note += "" if all(run["plateaued"] for run in runs) else " (no plateau)"
             failed = sum(run["failed"] for run in runs)
             note += f" ({failed} failed)" if failed else ""
             text.append(f"| {system}{note} | " + " | ".join(values) + " |")

@@ -33,9 +33,17 @@ class Cluster:
     warm_seconds_min = 0.0
     #: Ports that a node needs; the first is the one clients use.
     ports_of_a_node = 2
+    #: The positions of the ports that other nodes connect to.
+    peer_ports = (1,)
+    #: Whether one cluster can serve all tiers.
+    has_tier_per_log = True
 
-    def __init__(self, cache: Path, directory: Path, tier: str):
+    def __init__(self, cache: Path, directory: Path, tier: str, round_trip_ms: float = 0):
         self.cache, self.directory, self.tier = cache, directory, tier
+        self.round_trip_ms = round_trip_ms
+        #: Nodes always advertise 127.0.0.1. With a delay, the proxy listens there and forwards to this host.
+        self.peer_host = "127.0.0.2" if round_trip_ms else "127.0.0.1"
+        self.proxy: subprocess.Popen | None = None
         self.ports = free_ports(NODES, self.ports_of_a_node)
         self.processes: list[subprocess.Popen | None] = [None] * NODES
 
@@ -70,6 +78,8 @@ class Cluster:
 
     def __enter__(self) -> "Cluster":
         try:
+            if self.round_trip_ms:
+                self.start_proxy()
             for at in range(NODES):
                 self.node_directory(at).mkdir(parents=True)
                 self.prepare(at)
@@ -85,6 +95,22 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         for at in range(NODES):
             self.kill(at)
+        if self.proxy:
+            self.proxy.kill()
+            self.proxy.communicate()
+
+    def start_proxy(self) -> None:
+        ports = (ports[position] for ports in self.ports for position in self.peer_ports)
+        routes = ",".join(f"127.0.0.1:{port}={self.peer_host}:{port}" for port in ports)
+        command = [f"{self.cache}/bin/load", "-proxy", routes, "-round-trip", f"{self.round_trip_ms}ms"]
+        self.proxy = subprocess.Popen(command, stdin=subprocess.PIPE)
+
+    def delayed_bytes(self) -> int:
+        """Returns the number of bytes that the proxy has forwarded."""
+        if not self.proxy:
+            return 0
+        lines = Path(f"/proc/{self.proxy.pid}/io").read_text().splitlines()
+        return int(dict(line.split(": ") for line in lines)["wchar"])
 
     def start(self, at: int) -> None:
         with self.log_path(at).open("ab") as log:

@@ -15,7 +15,8 @@ class Etcd(Cluster):
         return [
             f"{self.cache}/bin/etcd", "--name", f"node-{at + 1}", "--data-dir", "data",
             "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+            "--listen-peer-urls", f"http://{self.peer_host}:{self.ports[at][1]}",
+            "--initial-advertise-peer-urls", peer,
             "--initial-cluster", ",".join(peers), "--quota-backend-bytes", str(QUOTA_BYTES),
             "--log-level", "error",
         ]  # fmt: skip

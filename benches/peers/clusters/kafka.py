@@ -20,12 +20,14 @@ class Kafka(Cluster):
     # Its compiler is at work for as long.
     warm_seconds_min = 15.0
     tiers = ("leader-cache", "majority-cache", "majority-fsync")
+    ports_of_a_node = 3
+    peer_ports = (1, 2)
 
     def java(self, main: str, *arguments: str, flags: list[str]) -> list[str]:
         return ["java", *flags, "-cp", f"{self.cache}/kafka/*", main, *arguments]
 
     def prepare(self, at: int) -> None:
-        broker, controller = self.ports[at]
+        broker, controller, replication = self.ports[at]
         voters = ",".join(f"{n + 1}@127.0.0.1:{ports[1]}" for n, ports in enumerate(self.ports))
         settings = {
             "process.roles": "broker,controller",
@@ -37,11 +39,24 @@ class Kafka(Cluster):
             "offsets.topic.replication.factor": NODES,
             "transaction.state.log.replication.factor": NODES,
             "transaction.state.log.min.isr": 2,
+            # Frees the disk space of one cell before the next one is measured.
+            "log.segment.delete.delay.ms": 1000,
+            "log.initial.task.delay.ms": 1000,
         }
+        if self.round_trip_ms:
+            # Replication needs a listener of its own, so that clients are not delayed.
+            listeners = f"PLAINTEXT://127.0.0.1:{broker},CONTROLLER://{{0}}:{controller},REPLICATION://{{0}}:{replication}"
+            settings |= {
+                "listeners": listeners.format(self.peer_host),
+                "advertised.listeners": listeners.format("127.0.0.1"),
+                "inter.broker.listener.name": "REPLICATION",
+                "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,REPLICATION:PLAINTEXT",
+            }
         path = self.node_directory(at) / "server.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         command = self.java(
-            "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path), flags=[]
+            "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(path),
+            flags=["-XX:TieredStopAtLevel=1"],
         )
         formatted = subprocess.run(command, capture_output=True, text=True)
         if formatted.returncode != 0:

@@ -11,6 +11,7 @@ class Nats(Cluster):
     name = "nats"
     tiers = ("majority-cache", "majority-fsync")
     ports_of_a_node = 3
+    has_tier_per_log = False
 
     def prepare(self, at: int) -> None:
         client, peer, monitor = self.ports[at]
@@ -21,7 +22,7 @@ class Nats(Cluster):
             listen: 127.0.0.1:{client}
             http: 127.0.0.1:{monitor}
             jetstream {{ store_dir: data, max_file: 16G, {sync} }}
-            cluster {{ name: peers, listen: 127.0.0.1:{peer}, routes: [{routes}] }}
+            cluster {{ name: peers, listen: {self.peer_host}:{peer}, advertise: "127.0.0.1:{peer}", routes: [{routes}] }}
         """)
 
     def command(self, at: int) -> list[str]:

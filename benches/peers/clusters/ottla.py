@@ -15,7 +15,9 @@ class Ottla(Cluster):
 
     def command(self, at: int) -> list[str]:
         initial = (f"{n + 1}={self.listeners(n)['peer']}" for n in range(len(self.ports)))
-        listening = [word for name, at in self.listeners(at).items() for word in (f"--{name}", at)]
+        flags = self.listeners(at)
+        flags |= {"advertise-peer": flags["peer"], "peer": f"{self.peer_host}:{self.ports[at][-1]}"}
+        listening = [word for name, at in flags.items() for word in (f"--{name}", at)]
         return [
             os.environ["PEERS_OTTLA"], "server", "--node-id", str(at + 1), "--data", "data",
             *listening, "--initial", ",".join(initial),
@@ -31,6 +33,7 @@ class OttlaKafka(Ottla):
 
     name = "ottla-kafka"
     ports_of_a_node = 3
+    peer_ports = (2,)
 
     def listeners(self, at: int) -> dict[str, str]:
         kafka, http, peer = (f"127.0.0.1:{port}" for port in self.ports[at])

@@ -59,6 +59,7 @@ class Rabbitmq(Cluster):
 
     def environment(self, at: int) -> dict[str, str]:
         home = self.node_directory(at)
+        interface = self.peer_host.replace(".", ",")
         return {
             "HOME": str(home),
             "PATH": f"{self.root}/erlang/bin:{os.environ['PATH']}",
@@ -72,7 +73,7 @@ class Rabbitmq(Cluster):
             "RABBITMQ_LOG_BASE": str(home / "log"),
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
             "RABBITMQ_PID_FILE": str(home / "pid"),
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-start_epmd false",
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-start_epmd false -kernel inet_dist_use_interface {{{interface}}}",
         }
 
     def command(self, at: int) -> list[str]:

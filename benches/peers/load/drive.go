@@ -22,7 +22,7 @@ const (
 )
 
 // Spans are the phases of a run.
-type Spans struct{ warm, window, tail time.Duration }
+type Spans struct{ window, tail time.Duration }
 
 // Result is what a window saw, and what is stored after everything.
 type Result struct {
@@ -31,6 +31,7 @@ type Result struct {
 	Records      int     `json:"records"`
 	Failed       int64   `json:"failed"`
 	FirstFailure string  `json:"first_failure,omitempty"`
+	Min          float64 `json:"min_ms"`
 	P50          float64 `json:"p50_ms"`
 	P99          float64 `json:"p99_ms"`
 	P999         float64 `json:"p999_ms"`
@@ -51,6 +52,8 @@ type Watch struct {
 	failed       atomic.Int64
 	firstFailure atomic.Pointer[string]
 	shards       []shard
+	// The sum of all latencies, in the end-to-end cell only.
+	latencyMicros atomic.Int64
 }
 
 type shard struct {
@@ -79,19 +82,19 @@ func (w *Watch) note(at int, began time.Time, err error) {
 
 // spans waits through the phases and says when each ends.
 func (w *Watch) spans(spans Spans) Result {
-	time.Sleep(spans.warm)
-	began := time.Now()
+	w.warmUp()
+	began, before := time.Now(), w.acknowledged.Load()
 	w.open.Store(true)
 	say(mark{"mark", "begin", w.acknowledged.Load()})
 	time.Sleep(spans.window)
 	w.open.Store(false)
-	took := time.Since(began)
+	took, records := time.Since(began), w.acknowledged.Load()-before
 	say(mark{"mark", "end", w.acknowledged.Load()})
 	if spans.tail > 0 {
 		time.Sleep(spans.tail)
 		say(mark{"mark", "tail", w.acknowledged.Load()})
 	}
-	return Result{Event: "result", Seconds: took.Seconds()}
+	return Result{Event: "result", Seconds: took.Seconds(), Records: int(records)}
 }
 
 // finish adds what is known once everything has been answered.
@@ -109,6 +112,7 @@ func (w *Watch) finish(result Result) Result {
 	}
 	result.Records = len(all)
 	result.P50, result.P99, result.P999 = part(0.5), part(0.99), part(0.999)
+	result.Min = part(0)
 	result.Failed = w.failed.Load()
 	result.Acknowledged = w.acknowledged.Load()
 	if text := w.firstFailure.Load(); text != nil {

@@ -27,7 +27,7 @@ func openKafka(ctx context.Context, plan Plan, settings map[string]string) (Syst
 		// The default is snappy, and our records come again: every system gets the same bytes.
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 	}
-	if plan.Cell != Batched {
+	if plan.Cell != Batched && plan.Cell != Live && plan.Cell != CatchUp {
 		// A caller that waits for its record gains nothing from lingering.
 		options = append(options, kgo.ProducerLinger(0))
 	}

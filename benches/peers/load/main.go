@@ -2,6 +2,7 @@
 // object a line, when its window begins and ends and what it saw. The runner starts it, watches the
 // brokers between those lines, and kills a leader when it is told who leads.
 //
+//	{"event":"progress",…}  ← "continue"                  the warm-up; any other reply ends it
 //	{"event":"mark","at":"begin","acknowledged":0}        the window begins
 //	{"event":"mark","at":"end","acknowledged":48211}      and ends
 //	{"event":"mark","at":"tail","acknowledged":52210}     the tail after it ends: for a slow counter
@@ -27,18 +28,28 @@ func main() {
 	system := flag.String("system", "", "ottla, ottla-kafka, kafka, nats, rabbitmq or etcd")
 	addresses := flag.String("addresses", "", "host:port of each node, in the nodes' order")
 	tier := flag.String("tier", string(MajorityFsync), "leader-cache, majority-cache or majority-fsync")
-	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions or failover")
+	cell := flag.String("cell", "single", "single, batched, transactional, small-transactions, live, catch-up, end-to-end or failover")
 	name := flag.String("name", "peers", "what the logs are called")
 	logs := flag.Int("logs", 6, "partitions, streams or queues")
-	warm := flag.Duration("warm", 3*time.Second, "before the window")
+	rate := flag.Int("rate", 1000, "records per second in the end-to-end cell")
+	roundTrip := flag.Duration("round-trip", 0, "the round-trip time between the nodes")
+	routes := flag.String("proxy", "", "instead of a load, run delay proxies for these routes: ADDRESS=NODE,...")
 	window := flag.Duration("window", 20*time.Second, "what counts")
 	tail := flag.Duration("tail", 0, "after the window")
 	flag.Parse()
 
+	if *routes != "" {
+		if err := runProxies(strings.Split(*routes, ","), *roundTrip); err != nil {
+			fmt.Fprintf(os.Stderr, "delay proxy: %v\n", err)
+			os.Exit(1)
+		}
+		return
+	}
 	plan := Plan{
 		Nodes: strings.Split(*addresses, ","), Tier: Tier(*tier), Cell: Cell(*cell), Name: *name, Logs: *logs,
+		Rate: *rate, Delayed: *roundTrip > 0,
 	}
-	if err := run(*system, plan, Spans{*warm, *window, *tail}); err != nil {
+	if err := run(*system, plan, Spans{*window, *tail}); err != nil {
 		fmt.Fprintf(os.Stderr, "load %s %s: %v\n", *system, *cell, err)
 		os.Exit(1)
 	}
@@ -55,27 +66,33 @@ func run(name string, plan Plan, spans Spans) error {
 	if plan.Cell == Failover {
 		return failover(system)
 	}
-	var result Result
+	result, err := measure(system, plan, spans)
+	if err != nil {
+		return err
+	}
+	say(result)
+	return deleteLogs(system, plan.Logs)
+}
+
+func measure(system System, plan Plan, spans Spans) (result Result, err error) {
 	switch plan.Cell {
 	case Single:
 		result = single(system, plan.Logs, spans)
 	case Batched:
 		result = batched(system, plan.Logs, spans)
 	case Transactional, SmallTransactions:
-		if result, err = transactions(system, plan, spans); err == nil {
-			say(result)
-		}
-		return err
+		return transactions(system, plan, spans)
+	case Live, CatchUp, EndToEnd:
+		return consume(system, plan, spans)
 	default:
-		return fmt.Errorf("no cell %q", plan.Cell)
+		return result, fmt.Errorf("no cell %q", plan.Cell)
 	}
-	ctx, cancel = context.WithTimeout(context.Background(), adminPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), adminPatience)
 	defer cancel()
 	if result.Stored, err = system.Stored(ctx); err != nil {
-		return fmt.Errorf("counting what is stored: %w", err)
+		return result, fmt.Errorf("counting what is stored: %w", err)
 	}
-	say(result)
-	return nil
+	return result, nil
 }
 
 func say(event any) {

@@ -11,8 +11,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
+const natsRequestTimeout = 3 * time.Second
+
 // NATS JetStream: a log is a stream of one subject, three replicas, files. One connection a server;
 // the client does not know leaders, so the server that it asks may hand on.
+// With a delay between the nodes it uses the leader, since forwarding would cost only NATS a second round trip.
 type natsStreams struct {
 	connections []*nats.Conn
 	doors       []jetstream.JetStream
@@ -20,6 +23,8 @@ type natsStreams struct {
 	logs        int
 	// Acknowledgements of a stream come in the order of its records.
 	waiting []chan waiting
+	// The server that the client uses for each log.
+	servers []int
 }
 
 type waiting struct {
@@ -49,6 +54,9 @@ func openNats(ctx context.Context, plan Plan) (System, error) {
 			Storage: jetstream.FileStorage, Replicas: len(plan.Nodes),
 		}
 		err := until(ctx, func() error {
+			// A request that is sent before the servers have elected a leader gets no response.
+			ctx, cancel := context.WithTimeout(ctx, natsRequestTimeout)
+			defer cancel()
 			_, err := system.doors[0].CreateOrUpdateStream(ctx, config)
 			return err
 		})
@@ -59,7 +67,17 @@ func openNats(ctx context.Context, plan Plan) (System, error) {
 		system.waiting = append(system.waiting, queue)
 		go answer(queue)
 	}
-	return system, untilLed(ctx, system, plan.Logs)
+	for log := range plan.Logs {
+		server, err := untilLeads(ctx, system, log)
+		if err != nil {
+			return nil, err
+		}
+		if !plan.Delayed {
+			server = log % len(system.doors)
+		}
+		system.servers = append(system.servers, server)
+	}
+	return system, nil
 }
 
 func answer(queue chan waiting) {
@@ -75,13 +93,15 @@ func answer(queue chan waiting) {
 
 func (n *natsStreams) stream(log int) string { return n.name + "-" + strconv.Itoa(log) }
 
+func (n *natsStreams) door(log int) jetstream.JetStream { return n.doors[n.servers[log]] }
+
 func (n *natsStreams) Append(ctx context.Context, log int, record []byte) error {
-	_, err := n.doors[log%len(n.doors)].Publish(ctx, n.stream(log), record)
+	_, err := n.door(log).Publish(ctx, n.stream(log), record)
 	return err
 }
 
 func (n *natsStreams) Submit(log int, record []byte, done func(error)) {
-	future, err := n.doors[log%len(n.doors)].PublishAsync(n.stream(log), record)
+	future, err := n.door(log).PublishAsync(n.stream(log), record)
 	if err != nil {
 		done(err)
 		return
@@ -93,6 +113,8 @@ func (n *natsStreams) Flush(int) {}
 
 // Servers are called node-1 to node-3, in order.
 func (n *natsStreams) Leader(ctx context.Context, log int) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, natsRequestTimeout)
+	defer cancel()
 	stream, err := n.doors[0].Stream(ctx, n.stream(log))
 	if err != nil {
 		return 0, err

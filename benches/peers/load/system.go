@@ -30,6 +30,12 @@ const (
 	Transactional Cell = "transactional"
 	// SmallTransactions: transactions of one record in each of three partitions, and one group offset.
 	SmallTransactions Cell = "small-transactions"
+	// Live: records are written at full speed while consumers read them.
+	Live Cell = "live"
+	// CatchUp: new consumers read a backlog.
+	CatchUp Cell = "catch-up"
+	// EndToEnd: records are written at a fixed rate while consumers read them.
+	EndToEnd Cell = "end-to-end"
 	// Failover: a record every few milliseconds, while leaders are killed.
 	Failover Cell = "failover"
 )
@@ -41,6 +47,10 @@ type Plan struct {
 	Cell  Cell
 	Name  string
 	Logs  int
+	// Records per second in the end-to-end cell.
+	Rate int
+	// Whether there is a delay between the nodes.
+	Delayed bool
 }
 
 // System is a cluster seen through its native client. Opening it creates the logs of its plan, and
