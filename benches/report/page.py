@@ -1,0 +1,133 @@
+"""Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->` in the benchmarks page."""
+
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+import plan
+from charts import draw_bars
+from ratios import ratios
+from results import Results, Row
+
+PAGE = "reference/benchmarks.md"
+SECTION = re.compile(r"<!-- generated: ([a-z-]+) -->\n.*?<!-- end -->", re.DOTALL)
+NODES = 3
+
+
+class Column(NamedTuple):
+    title: str
+    key: str
+    number_format: str = ",.1f"
+
+    def text(self, row: Row) -> str:
+        value = row.value(self.key)
+        return "" if value is None else format(value, self.number_format)
+
+
+RECORDS = Column("records/s", "records_per_second", ",.0f")
+TRANSACTIONS = Column("transactions/s", "transactions_per_second", ",.0f")
+P50, P99 = Column("p50 ms", "p50_ms"), Column("p99 ms", "p99_ms")
+BROKER_CPU = Column("broker CPU s/M", "broker_cpu_per_million", ",.2f")
+BENCH_COLUMNS = (RECORDS, Column("MB/s", "megabytes_per_second"), P50, P99, BROKER_CPU)
+PEER_COLUMNS = (
+    TRANSACTIONS,
+    RECORDS,
+    P50,
+    P99,
+    BROKER_CPU,
+    Column("client CPU s/M", "client_cpu_per_million", ",.2f"),
+    Column("fsyncs/1,000", "fsyncs_per_thousand"),
+    Column("others' cores", "others_cores", ".2f"),
+    Column("warm-up s", "warm_up_seconds", ".0f"),
+)
+# For each cell of the comparison: its part, and the column and title of its chart.
+CELLS = {
+    "single": ("peers", RECORDS, "Single records per second"),
+    "batched": ("peers", RECORDS, "Batched records per second"),
+    "live": ("peers", RECORDS, "Records per second to live consumers"),
+    "catch-up": ("peers", RECORDS, "Records per second from a backlog"),
+    "transactional": ("peers", RECORDS, "Records per second with a commit every 100 ms"),
+    "small-transactions": ("peers", TRANSACTIONS, "Small transactions per second"),
+    "end-to-end": ("end-to-end", P99, "End-to-end p99 in ms (lower is better)"),
+}
+
+
+def table(titles: list[str], alignment: str, rows: list[list[str]]) -> str:
+    """Formats a table. `alignment` has an `l` or an `r` for each column."""
+    if not rows:
+        return "Not measured."
+    header, *body = ("| " + " | ".join(cells) + " |" for cells in (titles, *rows))
+    rule = "|" + "".join("---:|" if side == "r" else "---|" for side in alignment)
+    return "\n".join([header, rule, *body])
+
+
+def label(row: Row) -> str:
+    return row.name + "".join(f" ({caveat})" for caveat in row.caveats())
+
+
+def ratio_table(results: Results) -> str:
+    return table(["figure", "ratio", "target", "status"], "lrll", [ratio.cells() for ratio in ratios(results)])
+
+
+def run_table(results: Results) -> str:
+    rows = []
+    for part, measured in results.parts.items():
+        facts = [(one["time"][:10], one["plan"], one["machine"], one["version"]) for one in measured.values()]
+        rows.append([f"`{part}`", *(", ".join(dict.fromkeys(values)) for values in zip(*facts, strict=True))])
+    return table(["part", "date", "plan", "machine", "versions"], "lllll", rows)
+
+
+def sizing_table(results: Results) -> str:
+    rows = []
+    for load, measurement, records in (
+        ("1 MB/s in batches of 64 KiB", plan.BATCHES, 10_000),
+        ("1 MB/s as JSON, 1,000 records per request", plan.JSON, 10_000),
+        ("100 records/s, one per request, at half of the maximum rate", plan.HALF_RATE, 100),
+    ):
+        if micros := results.row("throughput", measurement.name).value(BROKER_CPU.key):
+            rows.append([load, f"{100 * micros * records / 1e6 / NODES:.1f} %"])
+    return table(["load", "share of one core"], "lr", rows)
+
+
+def bench_table(results: Results, part: str) -> str:
+    options = {measurement.name: measurement.options for measurement in plan.PARTS[part]}
+    rows = [
+        [label(row), f"`{options[row.name]}`", *(column.text(row) for column in BENCH_COLUMNS)]
+        for row in results.rows(part)
+    ]
+    titles = ["load", "options of `ottla bench`, with `--demo`", *(column.title for column in BENCH_COLUMNS)]
+    return table(titles, "ll" + "r" * len(BENCH_COLUMNS), rows)
+
+
+def comparison(results: Results, cell: str, docs: Path) -> str:
+    part, charted, title = CELLS[cell]
+    rows = [row for tier in (plan.FSYNC, plan.CACHE) for row in results.rows(part, tier, cell)]
+    columns = [column for column in PEER_COLUMNS if any(column.text(row) for row in rows)]
+    body = [[row.tier, label(row), *(column.text(row) for column in columns)] for row in rows]
+    text = table(["tier", "system", *(column.title for column in columns)], "ll" + "r" * len(columns), body)
+    picture = f"pictures/bench-{cell}.svg"
+    if len(rows) < 2:
+        (docs / picture).unlink(missing_ok=True)
+        return text
+    bars = [(f"{label(row)}, {row.tier}", row.value(charted.key) or 0, row.name.startswith("ottla")) for row in rows]
+    draw_bars(docs / picture, title, bars, charted.number_format)
+    return f"![{title}](../{picture})\n\n{text}"
+
+
+def render(results: Results, docs: Path) -> None:
+    summaries = {"ratios": ratio_table, "runs": run_table, "sizing": sizing_table}
+
+    def section(match: re.Match[str]) -> str:
+        name = match[1]
+        if name in summaries:
+            text = summaries[name](results)
+        elif name in CELLS:
+            text = comparison(results, name, docs)
+        elif name in plan.PARTS:
+            text = bench_table(results, name)
+        else:
+            raise ValueError(f"{PAGE}: the section {name} is not a summary, a cell or a part")
+        return f"<!-- generated: {name} -->\n\n{text}\n\n<!-- end -->"
+
+    (docs / "pictures").mkdir(exist_ok=True)
+    (docs / PAGE).write_text(SECTION.sub(section, (docs / PAGE).read_text("utf-8")), "utf-8")
