@@ -131,6 +131,7 @@ impl RepairAction {
             Self::Speed(links) => {
                 for (from, to) in links {
                     network.set_delay(from, to, None);
+                    network.set_propagation(from, to, None);
                 }
             }
             Self::Disk(node) => {

@@ -6,7 +6,7 @@
 //!   runner ──── runs one seed on one thread
 //!     └── a simulation: the Raft groups (`tests/raft`), or whole servers (`tests/cluster`)
 //!           ├── machine ── a disk, and the store of the process that currently runs on it
-//!           ├── wires ──── the network
+//!           ├── wires ──── the network; propagation: the data in flight on a long link
 //!           ├── breakage ─ network and disk faults, and their repairs
 //!           ├── schedule ─ when and on which node faults are injected, and when they are repaired
 //!           ├── fault_table, coverage ─ fault weights, and the cluster states in which faults occurred
@@ -32,6 +32,7 @@ mod fault_table;
 mod machine;
 mod options;
 mod process;
+mod propagation;
 mod report;
 mod runner;
 mod schedule;
@@ -46,6 +47,7 @@ pub use entropy::set_wall_clock_offset;
 pub use fault_table::draw_weighted;
 pub use machine::{CYCLE_MS_MAX, Machine, ProcessResources, StoreSizes, Termination};
 pub use options::{Format, Options};
+pub use propagation::{DisturbedMessages, Propagation};
 pub use runner::{Run, Simulation, Summary};
 pub use schedule::{Repair, Schedule, ScheduledEvent, ScheduledFault};
 pub use trace::Trace;

@@ -1,4 +1,5 @@
-//! The simulated network. It relays bytes in order, one chunk at a time, with a random delay.
+//! The simulated network. It relays bytes in order, one chunk at a time, with a random delay. A link with a
+//! [`Propagation`] has many chunks in flight instead.
 //!
 //! | event | effect on the two ends of a connection |
 //! |---|---|
@@ -7,6 +8,7 @@
 //! | a machine is powered off | no response; once it is back on, its old connections are closed |
 //! | a connection is reset | both ends are closed immediately |
 
+use crate::propagation::{DisturbedMessages, InFlight, Propagation};
 use crate::trace::Trace;
 use futures::future::{BoxFuture, FutureExt};
 use raft::NodeId;
@@ -23,7 +25,7 @@ use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream, duplex, split,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -46,6 +48,7 @@ struct Link {
     /// Whether data is held back on the connections that the receiver has opened.
     holds_responses: bool,
     delay_ms_max: u64,
+    propagation: Option<Propagation>,
 }
 
 /// A new connection, its source address, and a token that is cancelled when the connecting process dies.
@@ -65,6 +68,7 @@ struct State {
     rng: StdRng,
     machines: BTreeMap<NodeId, Host>,
     links: BTreeMap<(NodeId, NodeId), Link>,
+    disturbed: DisturbedMessages,
     /// Cancelled to reset all existing connections.
     reset: CancellationToken,
 }
@@ -86,12 +90,18 @@ pub fn address_of(machine: NodeId, port: u16) -> SocketAddr {
 impl SimNetwork {
     /// Creates a fully connected network of `nodes`, all initially powered off.
     pub fn new(seed: u64, nodes: &[NodeId], trace: Arc<Trace>) -> Self {
-        let healthy = Link { is_cut: false, holds_responses: false, delay_ms_max: DELAY_MS_MAX };
+        let healthy = Link {
+            is_cut: false,
+            holds_responses: false,
+            delay_ms_max: DELAY_MS_MAX,
+            propagation: None,
+        };
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| ((*from, *to), healthy)));
         let state = State {
             rng: StdRng::seed_from_u64(seed),
             machines: nodes.iter().map(|node| (*node, Host::default())).collect(),
             links: pairs.collect(),
+            disturbed: DisturbedMessages::default(),
             reset: CancellationToken::new(),
         };
         let changed = Arc::new(watch::Sender::new(()));
@@ -144,6 +154,16 @@ impl SimNetwork {
         self.lock().links.get_mut(&(from, to)).unwrap().delay_ms_max = delay_ms_max;
     }
 
+    /// Makes one direction of a link long, which replaces the random delay of its data. `None` restores the default.
+    pub fn set_propagation(&self, from: NodeId, to: NodeId, propagation: Option<Propagation>) {
+        self.lock().links.get_mut(&(from, to)).unwrap().propagation = propagation;
+    }
+
+    /// Returns the numbers of late and lost messages so far.
+    pub fn disturbed_messages(&self) -> DisturbedMessages {
+        self.lock().disturbed
+    }
+
     /// Resets every connection.
     pub fn reset(&self) {
         std::mem::take(&mut self.lock().reset).cancel();
@@ -157,6 +177,21 @@ impl SimNetwork {
             state.rng.random_range(0..=delay_ms_max)
         };
         sleep(Duration::from_millis(delay)).await;
+        self.wait_open(from, to).await;
+    }
+
+    /// Adds a chunk to `in_flight` if the link is long or earlier data is still in flight. Returns whether it did.
+    fn propagate(&self, from: NodeId, to: NodeId, chunk: &[u8], in_flight: &mut InFlight) -> bool {
+        let State { links, rng, disturbed, .. } = &mut *self.lock();
+        let propagation = links[&(from, to)].propagation;
+        let is_queued = propagation.is_some() || in_flight.next_arrival().is_some();
+        if is_queued {
+            in_flight.push(chunk, propagation.unwrap_or_default(), rng, disturbed);
+        }
+        is_queued
+    }
+
+    async fn wait_open(&self, from: NodeId, to: NodeId) {
         let mut changes = self.changed.subscribe();
         while !self.is_open(from, to) {
             changes.changed().await.unwrap();
@@ -262,19 +297,33 @@ impl Relay {
         target: &mut (impl AsyncWrite + Unpin),
     ) -> NodeId {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let (mut in_flight, mut is_closed) = (InFlight::default(), false);
         loop {
             chunk.clear();
-            let Ok(count @ 1..) = source.read_buf(&mut chunk).await else { return from };
-            let bytes = &chunk[..count];
-            if to == self.ends[0] {
-                self.network.await_release(from, to).await;
+            let arrival = in_flight.next_arrival();
+            tokio::select! {
+                biased;
+                () = async { sleep_until(arrival.unwrap()).await }, if arrival.is_some() => {
+                    chunk.extend(in_flight.pop().unwrap());
+                    self.network.wait_open(from, to).await;
+                }
+                read = source.read_buf(&mut chunk), if !is_closed && in_flight.has_room() => {
+                    is_closed = !matches!(read, Ok(1..));
+                    if is_closed || self.network.propagate(from, to, &chunk, &mut in_flight) {
+                        continue;
+                    }
+                    if to == self.ends[0] {
+                        self.network.await_release(from, to).await;
+                    }
+                    self.network.transmit_delay(from, to).await;
+                }
+                else => return from,
             }
-            self.network.transmit_delay(from, to).await;
-            let checksum = crc32c::crc32c(bytes);
+            let (count, checksum) = (chunk.len(), crc32c::crc32c(&chunk));
             self.network
                 .trace
                 .record(format_args!("{from} to {to}: {count} bytes, {checksum:08x}"));
-            if target.write_all(bytes).await.is_err() {
+            if target.write_all(&chunk).await.is_err() {
                 return to;
             }
         }

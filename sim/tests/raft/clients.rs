@@ -108,6 +108,17 @@ impl Client {
         }
     }
 
+    /// Makes a single proposal after `delay`, if the replica on `node` is open then.
+    pub async fn propose_after(mut self, delay: Duration, node: NodeId, group: GroupId) {
+        sleep(delay).await;
+        let running = self.context.nodes.lock().unwrap().get(&node).cloned();
+        if let Some((process, killed)) = running
+            && let Some(group) = process.group(group)
+        {
+            self.propose(&group, &killed, node).await;
+        }
+    }
+
     async fn propose(&mut self, group: &Group, killed: &CancellationToken, node: NodeId) {
         let count = self.rng.random_range(1..=BATCH_MAX);
         let names: Vec<String> = (0..count)
@@ -202,6 +213,10 @@ impl Client {
         let rewind =
             if self.rng.random_range(0..3) == 0 { self.rng.random_range(0..500) } else { 0 };
         let from = first_unread.saturating_sub(rewind);
+        // Half of the groups cover each way in which a follower learns of commits.
+        if group.id().get().is_multiple_of(2) {
+            group.request_prompt_commits();
+        }
         // A disk may fail.
         if let Some(Ok(page)) = killed.run_until_cancelled(ledger::read(group, from)).await {
             self.context.with_history(group.id(), |history| {

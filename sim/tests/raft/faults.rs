@@ -17,6 +17,8 @@ simulation::faults! {
     FullDisk    = 3 "full-disk"     "a disk is temporarily full";
     Transfer    = 6 "transfer"      "a leader transfers leadership to another node";
     Move        = 10 "move"          "a group is reassigned to one, three or five nodes";
+    Reorder     = 4 "reorder"       "a busy leader's requests and responses are late, reordered or lost";
+    FullWindow  = 4 "full-window"   "a leader fails while its replication windows are full";
 }
 
 /// A cluster state in which a fault can occur.

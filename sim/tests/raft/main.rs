@@ -92,6 +92,7 @@ async fn simulate(run: Run) -> Summary {
         cluster.run_round(round, Duration::from_secs(rng.random_range(10..60))).await;
     }
     cluster.check_idle().await;
+    cluster.check_prompt_commits().await;
     let is_leader = |role: &Role| matches!(role, Role::Leading { .. });
     let leaders = env.history.roles().iter().filter(|(.., role)| is_leader(role)).count();
     let OperationCounts { appended, refused: rejected, unknown, read, linearized, trimmed } =
@@ -106,6 +107,11 @@ async fn simulate(run: Run) -> Summary {
             ("linearized", linearized),
             ("trims", trimmed),
             ("leaders", leaders.try_into().unwrap()),
+            ("pipelined", cluster.pipeline_total(|counters| counters.pipelined_appends)),
+            ("full-windows", cluster.pipeline_total(|counters| counters.full_windows)),
+            ("reordered", cluster.pipeline_total(|counters| counters.reordered_appends)),
+            ("late-messages", env.wires.disturbed_messages().late),
+            ("lost-messages", env.wires.disturbed_messages().lost),
         ],
         coverage: cluster.coverage,
     }

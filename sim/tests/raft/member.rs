@@ -2,7 +2,7 @@
 
 use futures::future::{BoxFuture, FutureExt};
 use raft::transport::{Endpoint, Handler, HandlerResult, Hello, Request};
-use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, Timing};
+use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, PipelineCounters, Timing};
 use raft_testkit::invariants::History;
 use simulation::{
     Machine, PEER_PORT, ProcessResources, SimNetwork, StoreSizes, Termination, Trace, address_of,
@@ -38,6 +38,8 @@ pub struct Process {
 pub struct SimNode {
     pub machine: Machine,
     pub process: Option<Process>,
+    /// The final counters of earlier processes.
+    past_counters: Vec<PipelineCounters>,
 }
 
 struct EchoHandler;
@@ -53,7 +55,13 @@ impl Handler for EchoHandler {
 
 impl SimNode {
     pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
-        Self { machine: Machine::new(id, engine, seed), process: None }
+        Self { machine: Machine::new(id, engine, seed), process: None, past_counters: Vec::new() }
+    }
+
+    /// Returns the counters of every process that has run on this machine.
+    pub fn pipeline_counters(&self) -> impl Iterator<Item = PipelineCounters> {
+        let current = self.process.as_ref().map(|process| process.node.pipeline_counters());
+        self.past_counters.iter().copied().chain(current)
     }
 
     /// Starts a process, without groups.
@@ -98,6 +106,7 @@ impl SimNode {
     /// Kills the process. If `is_flushed` is set, its writes to the state store since the last flush survive.
     pub fn terminate(&mut self, end: Termination, is_flushed: bool, env: &Environment) {
         let Some(Process { node, life }) = self.process.take() else { return };
+        self.past_counters.push(node.pipeline_counters());
         self.machine.terminate_process(&life, end, is_flushed);
         env.wires.leave(self.machine.id, end == Termination::Killed);
         env.tasks.spawn(async move {

@@ -1,5 +1,7 @@
 //! The simulated cluster: runs its nodes, injects and repairs faults, and checks that the replicas converge.
 
+mod pipeline;
+
 use crate::clients::{Client, ClientContext};
 use crate::faults::{Fault, State};
 use crate::ledger::read_all;
@@ -36,6 +38,8 @@ pub struct Cluster {
     members: BTreeMap<NodeId, SimNode>,
     groups: Vec<Placement>,
     context: Arc<ClientContext>,
+    /// The clients of the current round, including those that faults have added.
+    clients: JoinSet<()>,
     rng: StdRng,
     schedule: Schedule,
     /// The purge point of each replica at the last maintenance pass.
@@ -55,6 +59,10 @@ pub fn groups(nodes: &[NodeId], count: u64, voters: usize) -> Vec<Placement> {
     (1..=count).map(placement).collect()
 }
 
+fn is_leader(group: &Group) -> bool {
+    matches!(group.role(), Role::Leading { .. })
+}
+
 impl Cluster {
     pub fn new(
         seed: u64,
@@ -69,6 +77,7 @@ impl Cluster {
             env,
             groups,
             context,
+            clients: JoinSet::new(),
             rng: StdRng::seed_from_u64(seed),
             schedule,
             purged: BTreeMap::new(),
@@ -89,18 +98,18 @@ impl Cluster {
         self.rng = StdRng::seed_from_u64(self.schedule.begin_round());
         // In some rounds clients are so rare that groups become quiescent between them.
         let pause_ms_max = if self.rng.random_range(0..3) == 0 { 30_000 } else { 150 };
-        let (stop, mut clients) = (CancellationToken::new(), JoinSet::new());
+        let stop = CancellationToken::new();
         for client in 0..CLIENTS {
             let name = format!("r{number}c{client}");
             let client = Client::new(name, Arc::clone(&self.context), self.rng.random());
-            clients.spawn(client.run(pause_ms_max, stop.clone()));
+            self.clients.spawn(client.run(pause_ms_max, stop.clone()));
         }
         self.inject_faults(Instant::now() + duration).await;
         self.repair_all().await;
         // Keep the clients running briefly, to exercise a cluster that has just been repaired.
         sleep(Duration::from_secs(2)).await;
         stop.cancel();
-        while let Some(joined) = clients.join_next().await {
+        while let Some(joined) = self.clients.join_next().await {
             joined.unwrap();
         }
         self.wait_converged().await;
@@ -166,6 +175,8 @@ impl Cluster {
             Fault::Reset => self.env.wires.reset(),
             Fault::Transfer => self.transfer(node),
             Fault::Move => self.start_reassignment(),
+            Fault::Reorder => self.disturb_messages(),
+            Fault::FullWindow => self.fail_with_full_window().await,
             Fault::Isolate => self.inject_breakage(node, InfraFault::Isolate),
             Fault::OneWay => self.inject_breakage(node, InfraFault::OneWay),
             Fault::PairCut => self.inject_breakage(node, InfraFault::PairCut),
@@ -383,7 +394,6 @@ impl Cluster {
 
     /// Returns the replica that serves as leader.
     fn leader(&self, group: GroupId) -> Option<Group> {
-        let is_leader = |group: &Group| matches!(group.role(), Role::Leading { .. });
         self.replicas(group).into_iter().filter(is_leader).max_by_key(|group| group.role().term())
     }
 
