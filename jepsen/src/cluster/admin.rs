@@ -212,6 +212,22 @@ impl Admin {
         None
     }
 
+    /// Returns the values of counters without labels from a node's metrics. A counter that it lacks is 0.
+    pub(crate) async fn counters<const N: usize>(
+        &self,
+        id: u8,
+        names: [&'static str; N],
+    ) -> Result<[u64; N], String> {
+        let response = self.request(Method::GET, id, "/metrics").send().await;
+        let response = response.and_then(reqwest::Response::error_for_status);
+        let response = response.map_err(|error| error_chain(&error))?;
+        let text = response.text().await.map_err(|error| error_chain(&error))?;
+        Ok(names.map(|name| {
+            let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            value.and_then(|value| value.parse().ok()).unwrap_or(0)
+        }))
+    }
+
     /// Returns a node's wall-clock time, taken from the `Date` header of its response.
     pub async fn date(&self, id: u8) -> Result<String, String> {
         let response = self.request(Method::GET, id, "/livez").send().await;

@@ -13,6 +13,7 @@ mod descriptors;
 mod disk_full;
 mod effect;
 mod flap;
+mod full_window;
 mod idle;
 mod injection;
 mod kill;
@@ -192,6 +193,8 @@ kinds! {
     StallLeader       = "stall-leader"        "pause"     []          pause::stall_leader;
     /// Each sync on a majority of the nodes takes more than a second.
     SyncSlowMajority  = "fsync-slow-majority" "disk"      [Tampering] sync::slow_majority;
+    /// `kill -9` of a leader whose followers have received only a part of its pipelined requests.
+    FullWindow        = "full-window"         "link"      []          full_window::inject;
 }
 
 impl Kind {

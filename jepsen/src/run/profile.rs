@@ -29,7 +29,7 @@ impl Profile {
                 Kind::KillLeader,
                 Kind::KillLeader,
                 Kind::KillLeader,
-                Kind::KillLeader,
+                Kind::FullWindow,
                 Kind::IsolateLeader,
                 Kind::PauseLeader,
                 Kind::PowerAll,

@@ -191,7 +191,7 @@ mod tests {
     fn profile_schedule_contains_all_required_faults() {
         let schedule = Schedule::for_profile(Profile::Ci, 3, TIME, Kind::ALL);
         let kills = schedule.strikes.iter().filter(|fault| fault.kind == Kind::KillLeader);
-        assert_eq!(kills.count(), 4);
+        assert_eq!(kills.count(), 3);
         assert_eq!(schedule.strikes.len(), Profile::Ci.required_faults().len());
     }
 

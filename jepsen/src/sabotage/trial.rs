@@ -166,6 +166,19 @@ pub const TRIALS: &[Trial] = &[
         &[(1_500, Kind::IsolateLeader, 50), (2_000, Kind::IsolateLeader, 50)],
         LOST,
     ),
+    Trial {
+        // With one partition, all clients share a window.
+        partitions: 1,
+        ..log(
+            "ack-whole-window",
+            &[
+                (1_000, Kind::FullWindow, 0),
+                (1_500, Kind::FullWindow, 0),
+                (2_000, Kind::FullWindow, 0),
+            ],
+            LOST,
+        )
+    },
     log(
         "vote-not-stored",
         &[(2_000, Kind::DeposedReturns, 1_000)],
