@@ -15,6 +15,7 @@ mod harness;
 mod members;
 mod merged;
 mod ordered;
+mod pipelined;
 mod purge;
 mod transport_bench;
 mod transport_calls;

@@ -137,9 +137,14 @@ impl Cluster {
     }
 
     pub async fn add_proxies(&mut self) {
+        self.add_delaying_proxies(Duration::ZERO).await;
+    }
+
+    /// Connects the nodes through proxies that add `delay` in each direction.
+    pub async fn add_delaying_proxies(&mut self, delay: Duration) {
         for from in self.ids() {
             for to in self.ids().into_iter().filter(|to| *to != from) {
-                self.proxies.insert((from, to), Proxy::start().await);
+                self.proxies.insert((from, to), Proxy::start(delay).await);
             }
         }
     }
