@@ -8,7 +8,7 @@ use crate::cli::wait::Wait;
 use clap::Args;
 use client::{Client, MovePlan};
 use protocol::TopicName;
-use protocol::api::{MoveView, PartitionView, PlannedMove};
+use protocol::api::{MoveView, PartitionView, PlannedMove, TopicView};
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
@@ -123,6 +123,17 @@ pub(crate) async fn await_moves(
     }
 }
 
+/// Returns the brokers in a topic's `leader.rack`, whose replicas are preferred as leaders.
+pub(crate) async fn brokers_in_leader_rack(
+    client: &Client,
+    topic: &TopicView,
+) -> Result<Vec<u64>, Failure> {
+    let setting = topic.config.iter().find(|it| it.name == "leader.rack" && !it.value.is_empty());
+    let Some(setting) = setting else { return Ok(Vec::new()) };
+    let brokers = client.cluster().await?.brokers.into_iter();
+    Ok(brokers.filter(|it| it.rack.as_ref() == Some(&setting.value)).map(|it| it.id).collect())
+}
+
 /// Returns the partitions, of one topic or of all, whose leader differs from the broker that `expected_leader` returns for them.
 pub(crate) async fn leader_changes(
     client: &Client,
@@ -132,7 +143,10 @@ pub(crate) async fn leader_changes(
     let mut changes = Vec::new();
     let names = client.topics().await?.into_iter().filter_map(|it| TopicName::new(&it.name).ok());
     for name in names.filter(|name| topic.is_none_or(|topic| topic == name)) {
-        for view in client.describe(&name).await?.partitions {
+        let described = client.describe(&name).await?;
+        let preferred = brokers_in_leader_rack(client, &described).await?;
+        for mut view in described.partitions {
+            view.replicas.sort_by_key(|replica| !preferred.contains(replica));
             let Some(to) = expected_leader(&view).filter(|to| view.leader != Some(*to)) else {
                 continue;
             };

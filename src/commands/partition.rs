@@ -3,8 +3,8 @@
 mod plan;
 
 use super::moves::{
-    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, confirm_replica_reduction,
-    format_ids, format_planned_moves, show_plan,
+    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, brokers_in_leader_rack,
+    confirm_replica_reduction, format_ids, format_planned_moves, show_plan,
 };
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -181,6 +181,12 @@ async fn move_leader(
         Some(to) => return Err(no_replica_failure(client, to, &replicas, &topic, id).await?),
         None => replicas.get(1).or(replicas.first()).copied().unwrap_or_default(),
     };
+    let preferred = brokers_in_leader_rack(client, &view).await?;
+    if !preferred.contains(&to) && replicas.iter().any(|replica| preferred.contains(replica)) {
+        let message = format!("broker {to} is not in the leader.rack of topic {topic}");
+        let hint = format!("run `ottla topic alter {topic} --delete leader.rack` first");
+        return Err(Failure::new(Exit::Usage, message).hint(hint));
+    }
     replicas.retain(|replica| *replica != to);
     replicas.insert(0, to);
     let assignment = MoveTo { topic: topic.to_string(), partition: id.0, replicas };

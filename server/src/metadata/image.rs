@@ -13,6 +13,7 @@
 mod features;
 mod legacy_formats;
 mod moves;
+mod racks;
 
 pub use moves::Move;
 

@@ -21,10 +21,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
     CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY,
-    LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
-    MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
-    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES,
-    SEGMENT_MS,
+    LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES,
+    MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE,
+    MIN_CLEANABLE_DIRTY_RATIO, MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
+    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
 };
 
 /// The settings of a topic: the explicitly set values by name, and the effective values. The values are parsed once, on
@@ -237,6 +237,11 @@ impl Settings {
     /// Returns the codec for stored batches, or `None` to keep the producer's codec.
     pub fn compression(&self) -> Option<Compression> {
         self.values.compression
+    }
+
+    /// Returns the rack that should hold the leaders of the topic's partitions.
+    pub fn leader_rack(&self) -> Option<&str> {
+        self.overrides.get(LEADER_RACK).map(String::as_str).filter(|rack| !rack.is_empty())
     }
 
     /// Returns the source of record timestamps.

@@ -1,6 +1,6 @@
 //! Preferred-leader election. Leaderships return to their preferred replicas gradually: a few per second, and only to
 //! in-sync replicas on brokers that have been up for a while. They also move off a broker that is being drained or
-//! whose disk is full.
+//! whose disk is full. Replicas in a topic's `leader.rack` are preferred to the first replica.
 //!
 //! Balancing pauses while many groups are holding elections, because a leadership transferred then would likely be lost
 //! again. For the same reason, a group whose leadership came back from its preferred replica is skipped for a while.
@@ -142,11 +142,12 @@ fn transfer_target(
     let followers = group.replicas()?;
     // During a move, do not return the leadership to a replica that is being removed.
     let replicas = image.move_of(group.id()).map_or(&placement.replicas, |pending| &pending.target);
-    let mut eligible = replicas.iter().copied().filter(|node| !is_ineligible(*node));
+    let preferred = image.preferred_leaders(group.id(), replicas);
+    let eligible = |node| successor(node, &followers).filter(|to| !is_ineligible(*to));
     if is_draining {
-        return eligible.find_map(|node| successor(node, &followers));
+        return preferred.chain(replicas.iter().copied()).find_map(eligible);
     }
-    successor(*replicas.first()?, &followers).filter(|to| !is_ineligible(*to))
+    preferred.take_while(|node| Some(*node) != group.leader()).find_map(eligible)
 }
 
 /// Returns the preferred leader if it is an in-sync, voting follower, and therefore not this node.

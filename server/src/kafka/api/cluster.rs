@@ -284,9 +284,11 @@ async fn await_preferred_leader(
     let Some(placement) = index.and_then(|index| resolved.topic.partitions.get(index)) else {
         return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     };
+    let image = client.broker().cluster().metadata();
+    let preferred = image.preferred_leaders(placement.group, &placement.replicas).next();
     let is_preferred_leader = async || {
         let leaders = replicas.leaders(&[placement], LeaderRequirement::Any).await;
-        leaders.get(&placement.group).map(|(leader, _)| leader) == placement.replicas.first()
+        leaders.get(&placement.group).map(|(leader, _)| *leader) == preferred
     };
     if is_preferred_leader().await {
         return ErrorCode::ELECTION_NOT_NEEDED;

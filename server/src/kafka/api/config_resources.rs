@@ -141,7 +141,7 @@ pub(in crate::kafka) fn setting_type(name: &str, value: &str) -> i8 {
         "cleanup.policy" => LIST,
         "min.cleanable.dirty.ratio" => DOUBLE,
         "segment.bytes" | "max.message.bytes" | "min.insync.replicas" => INTEGER,
-        _ if value.parse::<i64>().is_ok() => LONG,
+        _ if name != "leader.rack" && value.parse::<i64>().is_ok() => LONG,
         _ => STRING,
     }
 }

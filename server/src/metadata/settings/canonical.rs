@@ -5,7 +5,8 @@
 
 use super::ignored::IgnoredSetting;
 use super::table::{
-    FLUSH_MESSAGES, FLUSH_MS, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS, Setting,
+    FLUSH_MESSAGES, FLUSH_MS, LEADER_RACK, LIMIT_MAX, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS,
+    Setting,
 };
 use crate::error::{Error, ErrorKind};
 use std::collections::BTreeMap;
@@ -68,10 +69,11 @@ pub fn is_satisfied(name: &str, current: Option<&str>, desired: &str) -> bool {
     })
 }
 
-/// Returns whether a value that needs feature level 2 is Kafka's default.
+/// Returns whether a value that needs feature level 2 is Kafka's default, or has the same effect.
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
         FLUSH_MESSAGES | FLUSH_MS | MAX_COMPACTION_LAG_MS => value.parse() == Ok(LIMIT_MAX),
+        LEADER_RACK => value.is_empty(),
         MIN_COMPACTION_LAG_MS => value == "0",
         _ => false,
     }

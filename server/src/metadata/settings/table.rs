@@ -38,6 +38,8 @@ enum AllowedSettingValues {
     SignedLimit,
     /// A decimal fraction from 0 to 1.
     Ratio,
+    /// The name of a rack, which may be empty.
+    Rack,
 }
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -46,6 +48,7 @@ pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const FLUSH_MESSAGES: &str = "flush.messages";
 pub(super) const FLUSH_MS: &str = "flush.ms";
 pub(super) const FLUSH_POLICY: &str = "flush.policy";
+pub(super) const LEADER_RACK: &str = "leader.rack";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
@@ -70,6 +73,8 @@ const INT_MAX: u64 = (1 << 31) - 1;
 pub const BATCH_BYTES_MAX: u64 = 32 << 20;
 /// The lower bound of `segment.bytes`. Each segment costs extra files, state rows and syncs.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+/// The maximum length of `leader.rack`.
+const RACK_BYTES_MAX: usize = 255;
 
 /// All topic settings, sorted by name.
 pub const TABLE: &[Setting] = &[
@@ -124,6 +129,13 @@ pub const TABLE: &[Setting] = &[
                         writing it; flush.ms and flush.messages control flushing), or os (after writing it; \
                         the operating system controls flushing).",
         values: AllowedSettingValues::OneOf(&["always", "interval", "os"]),
+    },
+    Setting {
+        name: LEADER_RACK,
+        default: "",
+        documentation: "The rack whose replicas lead the topic's partitions while they are in sync, as set by a \
+                        broker's --rack. At most 255 bytes, or empty for no preference.",
+        values: AllowedSettingValues::Rack,
     },
     Setting {
         name: MAX_COMPACTION_LAG_MS,
@@ -261,7 +273,7 @@ impl Setting {
             CLEANUP_POLICY => !value.is_empty(),
             FLUSH_MESSAGES => within(1, 1_000_000_000),
             FLUSH_MS => within(1, 3_600_000),
-            MAX_COMPACTION_LAG_MS | MIN_COMPACTION_LAG_MS => false,
+            LEADER_RACK | MAX_COMPACTION_LAG_MS | MIN_COMPACTION_LAG_MS => false,
             MAX_MESSAGE_BYTES => within(1024, 8 << 20),
             MIN_INSYNC_REPLICAS => within(1, 5),
             SEGMENT_BYTES => value == UNSET || within(SEGMENT_BYTES_MIN, 1 << 30),
@@ -302,6 +314,11 @@ impl AllowedSettingValues {
             }
             Self::Limit => within(0, LIMIT_MAX).or_else(|| unset(number? == -1)),
             Self::SignedLimit => within(0, LIMIT_MAX).or_else(|| unset(number? < 0)),
+            Self::Rack => {
+                let rack = syntax::trim(value);
+                let is_valid = rack.len() <= RACK_BYTES_MAX && !rack.contains(char::is_control);
+                is_valid.then(|| rack.to_owned())
+            }
             Self::Ratio => {
                 let (text, ratio) = syntax::decimal(value)?;
                 (0.0..=1.0).contains(&ratio).then(|| text.to_owned())
@@ -319,6 +336,9 @@ impl AllowedSettingValues {
             Self::ListOf(allowed) => format!("a comma-separated list of {}", allowed.join(" and ")),
             Self::Limit | Self::SignedLimit => {
                 format!("a number from 0 to {LIMIT_MAX}, or {UNSET} for no limit")
+            }
+            Self::Rack => {
+                format!("a rack of at most {RACK_BYTES_MAX} bytes without control characters")
             }
             Self::Ratio => "a decimal fraction from 0 to 1".into(),
         }
@@ -393,6 +413,7 @@ mod tests {
             (FLUSH_MESSAGES, "1000000001", "1000000001", 2),
             (FLUSH_MS, "0", "0", 2),
             (FLUSH_MS, "12345678", "12345678", 2),
+            (LEADER_RACK, " zone-a ", "zone-a", 2),
             (MAX_COMPACTION_LAG_MS, "100", "100", 2),
             (MAX_MESSAGE_BYTES, "0", "0", 2),
             (MAX_MESSAGE_BYTES, "8388608", "8388608", 1),

@@ -36,7 +36,7 @@ var onlyOne = []string{
 	"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "index.interval.bytes",
 	"local.retention.bytes", "local.retention.ms", "preallocate",
 	"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable", "segment.index.bytes",
-	"segment.jitter.ms", "unclean.leader.election.enable", "flush.policy",
+	"segment.jitter.ms", "unclean.leader.election.enable", "flush.policy", "leader.rack",
 }
 
 // keys are the fields that say what an element of a list is about; lists are compared in any order.
