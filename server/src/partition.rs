@@ -3,6 +3,7 @@
 //! ```text
 //!   append               ── appends batches, deduplicating those of idempotent producers
 //!   transactional_append ── appends the batches and markers of transactions
+//!   follower             ── reads from a follower, under a lease from its leader
 //!   isolation            ── hides markers and aborted batches from readers
 //!   lookup               ── looks up epoch end offsets, the maximum timestamp, and whether records are available
 //!   machine              ── replicated state other than records: producers, compaction goals and transactions
@@ -10,10 +11,12 @@
 //! ```
 //!
 //! Invariants: no record at or above the high watermark is ever returned. Only a replica in the `Leading` role serves
-//! requests, so the high watermark that it reports covers every acknowledged record.
+//! requests, so the high watermark that it reports covers every acknowledged record. The exception is a read
+//! under a follower's lease, which may be stale.
 
 mod aborts;
 mod append;
+mod follower;
 mod isolation;
 mod lookup;
 mod machine;
@@ -23,6 +26,7 @@ mod transactions;
 pub(crate) use aborts::AbortCursor;
 pub use aborts::AbortedTransaction;
 pub use append::{BatchAppend, Receipt};
+pub(crate) use follower::{FollowerLease, FollowerState};
 pub(crate) use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};
 pub use lookup::EpochEnd;
@@ -168,6 +172,8 @@ pub struct Partition {
     group: Group,
     node: NodeId,
     transactions: Arc<PartitionTransactions>,
+    /// The lease under which this handle reads from a follower. Without one, only a leader serves reads.
+    follower_lease: Option<Arc<FollowerLease>>,
 }
 
 impl Partition {
@@ -182,7 +188,7 @@ impl Partition {
         node: NodeId,
         transactions: Arc<PartitionTransactions>,
     ) -> Self {
-        Self { group, node, transactions }
+        Self { group, node, transactions, follower_lease: None }
     }
 
     /// Returns whether this replica is the leader and ready to serve.
@@ -224,11 +230,11 @@ impl Partition {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<StableEnds, PartitionReadError> {
-        let term = self.leader_term()?;
+        let term = self.read_term()?;
         let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
         let watermark = match freshness {
             Freshness::Leader => {
-                self.group.renew_lease(deadline).await?;
+                self.confirm_lease(deadline).await?;
                 self.group.watermark()
             }
             Freshness::Linearizable => self.group.linearize(deadline).await?,
@@ -269,7 +275,7 @@ impl Partition {
             has_records: true,
         };
         let ends = loop {
-            let term = self.leader_term()?;
+            let term = self.read_term()?;
             watermarks.borrow_and_update();
             roles.borrow_and_update();
             let previous = read.next;
@@ -293,16 +299,17 @@ impl Partition {
             if has_enough || Instant::now() >= params.wait_until {
                 // During the wait, a new leader may have accepted records that this one does not know about.
                 let _confirm_stage = stages::begin(Stage::Confirm, Some(self.group.id()));
-                self.group.renew_lease(params.deadline).await?;
+                self.confirm_lease(params.deadline).await?;
                 break ends;
             }
             let _wait_stage = stages::begin(Stage::Wait, Some(self.group.id()));
             tokio::select! {
                 changed = watermarks.changed() => if changed.is_err() { return Err(shutting_down()) },
                 changed = roles.changed() => if changed.is_err() { return Err(shutting_down()) },
+                () = self.lease_revoked() => {}
                 () = sleep_until(params.wait_until) => {}
             }
-            if self.leader_term().is_err() && !read.batches.is_empty() {
+            if self.follower_lease.is_none() && !self.is_leader() && !read.batches.is_empty() {
                 // Leadership was lost during the wait, but the batches already read are committed.
                 break ends;
             }
@@ -440,7 +447,7 @@ impl Partition {
         let ends = LogEnds {
             log_start: watermark.log_start.get(),
             high_watermark: watermark.high_watermark.get(),
-            leader: self.node,
+            leader: self.follower_lease.as_ref().map_or(self.node, |lease| lease.state.leader),
             leader_epoch: term.get(),
         };
         StableEnds { ends, last_stable_offset: self.transactions.last_stable_offset(watermark) }

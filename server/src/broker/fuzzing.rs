@@ -11,8 +11,8 @@ use super::groups::{
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail, ReadBatches,
-    ReportDiskUsage, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
+    ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
 };
 use super::routing::{Call, GetLeaders, reencode_reply, reencode_request};
 use super::transactions::{
@@ -94,4 +94,6 @@ pub const CALLS: &[Row] = &[
     codec::<GetOffsetsWithStability>(),
     codec::<GetStableEnds>(),
     codec::<ReadBatches>(),
+    codec::<ConfirmFollower>(),
+    codec::<ReadReplica>(),
 ];

@@ -63,6 +63,7 @@ pub(crate) use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
     TopicFetch, TopicSearch, long_poll,
 };
+pub(crate) use replicas::ReadSource;
 pub use replicas::{
     Append, AppendOptions, AppendResult, Durability, Fetch, Fetched, Idempotence,
     LocalAppendResult, LocalPartition, LocalProduce, LocalRead, NewRecord, Produce, Produced,

@@ -13,8 +13,8 @@ use super::groups::{
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail, ReadBatches,
-    ReportDiskUsage, TrimLog,
+    AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
+    ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
@@ -98,6 +98,11 @@ impl PeerService {
                 let _permit = replicas.admission().fetch()?;
                 raw.serve::<ReadBatches>(replicas).await
             }
+            ReadReplica::KIND => {
+                let _permit = replicas.admission().fetch()?;
+                raw.serve::<ReadReplica>(replicas).await
+            }
+            ConfirmFollower::KIND => raw.serve::<ConfirmFollower>(replicas).await,
             GetStableEnds::KIND => raw.serve::<GetStableEnds>(replicas).await,
             GetTail::KIND => raw.serve::<GetTail>(replicas).await,
             TrimLog::KIND => raw.serve::<TrimLog>(replicas).await,

@@ -263,6 +263,7 @@ impl BrokerComponents {
         tasks.spawn("repair", cluster().run_repairs());
         tasks.spawn("rebuild", cluster().run_rebuilds());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
+        tasks.spawn("follower leases", replicas().renew_follower_leases());
         tasks.spawn("disk", replicas().watch_disk());
         let balancer = Balancer { router: router(), replicas: replicas(), cluster: cluster() };
         tasks.spawn("balance", balancer.run());

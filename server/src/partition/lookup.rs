@@ -59,14 +59,14 @@ impl Partition {
         self.wait_for_readable(end, Isolation::Uncommitted).await;
     }
 
-    /// Waits until a reader with this isolation can read beyond `end`, or this replica is no longer the leader.
+    /// Waits until a reader with this isolation can read beyond `end`, or this replica no longer serves reads.
     pub(crate) async fn wait_for_readable(self, end: u64, isolation: Isolation) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
         loop {
             roles.borrow_and_update();
             let watermark = *watermarks.borrow_and_update();
-            let Ok(term) = self.leader_term() else { return };
+            let Ok(term) = self.read_term() else { return };
             if self.ends_from(term, &watermark).end(isolation) > end {
                 return;
             }
@@ -74,6 +74,7 @@ impl Partition {
             let changed = tokio::select! {
                 changed = watermarks.changed() => changed,
                 changed = roles.changed() => changed,
+                () = self.lease_revoked() => return,
             };
             if changed.is_err() {
                 return;

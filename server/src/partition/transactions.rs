@@ -45,6 +45,8 @@ pub struct PartitionTransactions {
 
 #[derive(Default)]
 struct Applied {
+    /// The number of checkpoints that were restored.
+    restores: u64,
     open: BTreeMap<i64, OpenTransaction>,
     /// The first offsets of `open`.
     first_offsets: BTreeSet<u64>,
@@ -164,11 +166,18 @@ impl PartitionTransactions {
 
     pub(super) fn restore(&self, checkpoint: TransactionsCheckpoint) {
         let TransactionsCheckpoint { open, aborts_end } = checkpoint;
-        *self.applied.lock() = Applied {
+        let mut applied = self.applied.lock();
+        *applied = Applied {
+            restores: applied.restores + 1,
             first_offsets: open.iter().filter_map(|open| open.first_offset).collect(),
             open: open.into_iter().map(|open| (open.producer.id, open)).collect(),
             aborts_end: if planted!(AbortsLostOnRestart) { 0 } else { aborts_end },
         };
+    }
+
+    /// Returns how often a checkpoint has replaced this state.
+    pub(super) fn restores(&self) -> u64 {
+        self.applied.lock().restores
     }
 
     fn abort_index(&self) -> Option<AbortIndex> {

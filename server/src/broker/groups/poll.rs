@@ -1,5 +1,5 @@
 //! Server-side fetching for a member. The coordinator returns the member's positions, the node that received the poll
-//! reads from the partition leaders, and the coordinator advances the member before any record is sent. Records from
+//! reads from the partitions, and the coordinator advances the member before any record is sent. Records from
 //! partitions that were revoked in the meantime are therefore discarded.
 //!
 //! ```text
@@ -23,7 +23,7 @@ use super::ConsumerGroups;
 use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
 use crate::broker::read::{ends_wait, has_records, long_poll};
-use crate::broker::replicas::{Fetch, READ_TIMEOUT};
+use crate::broker::replicas::{Fetch, READ_TIMEOUT, ReadSource};
 use crate::coordinator::{Advance, Denied, Received};
 use crate::error::{Error, ErrorKind};
 use crate::partition::{FetchFrom, Freshness, PartitionFetchResult};
@@ -90,7 +90,8 @@ impl ConsumerGroups {
         poll: Poll,
         mut render: impl FnMut(&Polled) -> Result<(T, Vec<u64>), Error>,
     ) -> Result<Delivered<T>, Error> {
-        self.poll_prepared(poll, |_| std::future::ready(Ok(())), |polled, ()| render(polled)).await
+        let prepare = |_: &Polled| std::future::ready(Ok(()));
+        self.poll_prepared(poll, ReadSource::Leader, prepare, |polled, ()| render(polled)).await
     }
 
     /// Polls as [`Self::poll`] does. `prepare` does the work on the records that may wait, such as looking up schemas,
@@ -98,6 +99,7 @@ impl ConsumerGroups {
     pub(crate) async fn poll_prepared<P, F: Future<Output = Result<P, Error>>, T>(
         &self,
         poll: Poll,
+        source: ReadSource,
         mut prepare: impl FnMut(&Polled) -> F,
         mut render: impl FnMut(&Polled, P) -> Result<(T, Vec<u64>), Error>,
     ) -> Result<Delivered<T>, Error> {
@@ -105,7 +107,7 @@ impl ConsumerGroups {
         loop {
             let deadline = wait_deadline.max(Instant::now()) + READ_TIMEOUT;
             let started = self.begin_poll(&poll, deadline).await?;
-            let mut read = self.read_available(&started, poll.bytes_max).await?;
+            let mut read = self.read_available(&started, source, poll.bytes_max).await?;
             if read.is_empty() || (!read.has_records() && Instant::now() < wait_deadline) {
                 let starts: Vec<Advance> =
                     read.reads.iter().filter_map(|read| read.advance_to(read.found.from)).collect();
@@ -116,7 +118,9 @@ impl ConsumerGroups {
                         continue;
                     }
                 } else if Instant::now() < wait_deadline
-                    && self.wait_for_records(&poll, &started, &mut read, wait_deadline).await?
+                    && self
+                        .wait_for_records(&poll, source, &started, &mut read, wait_deadline)
+                        .await?
                 {
                     continue;
                 }
@@ -204,6 +208,7 @@ impl ConsumerGroups {
     async fn read_available(
         &self,
         started: &BeginPollReply,
+        source: ReadSource,
         bytes_max: usize,
     ) -> Result<MemberPollResult, Error> {
         let positions = &started.start.positions;
@@ -218,7 +223,8 @@ impl ConsumerGroups {
             .collect();
         let mut reading = stream::iter(order)
             .map(|(partition, position)| async move {
-                let found = self.read_partition(&partition, position, started.reset, share).await;
+                let found =
+                    self.read_partition(source, &partition, position, started.reset, share).await;
                 (partition, position, found)
             })
             .buffered(READS_IN_FLIGHT_MAX);
@@ -249,6 +255,7 @@ impl ConsumerGroups {
     /// Reads a partition at the member's position, or according to `reset` if it has no valid position.
     async fn read_partition(
         &self,
+        source: ReadSource,
         tp: &TopicPartition,
         position: Option<u64>,
         reset: OffsetReset,
@@ -267,8 +274,9 @@ impl ConsumerGroups {
             Some(offset) => FetchFrom::Offset(offset),
             None => fallback.ok_or_else(no_offset)?,
         };
-        let found = self.replicas.fetch(fetch_request(tp, from, bytes_max)).await;
-        match (found, fallback) {
+        let fetch = fetch_request(tp, from, bytes_max);
+        let found = self.replicas.read_from(source, fetch, Isolation::Committed).await;
+        match (found.map(|read| read.fetched), fallback) {
             (Err(error), Some(fallback))
                 if error.kind == ErrorKind::OffsetOutOfRange && position.is_some() =>
             {
@@ -287,6 +295,7 @@ impl ConsumerGroups {
     async fn wait_for_records(
         &self,
         poll: &Poll,
+        source: ReadSource,
         started: &BeginPollReply,
         read: &mut MemberPollResult,
         deadline: Instant,
@@ -305,7 +314,8 @@ impl ConsumerGroups {
                     wait,
                     ..fetch_request(&read.partition, from, poll.bytes_max)
                 };
-                async move { (index, long_poll(&self.replicas, fetch, Isolation::Committed).await) }
+                let found = long_poll(&self.replicas, source, fetch, Isolation::Committed);
+                async move { (index, found.await) }
             })
             .collect();
         let rebalance = self.await_rebalance(poll, started, slice_end);

@@ -3,7 +3,7 @@
 //! Transaction markers and aborted batches arrive as holes: batches that span offsets but have no records. A hole ends
 //! the wait on the leader, so the fetch is repeated after it.
 
-use crate::broker::replicas::{Fetch, Fetched, Replicas};
+use crate::broker::replicas::{Fetch, Fetched, ReadSource, Replicas};
 use crate::error::Error;
 use crate::partition::{FetchFrom, PartitionRead};
 use protocol::api::Isolation;
@@ -16,14 +16,15 @@ const HOLES_MAX: usize = 1000;
 /// that the reader's position passes them.
 pub(crate) async fn long_poll(
     replicas: &Replicas,
+    source: ReadSource,
     fetch: Fetch,
     isolation: Isolation,
 ) -> Result<PartitionRead, Error> {
     if fetch.wait.is_zero() {
-        return replicas.read(fetch, isolation).await;
+        return replicas.read_from(source, fetch, isolation).await;
     }
     let deadline = Instant::now() + fetch.wait;
-    let mut read = replicas.read(fetch.clone(), isolation).await?;
+    let mut read = replicas.read_from(source, fetch.clone(), isolation).await?;
     while !has_records(&read) && (1..HOLES_MAX).contains(&read.batches.len()) {
         let wait = deadline.saturating_duration_since(Instant::now());
         if wait.is_zero() {
@@ -31,7 +32,7 @@ pub(crate) async fn long_poll(
         }
         let rest = Fetch { from: FetchFrom::Offset(next_offset(&read)), wait, ..fetch.clone() };
         // The holes are a valid result. A failure that persists is reported by the reader's next fetch.
-        let Ok(mut rest) = replicas.read(rest, isolation).await else { break };
+        let Ok(mut rest) = replicas.read_from(source, rest, isolation).await else { break };
         let is_idle = rest.batches.is_empty();
         read.fetched.batches.append(&mut rest.fetched.batches);
         read.fetched.tail = rest.fetched.tail;

@@ -5,7 +5,7 @@
 //! every time and starve the others.
 
 use super::long_poll::{ends_wait, has_records, long_poll};
-use crate::broker::replicas::{Fetch, Replicas};
+use crate::broker::replicas::{Fetch, ReadSource, Replicas};
 use crate::error::{Error, ErrorKind};
 use crate::partition::{FetchFrom, PartitionRead};
 use futures::stream::{self, FuturesUnordered, StreamExt};
@@ -34,6 +34,7 @@ impl PartitionReadResult {
 /// A multi-partition fetch that has read the records that were available.
 pub(crate) struct TopicFetch<'a> {
     replicas: &'a Replicas,
+    source: ReadSource,
     fetches: &'a [Fetch],
     isolation: Isolation,
     reads: Vec<PartitionReadResult>,
@@ -45,6 +46,7 @@ impl<'a> TopicFetch<'a> {
     /// Fails only if every partition fails, with the first error.
     pub(crate) async fn start(
         replicas: &'a Replicas,
+        source: ReadSource,
         fetches: &'a [Fetch],
         isolation: Isolation,
     ) -> Result<Self, Error> {
@@ -55,8 +57,9 @@ impl<'a> TopicFetch<'a> {
         let mut pending = stream::iter(order)
             .map(|fetch| async move {
                 let partition = fetch.partition;
-                let result =
-                    replicas.read(Fetch { wait: Duration::ZERO, ..fetch }, isolation).await;
+                let result = replicas
+                    .read_from(source, Fetch { wait: Duration::ZERO, ..fetch }, isolation)
+                    .await;
                 PartitionReadResult { partition, result }
             })
             .buffered(CONCURRENT_READS_MAX);
@@ -73,13 +76,13 @@ impl<'a> TopicFetch<'a> {
         }
         match error_if_all_failed(&reads) {
             Some(error) => Err(error.clone()),
-            None => Ok(Self { replicas, fetches, isolation, reads }),
+            None => Ok(Self { replicas, source, fetches, isolation, reads }),
         }
     }
 
     /// Returns the result of each partition. If none has records yet, first waits until one does or the wait expires.
     pub(crate) async fn finish(self) -> Result<Vec<PartitionReadResult>, Error> {
-        let Self { replicas, fetches, isolation, mut reads } = self;
+        let Self { replicas, source, fetches, isolation, mut reads } = self;
         let may_wait = fetches.first().is_some_and(|fetch| fetch.wait > Duration::ZERO);
         if !may_wait || reads.iter().any(PartitionReadResult::has_records) {
             return Ok(reads);
@@ -92,7 +95,7 @@ impl<'a> TopicFetch<'a> {
                 let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
                 // Use the resolved offset, so that `latest` means the end at the time of the request.
                 let fetch = Fetch { from, ..fetch.clone() };
-                Some(async move { (index, long_poll(replicas, fetch, isolation).await) })
+                Some(async move { (index, long_poll(replicas, source, fetch, isolation).await) })
             })
             .collect();
         while let Some((index, result)) = waiting.next().await {

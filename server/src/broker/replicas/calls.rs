@@ -142,7 +142,32 @@ impl Call for ReadBatches {
     }
 }
 
-/// The leader has already skipped the aborted transactions of a read that is sent to another broker.
+/// Reads batches like [`ReadBatches`] from the called broker's replica, which may be a follower. Needs feature level 2.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::broker) struct ReadReplica(pub(super) ReadBatches);
+
+impl Call for ReadReplica {
+    type Reply = PartitionRead;
+    const KIND: u8 = 12;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+
+    fn wait(&self) -> Duration {
+        self.0.wait()
+    }
+
+    fn without_wait(&self) -> Option<Self> {
+        self.0.without_wait().map(Self)
+    }
+
+    fn is_cancellable(&self) -> bool {
+        true
+    }
+}
+
+/// The replica has already skipped the aborted transactions of a read that is sent to another broker.
 impl Message for PartitionRead {
     type Control = (<Fetched as Message>::Control, u64);
 
@@ -233,7 +258,7 @@ impl Call for ReportDiskUsage {
 }
 
 plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
-plain_messages!(ReadBatches, GetStableEnds, StableEnds);
+plain_messages!(ReadBatches, ReadReplica, GetStableEnds, StableEnds);
 
 fn decode_batch(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

@@ -1,9 +1,11 @@
 //! Requests for partitions that this node leads, for clients that locate leaders themselves. A request for another
-//! node's partition is not forwarded, but fails with an error that names the leader.
+//! node's partition is not forwarded, but fails with an error that names the leader. Followers also serve the
+//! readers in their own rack.
 
 use super::normalize::validate_batch;
 use super::{
-    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, READ_TIMEOUT, Replicas,
+    AppendBatch, FetchBatches, Fetched, GetStableEnds, GetTail, Produced, READ_TIMEOUT, ReadSource,
+    Replicas,
 };
 use crate::broker::routing::{LeaderRequirement, Leaders, NotServed, Serve, Target};
 use crate::error::Error;
@@ -134,20 +136,41 @@ impl Replicas {
         limits: ReadLimits,
         isolation: Isolation,
     ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
+        self.read_local_from(ReadSource::Leader, reads, limits, isolation).await
+    }
+
+    /// Reads as [`Replicas::read_local`] does, and also from this node's followers if `source` allows it.
+    pub(crate) async fn read_local_from(
+        &self,
+        source: ReadSource,
+        reads: &[LocalRead],
+        limits: ReadLimits,
+        isolation: Isolation,
+    ) -> Result<Vec<Result<PartitionRead, NotServed>>, Error> {
         let _permit = self.admission.fetch()?;
         let wait_deadline = Instant::now() + limits.wait;
         loop {
-            let results = self.read_available(reads, limits.bytes_max, isolation).await;
+            let followers = match source {
+                ReadSource::Leader => Vec::new(),
+                ReadSource::LocalRack => {
+                    let starts: Vec<_> =
+                        reads.iter().map(|read| (read.at.target.group, read.offset)).collect();
+                    Box::pin(self.leased_followers(&starts)).await
+                }
+            };
+            let results = self.read_available(reads, &followers, limits.bytes_max, isolation).await;
             let batches = results.iter().flatten().flat_map(|results| &results.batches);
             let bytes: usize = batches.map(|batch| batch.bytes().len()).sum();
             let is_done = bytes >= limits.bytes_min || results.iter().any(Result::is_err);
             if is_done || reads.is_empty() || Instant::now() >= wait_deadline {
                 return Ok(results);
             }
+            let mut followers = followers.into_iter();
             let await_growth =
                 |(read, results): (&LocalRead, &Result<PartitionRead, NotServed>)| {
                     let end = results.as_ref().map_or(0, |results| results.end(isolation));
-                    Some(self.replica(&read.at)?.wait_for_readable(end, isolation))
+                    let replica = followers.next().flatten().or_else(|| self.replica(&read.at))?;
+                    Some(replica.wait_for_readable(end, isolation))
                 };
             let mut growth: FuturesUnordered<_> =
                 reads.iter().zip(&results).filter_map(await_growth).collect();
@@ -157,9 +180,11 @@ impl Replicas {
         }
     }
 
+    /// Reads without waiting. `followers` is empty, or has the follower that serves each read, if any.
     async fn read_available(
         &self,
         reads: &[LocalRead],
+        followers: &[Option<Partition>],
         mut bytes_left: usize,
         isolation: Isolation,
     ) -> Vec<Result<PartitionRead, NotServed>> {
@@ -167,7 +192,9 @@ impl Replicas {
         let mut has_batch = false;
         // Run these concurrently, because each may wait for a round of heartbeats.
         let early = join_all(reads.iter().map(|read| self.try_empty_fetch(read, isolation))).await;
+        let mut followers = followers.iter();
         for (LocalRead { at, offset, bytes_max }, early) in reads.iter().zip(early) {
+            let follower = followers.next().and_then(Option::as_ref);
             if let Some(result) = early {
                 results.push(result);
                 continue;
@@ -180,8 +207,13 @@ impl Replicas {
                 freshness: Freshness::Leader,
             };
             let deadline = Instant::now() + READ_TIMEOUT;
-            let mut read =
-                Box::pin(self.read_log(&at.target, call, ReadView::raw(isolation), deadline)).await;
+            let (target, view) = (&at.target, ReadView::raw(isolation));
+            let mut read = match follower {
+                Some(follower) => {
+                    Box::pin(self.read_follower(target, follower, call, view, deadline)).await
+                }
+                None => Box::pin(self.read_log(target, call, view, deadline)).await,
+            };
             if let Ok(read) = &mut read {
                 if bytes_left == 0 && has_batch {
                     // A read returns its first batch regardless of the limit, but the response already has a batch.
@@ -316,7 +348,7 @@ impl Replicas {
     }
 
     fn replica(&self, partition: &LocalPartition) -> Option<Partition> {
-        self.partition_of(self.router.node().group(partition.target.group)?)
+        self.local_replica(partition.target.group)
     }
 }
 

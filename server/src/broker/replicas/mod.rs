@@ -7,7 +7,8 @@
 //!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── requests that a leader serves from its own log
-//!     ├── leader_local ── leader-only requests, for clients that locate leaders themselves
+//!     ├── leader_local ── requests that are not forwarded, for clients that locate leaders themselves
+//!     ├── nearest, follower_leases ── reads from the replica in the reader's rack
 //!     ├── transactions ── markers, and the open transactions of the local replicas
 //!     ├── traffic ── produced and fetched totals per topic on this node
 //!     ├── normalize ── validates and converts batches according to the topic's settings
@@ -20,10 +21,12 @@ mod append;
 mod calls;
 mod copy;
 mod disks;
+mod follower_leases;
 mod history;
 mod hosted;
 mod idempotence;
 mod leader_local;
+mod nearest;
 mod normalize;
 mod request;
 mod serve;
@@ -35,13 +38,16 @@ pub(super) use admission::Admission;
 pub(super) use append::PartitionBatches;
 pub use append::{Append, AppendOptions, AppendResult, NewRecord, RecordResult};
 pub(super) use calls::{
-    AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReportDiskUsage, TrimLog,
+    AppendBatch, FetchBatches, GetStableEnds, GetTail, ReadBatches, ReadReplica, ReportDiskUsage,
+    TrimLog,
 };
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe_disk;
+pub(super) use follower_leases::ConfirmFollower;
 pub(super) use history::GetHistory;
 pub use idempotence::Idempotence;
 pub use leader_local::{LocalAppendResult, LocalPartition, LocalProduce, LocalRead, ReadLimits};
+pub(crate) use request::ReadSource;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use traffic::TopicTraffic;
 
@@ -51,6 +57,7 @@ use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
 use crate::partition::{Freshness, LogEnds, PartitionRead, ReplicatedState, StableEnds};
 use disks::Disks;
+use follower_leases::FollowerLeases;
 use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::api::Isolation;
@@ -87,6 +94,7 @@ pub struct Replicas {
     /// The sticky partitioner for records without a key.
     round_robin: RoundRobinSlots,
     traffic: Traffic,
+    follower_leases: FollowerLeases,
 }
 
 impl Replicas {
@@ -107,6 +115,7 @@ impl Replicas {
             replicated: Mutex::default(),
             round_robin: RoundRobinSlots::default(),
             traffic: Traffic::default(),
+            follower_leases: FollowerLeases::default(),
         })
     }
 
@@ -154,6 +163,16 @@ impl Replicas {
 
     /// Reads one partition from its leader. Markers, and the batches that `isolation` excludes, are returned as holes.
     pub async fn read(&self, fetch: Fetch, isolation: Isolation) -> Result<PartitionRead, Error> {
+        self.read_from(ReadSource::Leader, fetch, isolation).await
+    }
+
+    /// Reads one partition as [`Replicas::read`] does, from a replica that `source` allows.
+    pub(crate) async fn read_from(
+        &self,
+        source: ReadSource,
+        fetch: Fetch,
+        isolation: Isolation,
+    ) -> Result<PartitionRead, Error> {
         let Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness } = fetch;
         let target = self.router.partition(&topic, partition)?;
         // While the leader waits for `bytes_min`, it may add one more batch of the largest size.
@@ -164,7 +183,7 @@ impl Replicas {
         };
         let bytes_max = bytes_max.min(FETCH_BYTES_MAX);
         let bytes_min = bytes_min.min(FETCH_BYTES_MAX.saturating_sub(batch_bytes_max));
-        let call = FetchBatches {
+        let mut call = FetchBatches {
             from,
             bytes_max: bytes_max.try_into().unwrap_or(u64::MAX),
             bytes_min: bytes_min.try_into().unwrap_or(u64::MAX),
@@ -172,7 +191,16 @@ impl Replicas {
             freshness,
         };
         let _permit = self.admission.fetch()?;
-        let deadline = Instant::now() + wait + READ_TIMEOUT + transfer_time;
+        if source == ReadSource::LocalRack {
+            let wait_until = Instant::now() + wait;
+            let (nearby, deadline) =
+                (ReadBatches { fetch: call, isolation }, wait_until + READ_TIMEOUT + transfer_time);
+            if let Some(read) = Box::pin(self.read_in_rack(&target, nearby, deadline)).await {
+                return Ok(read);
+            }
+            call.wait = wait_until.saturating_duration_since(Instant::now());
+        }
+        let deadline = Instant::now() + call.wait + READ_TIMEOUT + transfer_time;
         if self.router.image().has_level(2) {
             return self
                 .router

@@ -74,5 +74,15 @@ pub struct Fetch {
     pub freshness: Freshness,
 }
 
+/// The replicas that may serve a read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(crate) enum ReadSource {
+    /// Only the leader.
+    #[default]
+    Leader,
+    /// An in-sync replica in this node's rack, or else the leader.
+    LocalRack,
+}
+
 /// The batches that a fetch found.
 pub use crate::partition::PartitionFetchResult as Fetched;

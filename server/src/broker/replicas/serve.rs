@@ -199,18 +199,8 @@ impl Replicas {
         view: ReadView,
         deadline: Instant,
     ) -> Result<PartitionRead, NotServed> {
-        let wait_until = (Instant::now() + call.wait).min(deadline);
         let (partition, topic) = self.partition(target)?;
-        let request = PartitionFetchParams {
-            from: call.from,
-            bytes_max: usize::try_from(call.bytes_max).unwrap_or(usize::MAX),
-            bytes_min: usize::try_from(call.bytes_min).unwrap_or(usize::MAX),
-            wait_until,
-            freshness: call.freshness,
-            deadline,
-            skips_removed: topic.settings.is_compacted_only(),
-        };
-        match partition.read(request, view).await {
+        match partition.read(fetch_params(call, &topic, deadline), view).await {
             Ok(found) => {
                 self.traffic.record_fetched(topic.id, &found.batches);
                 Ok(found)
@@ -220,6 +210,23 @@ impl Replicas {
             }
             Err(error) => Err(self.router.read_error(target, error)),
         }
+    }
+}
+
+/// Returns the parameters with which a local replica of `topic` serves a fetch.
+pub(super) fn fetch_params(
+    call: FetchBatches,
+    topic: &Topic,
+    deadline: Instant,
+) -> PartitionFetchParams {
+    PartitionFetchParams {
+        from: call.from,
+        bytes_max: usize::try_from(call.bytes_max).unwrap_or(usize::MAX),
+        bytes_min: usize::try_from(call.bytes_min).unwrap_or(usize::MAX),
+        wait_until: (Instant::now() + call.wait).min(deadline),
+        freshness: call.freshness,
+        deadline,
+        skips_removed: topic.settings.is_compacted_only(),
     }
 }
 
@@ -301,6 +308,11 @@ impl Replicas {
     pub(super) fn partition_of(&self, group: Group) -> Option<Partition> {
         let transactions = Arc::clone(&self.all_replicated().get(&group.id())?.transactions);
         Some(Partition::with_transactions(group, self.router.id(), transactions))
+    }
+
+    /// Returns the partition interface of a group's local replica, if it is open.
+    pub(super) fn local_replica(&self, group: GroupId) -> Option<Partition> {
+        self.partition_of(self.router.node().group(group)?)
     }
 
     /// Handles a read that failed because the local log is damaged. Another replica takes over if the group can do

@@ -1,4 +1,4 @@
-//! Produce and fetch counters per topic. They cover the partitions that this node leads, and the additional readers of
+//! Produce and fetch counters per topic. They cover the requests that this node's replicas serve, and the additional readers of
 //! shared fetch results.
 
 use crate::metadata::Image;
@@ -11,7 +11,11 @@ use uuid::Uuid;
 
 /// The counters of every topic, by topic ID. Those of deleted topics are dropped.
 #[derive(Debug, Default)]
-pub(super) struct Traffic(Mutex<HashMap<Uuid, Arc<TopicCounters>>>);
+pub(super) struct Traffic {
+    topics: Mutex<HashMap<Uuid, Arc<TopicCounters>>>,
+    /// The fetched bytes of all topics that followers served.
+    follower_bytes: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct TopicCounters {
@@ -48,7 +52,7 @@ impl RecordByteCounts {
 
 impl Traffic {
     fn counters(&self, topic: Uuid) -> Arc<TopicCounters> {
-        Arc::clone(self.0.lock().entry(topic).or_default())
+        Arc::clone(self.topics.lock().entry(topic).or_default())
     }
 
     pub(super) fn record_produced(&self, topic: Uuid, records: u32, bytes: usize) {
@@ -64,9 +68,19 @@ impl Traffic {
         self.counters(topic).fetched.add(records, bytes);
     }
 
+    pub(super) fn record_follower_fetch(&self, topic: Uuid, batches: &[RecordBatch]) {
+        self.record_fetched(topic, batches);
+        let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
+        self.follower_bytes.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(super) fn follower_bytes(&self) -> u64 {
+        self.follower_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the counters of all existing topics, and drops those of deleted ones.
     pub(super) fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
-        let mut topics = self.0.lock();
+        let mut topics = self.topics.lock();
         topics.retain(|topic, _| image.topic_of(*topic).is_some());
         let read = |counts: &TopicCounters| TopicTraffic {
             produced: counts.produced.read(),

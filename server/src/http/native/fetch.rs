@@ -31,6 +31,7 @@ use bytes::{BufMut, Bytes};
 use protocol::api::Isolation;
 use protocol::batch::{RecordBatch, RecordRef};
 use protocol::{PartitionId, TopicName};
+use raft::NodeId;
 use serde::Deserialize;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::Write;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use utoipa::IntoParams;
 
 const NEXT_OFFSET: HeaderName = HeaderName::from_static("next-offset");
+const PREFERRED_REPLICA: HeaderName = HeaderName::from_static("preferred-replica");
 const DEFAULT_FETCH_BYTES: usize = 1024 * 1024;
 const REVALIDATE: HeaderValue = HeaderValue::from_static("private, no-cache");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
@@ -87,6 +89,9 @@ pub(super) struct FetchParams {
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41")]
     pub(super) last_event_id: Option<String>,
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
+    /// leader. In every other case the leader serves the read.
+    pub(super) rack: Option<String>,
     /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
     /// wire format of the node's schema registry.
     #[param(inline)]
@@ -175,11 +180,12 @@ impl FetchParams {
                 ("Last-Stable-Offset" = u64, description = "The first offset of the oldest open transaction, or else the high watermark"),
                 ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
                 ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
+                ("Preferred-Replica" = String, description = "With `rack`: the host and port of a replica in that rack, if there is one"),
             )
         ),
         (status = 204, description = "A single raw value was requested, but no record is available"),
         (status = 304, description = "The page matches If-None-Match"),
-        (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
+        (status = 307, description = "Another node is the leader, or has the replica in `rack` (only with Prefer: redirect)"),
     )
 )]
 pub(super) async fn fetch(
@@ -195,7 +201,10 @@ pub(super) async fn fetch(
     let fetch = query.to_fetch(&state, topic, partition)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
     let isolation = query.isolation.unwrap_or_default();
-    if let Some(redirection) = redirect::to_leader(&state, &parts, &topic, partition).await? {
+    let (replicas, rack) = (state.broker.replicas(), query.rack.as_deref());
+    let source = replicas.read_source(rack);
+    let nearest = rack.and_then(|rack| replicas.replica_in_rack(&topic, partition, rack));
+    if let Some(redirection) = redirect::for_read(&state, &parts, &fetch, nearest).await? {
         return Ok(redirection);
     }
     if let Some(framing) = follow::requested_framing(media, query.follow)? {
@@ -206,6 +215,7 @@ pub(super) async fn fetch(
             framing,
             fetches,
             isolation,
+            source,
             all_partitions: false,
             resume_from,
             records_max,
@@ -216,16 +226,17 @@ pub(super) async fn fetch(
     }
     let topic_metadata = state.broker.cluster().lookup(&topic)?;
     let PartitionRead { fetched, last_stable_offset, .. } =
-        fetch_until_shutdown(&state, fetch, isolation).await?;
-    let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
+        fetch_until_shutdown(&state, source, fetch, isolation).await?;
+    let records = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let bounds = query.page_bounds(&state);
     let decoded = page_decoder.decode([&fetched], bounds, u64::MAX, &budget).await?;
     let (end, mut response) =
-        render(media, source, last_stable_offset, decoded.page(0), bounds, &budget)?;
+        render(media, records, last_stable_offset, decoded.page(0), bounds, &budget)?;
     state.metrics.record_fetch(end.records, response_bytes(&fetched));
     let response_headers = response.headers_mut();
     response_headers.insert(NEXT_OFFSET, end.next.into());
     state.add_partition_headers(response_headers, &fetched.tail, last_stable_offset);
+    response_headers.extend(nearest.and_then(|node| preferred_replica(&state, node)));
     response_headers.insert(header::VARY, HeaderValue::from_static("accept"));
     // Pages of a compacted topic are not cacheable, because compaction changes them. Decoded records depend on the
     // state of the schema registry.
@@ -248,6 +259,12 @@ pub(super) async fn fetch(
         fetched.from, end.next
     );
     Ok(with_etag(response, &etag, headers))
+}
+
+/// Returns the header that names `node` as the broker for the client's next fetch.
+fn preferred_replica(state: &HttpState, node: NodeId) -> Option<(HeaderName, HeaderValue)> {
+    let address = state.broker.cluster().http_address(node)?;
+    Some((PREFERRED_REPLICA, HeaderValue::from_str(&address).ok()?))
 }
 
 /// Adds the `ETag` to a page, and turns it into a 304 if the request's `If-None-Match` has that tag.

@@ -72,6 +72,9 @@ pub(super) struct TopicParams {
     /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41,1:7")]
     last_event_id: Option<String>,
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
+    /// leader. In every other case the leader serves the read.
+    rack: Option<String>,
     /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
     /// wire format of the node's schema registry.
     #[param(inline)]
@@ -123,6 +126,7 @@ pub(super) async fn fetch(
         ..FetchParams::default()
     };
     let isolation = query.isolation.unwrap_or_default();
+    let source = state.broker.replicas().read_source(query.rack.as_deref());
     let records_max_each = query.max_records_each.unwrap_or(u64::MAX);
     if records_max_each == 0 {
         let message = "max_records_each 0: must be at least 1";
@@ -140,6 +144,7 @@ pub(super) async fn fetch(
             framing,
             fetches,
             isolation,
+            source,
             all_partitions,
             resume_from,
             records_max,
@@ -148,7 +153,7 @@ pub(super) async fn fetch(
         };
         return options.start(state).await;
     }
-    let available = TopicFetch::start(state.broker.replicas(), &fetches, isolation).await?;
+    let available = TopicFetch::start(state.broker.replicas(), source, &fetches, isolation).await?;
     let reads = tokio::select! {
         biased;
         reads = available.finish() => reads?,

@@ -12,7 +12,7 @@
 use super::framing::{Framing, StreamEndReason};
 use super::stream_position::StreamPosition;
 use super::stream_retry::StreamRetry;
-use crate::broker::{Fetch, FetchFrom, Freshness};
+use crate::broker::{Fetch, FetchFrom, Freshness, ReadSource};
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::MediaType;
@@ -47,6 +47,8 @@ pub(super) struct FollowStreamOptions {
     pub(super) fetches: Vec<Fetch>,
     /// The records of transactions that the stream returns.
     pub(super) isolation: Isolation,
+    /// The replicas that the stream may read from.
+    pub(super) source: ReadSource,
     /// Whether to follow all partitions of the topic, including those added later.
     pub(super) all_partitions: bool,
     /// The position to resume from, taken from the client's last event id.
@@ -65,6 +67,7 @@ pub(super) struct FollowStream {
     framing: Framing,
     topic_id: Uuid,
     isolation: Isolation,
+    source: ReadSource,
     /// One entry per partition, in round-robin order.
     partitions: Vec<FollowedPartition>,
     all_partitions: bool,
@@ -123,6 +126,7 @@ impl FollowStreamOptions {
             framing,
             mut fetches,
             isolation,
+            source,
             all_partitions,
             resume_from,
             records_max,
@@ -144,14 +148,16 @@ impl FollowStreamOptions {
             Some(fetch) => state.broker.cluster().topic(&fetch.topic)?.id,
             None => Uuid::nil(),
         };
-        let opening =
-            fetches.into_iter().map(|fetch| FollowedPartition::open(&state, fetch, isolation));
+        let opening = fetches
+            .into_iter()
+            .map(|fetch| FollowedPartition::open(&state, source, fetch, isolation));
         let partitions = futures::future::try_join_all(opening).await?;
         let follow = FollowStream {
             state,
             framing,
             topic_id,
             isolation,
+            source,
             partitions,
             all_partitions,
             pages_since_refresh: 0,
@@ -186,11 +192,12 @@ fn resume(fetches: &mut [Fetch], position: &StreamPosition<u32>) -> Result<(), E
 impl FollowedPartition {
     async fn open(
         state: &HttpState,
+        source: ReadSource,
         mut fetch: Fetch,
         isolation: Isolation,
     ) -> Result<Self, Error> {
         let probe = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
-        let opened = state.broker.replicas().read(probe, isolation).await?;
+        let opened = state.broker.replicas().read_from(source, probe, isolation).await?;
         fetch.from = FetchFrom::Offset(opened.from);
         fetch.bytes_min = 1;
         Ok(Self { fetch, next: opened.from, end: opened.end(isolation) })
@@ -298,8 +305,8 @@ impl FollowStream {
 
     async fn read_backlog(&mut self, index: usize) -> Result<(usize, PartitionRead), Error> {
         let followed = self.partitions.get_mut(index).expect("the index was just found");
-        let fetched =
-            self.state.broker.replicas().read(followed.immediate_fetch(), self.isolation).await;
+        let (replicas, fetch) = (self.state.broker.replicas(), followed.immediate_fetch());
+        let fetched = replicas.read_from(self.source, fetch, self.isolation).await;
         if fetched.is_err() {
             // The other partitions continue. This one is retried when the stream waits on all partitions.
             followed.end = followed.next;
@@ -315,7 +322,8 @@ impl FollowStream {
             .enumerate()
             .map(|(index, followed)| async move {
                 let fetch = followed.long_poll_fetch(self.state.limits.heartbeat);
-                Ok((index, self.state.broker.replicas().read(fetch, self.isolation).await?))
+                let replicas = self.state.broker.replicas();
+                Ok((index, replicas.read_from(self.source, fetch, self.isolation).await?))
             })
             .collect();
         // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
@@ -341,6 +349,7 @@ impl FollowStream {
             is_events: self.framing == Framing::Events,
             decode: self.page_decoder.mode,
             isolation: self.isolation,
+            source: self.source,
         };
         let pause = self.state.stream_pace.next_chunk();
         let shared = self.state.shared_chunks.get_or_start(key, || {
@@ -348,7 +357,8 @@ impl FollowStream {
             let fetch = followed.long_poll_fetch(state.limits.heartbeat);
             let building = async move {
                 pause.await;
-                let fetched = state.broker.replicas().read(fetch, key.isolation).await.ok()?;
+                let replicas = state.broker.replicas();
+                let fetched = replicas.read_from(key.source, fetch, key.isolation).await.ok()?;
                 renderer.render(fetched).await.ok().map(Arc::new)
             };
             building.boxed()

@@ -1,7 +1,7 @@
 //! Fetching from one partition, and rendering the records in the REST Proxy v2 format.
 
 use super::page::{PageBounds, PageEnd, fill_page, write_separator};
-use crate::broker::{Fetch, Fetched, long_poll};
+use crate::broker::{Fetch, Fetched, ReadSource, long_poll};
 use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::MediaType;
@@ -15,12 +15,13 @@ use protocol::{PartitionId, TopicName};
 /// Runs a fetch, and stops waiting for it when the node shuts down.
 pub(in crate::http) async fn fetch_until_shutdown(
     state: &HttpState,
+    source: ReadSource,
     fetch: Fetch,
     isolation: Isolation,
 ) -> Result<PartitionRead, Error> {
     tokio::select! {
         biased;
-        read = long_poll(state.broker.replicas(), fetch, isolation) => read,
+        read = long_poll(state.broker.replicas(), source, fetch, isolation) => read,
         () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }

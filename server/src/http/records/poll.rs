@@ -3,7 +3,7 @@
 
 use super::decode::{Decoded, DecodedPage, PageDecoder};
 use super::page::{PageBounds, PageEnd, write_separator};
-use crate::broker::{Delivered, Poll, Polled, PolledPartition};
+use crate::broker::{Delivered, Poll, Polled, PolledPartition, ReadSource};
 use crate::client_limits::{Budget, ResponseBuffer};
 use crate::error::Error;
 use crate::http::auth::RequestPrincipal;
@@ -121,6 +121,7 @@ pub(in crate::http) async fn poll_page(
     state: &HttpState,
     principal: &RequestPrincipal,
     poll: Poll,
+    source: ReadSource,
     limits: PageLimits,
     decode: Option<Decode>,
 ) -> Result<Delivered<GroupPage>, Error> {
@@ -135,7 +136,7 @@ pub(in crate::http) async fn poll_page(
     };
     tokio::select! {
         biased;
-        polled = state.broker.groups().poll_prepared(poll, prepare, render) => polled,
+        polled = state.broker.groups().poll_prepared(poll, source, prepare, render) => polled,
         () = state.stopping.cancelled() => Err(HttpState::shutting_down_error()),
     }
 }

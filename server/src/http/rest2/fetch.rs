@@ -2,7 +2,7 @@
 //! v1 had and v2 dropped.
 
 use super::fetch_limits;
-use crate::broker::{Fetch, FetchFrom, Freshness};
+use crate::broker::{Fetch, FetchFrom, Freshness, ReadSource};
 use crate::client_limits::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::MediaType;
@@ -71,7 +71,8 @@ pub(super) async fn fetch(
         wait: fetch_limits::wait(&state, &[query.timeout]),
         freshness: Freshness::Leader,
     };
-    let fetched = fetch_until_shutdown(&state, fetch, Isolation::Committed).await?;
+    let fetched =
+        fetch_until_shutdown(&state, ReadSource::Leader, fetch, Isolation::Committed).await?;
     let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,

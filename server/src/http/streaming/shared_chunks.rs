@@ -1,6 +1,7 @@
 //! Streams that wait at the same offset of a partition share their next chunk, so that it is fetched and rendered only
 //! once.
 
+use crate::broker::ReadSource;
 use crate::http::decoding::Decode;
 use crate::partition::PartitionRead;
 use bytes::Bytes;
@@ -24,6 +25,7 @@ pub(in crate::http) struct ChunkKey {
     pub(in crate::http) is_events: bool,
     pub(in crate::http) decode: Option<Decode>,
     pub(in crate::http) isolation: Isolation,
+    pub(in crate::http) source: ReadSource,
 }
 
 /// Records rendered in a stream's wire format.

@@ -1,13 +1,18 @@
 //! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
 //! response indicates that no session was created, so the client lists its partitions in every request.
+//!
+//! A leader redirects a client with a rack to an in-sync follower in that rack (KIP-392). A follower that cannot serve a
+//! read sends the client back. It never reports `OFFSET_OUT_OF_RANGE`, on which sarama stops consuming.
 
-use crate::broker::{LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits};
+use crate::broker::{
+    LeaderRequirement, LocalPartition, LocalRead, NotServed, ReadLimits, ReadSource,
+};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
 use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::metadata::Placement;
-use crate::partition::PartitionRead;
+use crate::partition::{PartitionRead, StableEnds};
 use crate::security::Operation;
 use crate::security::quota::QuotaKind;
 use protocol::api::Isolation;
@@ -28,6 +33,8 @@ const BYTES_MAX: usize = 64 << 20;
 enum PartitionValidation {
     /// The partition will be read. The value is its index among the reads.
     Valid(usize),
+    /// The client should read from this follower. The offsets are those of the leader.
+    Redirected(NodeId, StableEnds),
     /// The partition has an error. The partition handle, if any, is used to report the current leader.
     Invalid(ErrorCode, Option<LocalPartition>),
 }
@@ -43,40 +50,54 @@ struct FetchReadResults {
 async fn read_partitions(client: &Client, request: &Request) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
     let (mut reads, mut validations, mut topics) = (Vec::new(), Vec::new(), Vec::new());
+    let (replicas, rack) = (client.broker().replicas(), client_rack(request));
+    let redirect = |read: &LocalRead| {
+        replicas.redirect_to_follower(read, rack?, |node| client.address(&image, node).is_some())
+    };
     for Topic { topic, topic_id, partitions } in &request.topics {
         let resolved = client.authorize_topic(&image, topic, *topic_id, Operation::Read);
         for partition in partitions {
             validations.push(match validate_partition(client, &resolved, partition) {
                 Ok(read) => {
-                    reads.push(read);
-                    PartitionValidation::Valid(reads.len() - 1)
+                    if let Some((follower, ends)) = redirect(&read) {
+                        PartitionValidation::Redirected(follower, ends)
+                    } else {
+                        reads.push(read);
+                        PartitionValidation::Valid(reads.len() - 1)
+                    }
                 }
                 Err((error, handle)) => PartitionValidation::Invalid(error, handle),
             });
         }
         topics.extend(resolved.map(|resolved| resolved.name));
     }
-    let has_error =
-        validations.iter().any(|validation| matches!(validation, PartitionValidation::Invalid(..)));
+    let may_wait =
+        validations.iter().all(|validation| matches!(validation, PartitionValidation::Valid(_)));
     let non_negative = |number: i32| usize::try_from(number).unwrap_or(0);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let wait_max = client.session_remaining().map_or(WAIT_MAX, |remaining| remaining.min(WAIT_MAX));
     let limits = ReadLimits {
         bytes_max: non_negative(request.max_bytes).min(BYTES_MAX),
         bytes_min: non_negative(request.min_bytes),
-        // Errors are returned without waiting.
-        wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
+        // Errors and redirects are returned without waiting.
+        wait: if may_wait { wait.min(wait_max) } else { Duration::ZERO },
     };
     let isolation = lookup::isolation(request.isolation_level);
+    let source = replicas.read_source(rack);
     let results = tokio::select! {
         biased;
         () = client.until_unreadable(&image, &topics) => return None,
-        results = client.broker().replicas().read_local(&reads, limits, isolation) => results,
+        results = replicas.read_local_from(source, &reads, limits, isolation) => results,
     };
     let results = results.unwrap_or_else(|busy| {
         reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
     });
     Some(FetchReadResults { validations, reads, results })
+}
+
+/// Returns the `client.rack` of the consumer, if it has one.
+fn client_rack(request: &Request) -> Option<&str> {
+    Some(request.rack_id.as_str()).filter(|rack| !rack.is_empty())
 }
 
 /// Handles a `Fetch` request.
@@ -91,6 +112,7 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
         }
     };
     let isolation = lookup::isolation(request.isolation_level);
+    let source = client.broker().replicas().read_source(client_rack(&request));
     let mut results = results.into_iter();
     let mut validations = validations.iter();
     let mut moved = Vec::new();
@@ -101,6 +123,11 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
                     let handle = reads.get(*read).map(|read| &read.at);
                     let data = results.next().map(|read| partition_data(read, isolation));
                     (handle, data.unwrap_or_else(|| error_data(ErrorCode::UNKNOWN_SERVER_ERROR)))
+                }
+                Some(PartitionValidation::Redirected(follower, ends)) => {
+                    let empty = partition_data(Ok(PartitionRead::empty(0, *ends)), isolation);
+                    let preferred_read_replica = lookup::node_id(*follower);
+                    (None, PartitionData { preferred_read_replica, ..empty })
                 }
                 Some(PartitionValidation::Invalid(error, handle)) => {
                     (handle.as_ref(), validation_error_data(client, *error, handle.as_ref()))
@@ -119,11 +146,12 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
     });
     let mut response = Response { responses: topics.collect(), ..Response::default() };
     response.throttle_time_ms = client.charge(QuotaKind::Fetched, records_bytes(&response));
-    if version >= 12 {
+    if version >= 12 || source == ReadSource::LocalRack {
         let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         let moved = moved.into_iter().zip(partitions);
         set_current_leaders(
             client,
+            source,
             moved.filter_map(|(handle, data)| Some((handle?, data))).collect(),
         )
         .await;
@@ -212,7 +240,14 @@ fn partition_data(read: Result<PartitionRead, NotServed>, isolation: Isolation) 
 }
 
 /// Fills in the current leader of each partition that this node no longer leads (KIP-951).
-async fn set_current_leaders(client: &Client, moved: Vec<(&LocalPartition, &mut PartitionData)>) {
+///
+/// A client that may have been redirected here also gets the leader as its preferred replica. After the error alone,
+/// franz-go and older versions of librdkafka stay with the follower for as long as the leader is unchanged.
+async fn set_current_leaders(
+    client: &Client,
+    source: ReadSource,
+    moved: Vec<(&LocalPartition, &mut PartitionData)>,
+) {
     if moved.is_empty() {
         return;
     }
@@ -220,8 +255,16 @@ async fn set_current_leaders(client: &Client, moved: Vec<(&LocalPartition, &mut 
     let leaders =
         client.broker().replicas().leaders(&placements, LeaderRequirement::Elsewhere).await;
     for (handle, data) in moved {
-        data.current_leader =
-            leaders.get(&handle.placement().group).copied().map(leader_id_and_epoch);
+        let current = leaders.get(&handle.placement().group).copied();
+        data.current_leader = current.map(leader_id_and_epoch);
+        // A follower that is cut off cannot confirm any leader, so it names the last one that it knew.
+        if source == ReadSource::LocalRack
+            && let Some((leader, _)) =
+                current.or_else(|| client.broker().replicas().leader_of(handle))
+            && leader != client.id()
+        {
+            data.preferred_read_replica = lookup::node_id(leader);
+        }
     }
 }
 

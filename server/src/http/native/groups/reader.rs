@@ -3,7 +3,7 @@
 
 use super::join::Share;
 use crate::broker::{
-    CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, SeekTo,
+    CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, ReadSource, SeekTo,
 };
 use crate::client_limits::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
@@ -43,6 +43,8 @@ pub(super) struct GroupStream {
     pub(super) framing: Framing,
     pub(super) group: GroupName,
     pub(super) member: MemberId,
+    /// The replicas that the stream may read from.
+    pub(super) source: ReadSource,
     /// The assignment last reported to the client.
     pub(super) reported: Option<MemberAssignment>,
     /// The positions delivered on this connection, for the partitions currently assigned.
@@ -163,7 +165,8 @@ impl GroupStream {
             self.decoder.decode(pages, bounds, u64::MAX, &self.budget)
         };
         let render = |polled: &Polled, decoded: Decoded| self.render_page(polled, &decoded);
-        let delivered = self.state.broker.groups().poll_prepared(poll, prepare, render).await?;
+        let delivered =
+            self.state.broker.groups().poll_prepared(poll, self.source, prepare, render).await?;
         let Page { buf, position, records, assignment, coordinator_term } = delivered.answer;
         if self.seek_after_failover(&assignment, coordinator_term).await? {
             return Ok(self.framing.heartbeat());

@@ -50,6 +50,9 @@ pub(super) struct PollParams {
     /// lost and its records are delivered again. If omitted, the last delivery counts as received if its response was
     /// written completely.
     delivery: Option<u64>,
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
+    /// leader. In every other case the leader serves the read.
+    rack: Option<String>,
     /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
     /// wire format of the node's schema registry.
     #[param(inline)]
@@ -134,9 +137,10 @@ pub(super) async fn poll(
         page_bytes_max: state.limits.page_bytes_max,
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
+    let source = state.broker.replicas().read_source(query.rack.as_deref());
     let limits = PageLimits { media, bounds, budget };
     let Delivered { answer: page, number: delivery, receipt } =
-        poll_page(&state, &principal, poll, limits, query.decode).await?;
+        poll_page(&state, &principal, poll, source, limits, query.decode).await?;
     let generation = page.generation;
     state.metrics.record_fetch(page.records, page.buf.len());
     let mut response = with_content_type(media.name(), finish_body(media, page, delivery));

@@ -76,6 +76,9 @@ pub(super) struct StreamParams {
     /// How long the member stays in the group after its node dies, in milliseconds. Defaults to 10000.
     #[param(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
+    /// The client's rack. A node in that rack reads from an in-sync replica in the rack, which may be slightly behind the
+    /// leader. In every other case the leader serves the read.
+    rack: Option<String>,
     /// `json` returns a value that is valid JSON as JSON. `schema` adds `key_schema` and `value_schema` to records in the
     /// wire format of the node's schema registry.
     #[param(inline)]
@@ -138,6 +141,7 @@ pub(super) async fn stream(
     let permit = budget.try_acquire_stream()?;
     let auto_commit = query.auto_commit.unwrap_or(false).then(AutoCommit::new);
     let decoder = PageDecoder::new(query.decode, &state);
+    let source = state.broker.replicas().read_source(query.rack.as_deref());
     let join = principal.attach_origin(query.into_join(group.clone())?);
     principal.authorize_subscription(&state, &join.subscription)?;
     // A static member stays in the group after a disconnect, so that it can return to its assignment.
@@ -149,6 +153,7 @@ pub(super) async fn stream(
         principal,
         framing,
         group,
+        source,
         reported: None,
         position: StreamPosition::default(),
         resume_from,

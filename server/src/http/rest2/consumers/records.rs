@@ -2,7 +2,7 @@
 
 use super::instance::{FORMAT_KEY, REQUEST_TIMEOUT_KEY};
 use super::{InstancePath, v2_error};
-use crate::broker::{Delivered, Poll};
+use crate::broker::{Delivered, Poll, ReadSource};
 use crate::error::{Error, ErrorKind};
 use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::{self, MediaType};
@@ -76,9 +76,8 @@ pub(super) async fn poll(
         page_bytes_max: state.limits.page_bytes_max,
         decompressed_bytes_max: state.limits.inflated_bytes_max,
     };
-    let polled =
-        poll_page(&state, &principal, poll, PageLimits { media: format, bounds, budget }, None)
-            .await;
+    let limits = PageLimits { media: format, bounds, budget };
+    let polled = poll_page(&state, &principal, poll, ReadSource::Leader, limits, None).await;
     let Delivered { answer: page, receipt, .. } = polled.map_err(v2_error)?;
     state.metrics.record_fetch(page.records, page.buf.len());
     let body = page.buf.finish_with(|records| {
