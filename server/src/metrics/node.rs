@@ -76,6 +76,8 @@ fn cluster(
     gauge(out, "partitions", "Partitions of all topics", to_u64(metrics.partitions))?;
     let help = "Partitions and coordinators whose replicas are being moved to other brokers";
     gauge(out, "moves", help, to_u64(metrics.moves))?;
+    let help = "Bytes of the batches that were read from this node's follower replicas";
+    counter(out, "follower_fetched_bytes", help, broker.replicas().follower_fetched_bytes())?;
     let help = "Fetches in flight, including those waiting for records";
     gauge(out, "fetches", help, to_u64(metrics.fetches))
 }
