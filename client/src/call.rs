@@ -320,6 +320,11 @@ impl CallResponse {
         number.ok_or_else(|| Error::Unreadable(format!("header {name} is missing or not a number")))
     }
 
+    /// Returns the `host:port` of the replica in the client's rack, if the response names one.
+    pub(super) fn preferred_replica(&self) -> Option<String> {
+        self.headers.get("preferred-replica")?.to_str().ok().map(str::to_owned)
+    }
+
     /// Returns the `host:port` of the partition's leader, if the response has a `Leader: 2; url="http://…"` header.
     pub fn leader(&self) -> Option<String> {
         let (_, url) = self.headers.get("leader")?.to_str().ok()?.split_once("url=\"")?;

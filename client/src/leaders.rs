@@ -1,5 +1,6 @@
 //! A cache of each topic's partition count and partition leaders. The leaders are only a hint: any broker accepts any
-//! request, but sending it to the leader saves a network hop.
+//! request, but sending it to the leader saves a network hop. A consumer with a rack records the replica in that rack
+//! instead.
 
 use super::{Client, Error};
 use parking_lot::{Mutex, MutexGuard};

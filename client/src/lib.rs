@@ -134,6 +134,8 @@ pub struct Client {
     pending: Option<PendingCalls>,
     /// The records of transactions that reads return.
     isolation: Isolation,
+    /// The rack that the client is in, if fetches should use the replicas there.
+    rack: Option<Arc<str>>,
 }
 
 impl Client {
@@ -188,6 +190,7 @@ impl Client {
             probe_timeout: PROBE_TIMEOUT,
             pending: None,
             isolation: Isolation::Committed,
+            rack: None,
         })
     }
 
@@ -242,6 +245,12 @@ impl Client {
     /// share it. The default is [`Isolation::Committed`].
     pub fn with_isolation(&self, isolation: Isolation) -> Self {
         Self { isolation, ..self.clone() }
+    }
+
+    /// Returns a client whose fetches may be served by an in-sync replica in `rack`, as may those of the consumers that
+    /// share it. With an empty rack, which is the default, leaders serve all fetches.
+    pub fn with_rack(&self, rack: &str) -> Self {
+        Self { rack: (!rack.is_empty()).then(|| rack.into()), ..self.clone() }
     }
 
     /// Returns the isolation level of reads.

@@ -410,23 +410,46 @@ impl Client {
         request: FetchRequest<'_>,
         deadline: Instant,
     ) -> Result<Fetched, Error> {
+        Ok(self.fetch_nearest(request, deadline).await?.0)
+    }
+
+    /// Fetches as [`Client::fetch`] does, and also returns the `host:port` of the replica in the client's rack, if any.
+    pub(crate) async fn fetch_nearest(
+        &self,
+        request: FetchRequest<'_>,
+        deadline: Instant,
+    ) -> Result<(Fetched, Option<String>), Error> {
         let (offset, bytes_max, wait) =
             (request.offset, request.bytes_max, request.wait.as_millis());
         let isolation = self.isolation_parameter();
         let query =
             format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}{isolation}");
         let kind = if request.wait.is_zero() { CallKind::Request } else { CallKind::LongPoll };
-        let call = Call::get(partition_path(request.topic, request.partition, &query))
-            .with_kind(kind)
-            .accept(RECORD_BATCH)
-            .prefer_broker(request.leader);
-        let response = self.send(&call, deadline).await?;
-        Ok(Fetched {
+        let call = |query: &str| {
+            Call::get(partition_path(request.topic, request.partition, query))
+                .with_kind(kind)
+                .accept(RECORD_BATCH)
+                .prefer_broker(request.leader.clone())
+        };
+        let with_rack = self
+            .rack
+            .as_deref()
+            .map(|rack| format!("{query}&rack={}", protocol::path::segment(rack)));
+        let response = match self.send(&call(with_rack.as_ref().unwrap_or(&query)), deadline).await
+        {
+            // Brokers of earlier releases reject the parameter.
+            Err(Error::Refused { error, .. }) if error.message.contains("unknown field `rack`") => {
+                Box::pin(self.send(&call(&query), deadline)).await?
+            }
+            result => result?,
+        };
+        let fetched = Fetched {
             log_start: response.header_u64("log-start-offset")?,
             next: response.header_u64("next-offset")?,
             leader: response.leader(),
             batches: response.body().clone(),
-        })
+        };
+        Ok((fetched, response.preferred_replica()))
     }
 }
 

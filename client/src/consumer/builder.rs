@@ -29,6 +29,8 @@ pub struct ConsumerBuilder {
     request_timeout: Duration,
     /// The isolation level, or `None` for that of the client.
     isolation: Option<Isolation>,
+    /// The rack, or `None` for that of the client.
+    rack: Option<String>,
 }
 
 impl ConsumerBuilder {
@@ -51,6 +53,7 @@ impl ConsumerBuilder {
             },
             request_timeout: REQUEST_TIMEOUT,
             isolation: None,
+            rack: None,
         }
     }
 
@@ -169,6 +172,14 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets the rack that the consumer is in, like Kafka's `client.rack`. The consumer then reads each partition from an
+    /// in-sync replica in that rack, or from the leader if there is none.
+    #[must_use]
+    pub fn rack(mut self, rack: impl Into<String>) -> Self {
+        self.rack = Some(rack.into());
+        self
+    }
+
     /// Sets the maximum number of records that one poll returns. The default is 500.
     #[must_use]
     pub const fn records_max(mut self, records: usize) -> Self {
@@ -222,10 +233,15 @@ impl ConsumerBuilder {
             options,
             request_timeout,
             isolation,
+            rack,
         } = self;
         join_request.auto_offset_reset = Some(options.offset_reset.as_str().to_owned());
         let client = bootstrap.into_client(request_timeout)?;
         let client = client.with_isolation(isolation.unwrap_or(client.isolation()));
+        let client = match rack {
+            Some(rack) => client.with_rack(&rack),
+            None => client,
+        };
         Ok(Consumer::new(client, group, join_request, listener, options))
     }
 

@@ -1,5 +1,5 @@
-//! The task that prefetches one partition. It fetches consecutive pages from the partition's leader, follows leader
-//! changes, and pauses while its pages are not consumed.
+//! The task that prefetches one partition. It fetches consecutive pages from the partition's leader or the replica in
+//! the client's rack, follows leader changes, and pauses while its pages are not consumed.
 
 use super::delay::TaskDelay;
 use super::position::{AutoOffsetReset, StartPosition};
@@ -183,12 +183,12 @@ impl Fetcher {
             let started_at = Instant::now();
             let error = match self
                 .client
-                .fetch(request, started_at + FETCH_WAIT + FETCH_GRACE)
+                .fetch_nearest(request, started_at + FETCH_WAIT + FETCH_GRACE)
                 .await
             {
-                Ok(fetched) => {
+                Ok((fetched, nearest)) => {
                     self.delay.clear();
-                    self.metadata.set_leader(topic, *partition, fetched.leader);
+                    self.metadata.set_leader(topic, *partition, nearest.or(fetched.leader));
                     let batches = RecordBatch::split_stored(fetched.batches).map_err(|error| {
                         Error::Unreadable(format!("{} from {offset}: {error}", self.partition))
                     })?;

@@ -91,6 +91,9 @@ pub(crate) struct ConsumeArgs {
     /// Records of transactions to print: committed, or uncommitted to include open and aborted ones
     #[arg(long, alias = "isolation-level", value_name = "LEVEL", default_value = "committed")]
     isolation: Isolation,
+    /// Read from the in-sync replicas in this rack where possible, instead of the leaders
+    #[arg(long, value_name = "RACK")]
+    rack: Option<String>,
     #[command(flatten)]
     print: PrintArgs,
     /// Exit at the current end of the partitions instead of waiting for new records
@@ -118,7 +121,8 @@ pub(crate) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let client = &client.with_isolation(args.isolation);
+    let rack = args.rack.as_deref().unwrap_or_default();
+    let client = &client.with_isolation(args.isolation).with_rack(rack);
     let printer = RecordPrinter::new(&args.print, client, output)?;
     match &args.group {
         Some(group) => member::run(&args, group, printer, client, output).await,
