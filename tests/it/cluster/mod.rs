@@ -7,6 +7,7 @@ pub mod in_process;
 pub mod moves;
 pub mod operations;
 pub mod quorum;
+mod racks;
 pub mod stalls;
 pub mod start_stop;
 pub mod upgrade;

@@ -1,0 +1,41 @@
+//! The topic setting `leader.rack`.
+
+use super::{FOLLOWER, LEADER, create_topic, ottla, start, wait_for_leader};
+use crate::http::cluster::Cluster;
+
+async fn run(cluster: &Cluster, line: &str) {
+    let output = ottla(cluster, LEADER, line).await;
+    assert!(output.status.success(), "{line}: {output:?}");
+}
+
+async fn assert_fails(cluster: &Cluster, line: &str, message: &str) {
+    let output = ottla(cluster, LEADER, line).await;
+    let has_message = String::from_utf8_lossy(&output.stderr).contains(message);
+    assert!(!output.status.success() && has_message, "{line}: {output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leaders_stay_in_the_preferred_rack_while_it_has_a_replica() {
+    let mut cluster = start(2).await;
+    create_topic(&cluster, "u", [1, 2, 4]).await;
+    for topic in ["t", "u"] {
+        run(&cluster, &format!("topic alter {topic} --set leader.rack=b")).await;
+        wait_for_leader(&cluster, topic, 2).await;
+    }
+    // Broker 1 is the first replica, but no leadership is due to return to it.
+    run(&cluster, "broker undrain 1 --wait").await;
+    assert_fails(&cluster, "partition move-leader t-0 --to 3", "leader.rack").await;
+
+    cluster.stop_node(FOLLOWER).await;
+    wait_for_leader(&cluster, "t", 1).await;
+    wait_for_leader(&cluster, "u", 4).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preferred_rack_needs_a_finalized_upgrade() {
+    let cluster = Cluster::start_with(1, |config| config.feature_level = 1).await;
+    run(&cluster, "topic create t").await;
+    assert_fails(&cluster, "topic alter t --set leader.rack=b", "ottla cluster finalize").await;
+    cluster.stop().await;
+}

@@ -1,0 +1,105 @@
+//! Reads from the replica in the reader's rack, and the preferred rack of leaders.
+
+mod http;
+mod kafka;
+mod leaders;
+
+use crate::consumers::{produce, topic_partition};
+use crate::http::cluster::{Cluster, eventually};
+use crate::kafka::Connection;
+use protocol::kafka::create_topics::{CreatableReplicaAssignment, CreatableTopic, Request};
+use serde_json::json;
+use std::process::{Command, Output, Stdio};
+
+/// The indices of the nodes. The last one shares the follower's rack, but has no replica of `t`.
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
+const NEIGHBOR: usize = 3;
+const RACKS: [&str; 4] = ["a", "b", "c", "b"];
+
+/// Starts a cluster whose topic `t` is on brokers 1, 2 and 3, and has the record `first`.
+async fn start(feature_level: u32) -> Cluster {
+    let cluster = Cluster::start_with(4, |config| {
+        config.rack = Some(RACKS[usize::try_from(config.node_id).unwrap() - 1].to_owned());
+        config.feature_level = feature_level;
+        config.balance_every = std::time::Duration::ZERO;
+    })
+    .await;
+    if feature_level > 1 {
+        create_topic(&cluster, "t", [1, 2, 3]).await;
+    } else {
+        // Level 1 has no replica assignments.
+        let client = cluster.client(LEADER);
+        client.create_topic("t", json!({ "replication_factor": 3 })).await;
+        let moved = json!({ "topic": "t", "partition": 0, "replicas": [1, 2, 3] });
+        let plan = json!({ "version": 1, "partitions": [moved] }).to_string();
+        let response = client.post("/v1/moves", "application/json", plan).send().await.unwrap();
+        assert_eq!(response.status(), 200);
+        wait_for_leader(&cluster, "t", 1).await;
+    }
+    append(&cluster, "first").await;
+    cluster
+}
+
+async fn create_topic(cluster: &Cluster, name: &str, brokers: [i32; 3]) {
+    let topic = CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment {
+            partition_index: 0,
+            broker_ids: brokers.into(),
+        }],
+        configs: Vec::new(),
+    };
+    let request = Request { topics: vec![topic], ..Default::default() };
+    let response = Connection::to_node(cluster, LEADER).await.call(7, &request).await;
+    assert_eq!(response.topics[0].error_code, 0);
+    let topic = crate::consumers::topic(name);
+    eventually("every node knows the topic", async || {
+        cluster.running().all(|broker| broker.cluster().lookup(&topic).is_ok()).then_some(())
+    })
+    .await;
+    wait_for_leader(cluster, name, brokers[0]).await;
+}
+
+async fn wait_for_leader(cluster: &Cluster, topic: &str, broker: i32) {
+    let (client, path) = (cluster.client(LEADER), format!("/v1/topics/{topic}"));
+    eventually("the expected broker leads", async || {
+        (client.json(&path).await["partitions"][0]["leader"] == broker).then_some(())
+    })
+    .await;
+}
+
+async fn append(cluster: &Cluster, value: &str) {
+    produce(cluster.broker(LEADER), &topic_partition("t", 0), &[value]).await;
+}
+
+/// Returns the bytes that the node at `FOLLOWER` has served as a follower.
+async fn follower_bytes(cluster: &Cluster) -> u64 {
+    let response = cluster.client(FOLLOWER).get("/metrics").send().await.unwrap();
+    let text = response.text().await.unwrap();
+    let value = text.lines().find_map(|it| it.strip_prefix("ottla_follower_fetched_bytes_total "));
+    value.unwrap().parse().unwrap()
+}
+
+/// Appends the record `second`, which the follower cannot store although it runs, because its disk counts as full.
+async fn leave_follower_behind(cluster: &mut Cluster) {
+    cluster.stop_node(FOLLOWER).await;
+    append(cluster, "second").await;
+    let config = &mut cluster.configs[FOLLOWER];
+    (config.disk_low_bytes, config.disk_full_bytes) = (Some(1 << 60), Some(1 << 60));
+    cluster.start_node(FOLLOWER).await;
+    let topic = crate::consumers::topic("t");
+    eventually("the follower knows the topic", async || {
+        cluster.broker(FOLLOWER).cluster().lookup(&topic).ok()
+    })
+    .await;
+}
+
+async fn ottla(cluster: &Cluster, node: usize, line: &str) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["--server", &cluster.address(node).to_string()]);
+    command.args(line.split(' ')).stdin(Stdio::null());
+    tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
+}
