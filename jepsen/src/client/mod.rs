@@ -30,7 +30,7 @@ use reqwest::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cluster::{error_chain, scheme};
+use crate::cluster::{RACK, error_chain, scheme};
 use crate::history::{Key, Kind, ProducerStamp, ReadMode};
 use crate::timeouts::scaled_by_load;
 
@@ -369,13 +369,17 @@ impl Client {
             return kafka.fetch(node, key, options).await;
         }
         let FetchOptions { from, records_max, wait, mode } = options;
+        // Half of the local reads may be served by a follower.
+        let allows_follower = mode == ReadMode::Local && from % 2 == 1;
+        let rack = if allows_follower { format!("&rack={RACK}") } else { String::new() };
         let mode = match mode {
             ReadMode::Linearizable => "linearizable",
             ReadMode::Local => "leader",
         };
         let wait = wait.as_millis();
-        let suffix =
-            format!("/records?offset={from}&max_records={records_max}&wait_ms={wait}&read={mode}");
+        let suffix = format!(
+            "/records?offset={from}&max_records={records_max}&wait_ms={wait}&read={mode}{rack}"
+        );
         let response = self.partition_request(Method::GET, node, key, &suffix).send().await;
         let response = response.map_err(|error| Failure::Fail(error_chain(&error)))?;
         let state = ReportedState::from_headers(response.headers());
@@ -391,6 +395,8 @@ impl Client {
             response.json().await.map_err(|error| Failure::Fail(error_chain(&error)))?;
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let records = page.records.into_iter().map(|record| (record.offset, text(record.value)));
+        // The checker would attribute a follower's older offsets to the leader, so only its records are checked.
+        let state = if allows_follower { ReportedState::default() } else { state };
         Ok(FetchedPage { records: records.collect(), next: page.next_offset, told: state })
     }
 

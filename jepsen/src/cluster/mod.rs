@@ -22,6 +22,9 @@ use crate::history::{Header, Key, Leadership, Partition};
 use crate::timeouts::ScaledDeadline;
 use ::client::Security;
 
+/// The rack of every node. With a single rack, any replica may serve a read that names it, and placement is unaffected.
+pub const RACK: &str = "test";
+
 /// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.
 pub(crate) const CLUSTER_SECRET: &str = "the secret of a cluster under test";
 /// The name of the file that holds the cluster secret, next to a node's data directory.
@@ -170,6 +173,7 @@ impl Cluster {
         let mut push_flag =
             |flag: &str, value: String| arguments.extend([format!("--{flag}"), value]);
         push_flag("node-id", id.to_string());
+        push_flag("rack", RACK.to_owned());
         push_flag("data", site.data.display().to_string());
         push_flag("http", site.http_bind.to_string());
         push_flag("peer", site.peer_bind.to_string());

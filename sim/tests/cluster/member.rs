@@ -94,6 +94,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
         peer: peer_of(machine.id),
         initial,
         join,
+        rack: Some(jepsen::cluster::RACK.to_owned()),
         feature_level: member.level,
         heartbeat: scaled(timing.heartbeat),
         election_min: scaled(timing.election_min),
