@@ -13,13 +13,13 @@ use crate::disk::DiskFile;
 use crate::engine::SegmentId;
 use crate::{EntryKind, Index, StoredEntry, fault, planted};
 use bytes::Bytes;
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use protocol::batch::HEADER_BYTES as BATCH_HEADER_BYTES;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The read buffer size for skipping from one frame header to the next.
 const SCAN_BUFFER_BYTES: usize = 64 << 10;
@@ -36,6 +36,12 @@ pub(super) struct SegmentFile {
     poisoned: AtomicBool,
     /// The position up to which the bytes are durable, either in this file or in the journal.
     synced_position: AtomicU64,
+    /// The position up to which the bytes are durable or queued for writeback.
+    writeback_position: AtomicU64,
+    /// Held during a sync. The kernel reports a write error to only one of two concurrent syncs of a descriptor.
+    sync_lock: Mutex<()>,
+    /// The error of a writeback, which has no caller to return it to.
+    writeback_error: OnceLock<io::Error>,
 }
 
 impl SegmentFile {
@@ -46,7 +52,7 @@ impl SegmentFile {
         seed: ChecksumSeed,
         extent: Extent,
     ) -> Self {
-        let synced = AtomicU64::new(extent.end);
+        let end = extent.end;
         Self {
             id,
             path,
@@ -55,7 +61,10 @@ impl SegmentFile {
             extent: RwLock::new(extent),
             truncation_lock: RwLock::new(()),
             poisoned: AtomicBool::new(false),
-            synced_position: synced,
+            synced_position: AtomicU64::new(end),
+            writeback_position: AtomicU64::new(end),
+            sync_lock: Mutex::new(()),
+            writeback_error: OnceLock::new(),
         }
     }
 
@@ -85,6 +94,9 @@ impl SegmentFile {
     }
 
     pub(super) fn check_health(&self) -> io::Result<()> {
+        if let Some(error) = self.writeback_error.get() {
+            return Err(self.poison_with("sync", error));
+        }
         if self.poisoned.load(Ordering::Acquire) {
             let message =
                 format!("{}: a write or sync failed; recover it first", self.path.display());
@@ -95,11 +107,30 @@ impl SegmentFile {
 
     /// Calls `fdatasync`. A failure poisons the file, so the sync is never retried.
     pub(super) fn sync(&self) -> io::Result<()> {
+        let _exclusive = self.sync_lock.lock();
         self.check_health()?;
         let end = self.with_extent(|extent| extent.end);
         self.file.sync_data().map_err(|error| self.poison_with("sync", &error))?;
         self.mark_synced(end);
         Ok(())
+    }
+
+    /// Returns whether at least `bytes` are neither durable nor queued for writeback, and if so counts them as queued.
+    pub(super) fn claim_writeback(&self, bytes: u64) -> bool {
+        let end = self.with_extent(|extent| extent.end);
+        let claim = |position| (end >= position + bytes).then_some(end);
+        self.writeback_position.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
+    }
+
+    /// Calls `fdatasync` without marking anything as durable, since the file may be truncated meanwhile.
+    pub(super) fn write_back(&self) {
+        let _exclusive = self.sync_lock.lock();
+        if self.check_health().is_ok()
+            && !self.unsynced().is_empty()
+            && let Err(error) = self.file.sync_data()
+        {
+            self.writeback_error.get_or_init(|| error);
+        }
     }
 
     /// Returns the byte range that is written but not yet durable.
@@ -136,6 +167,7 @@ impl SegmentFile {
     /// Records that the file is durable up to byte `end`.
     pub(super) fn mark_synced(&self, end: u64) {
         self.synced_position.store(end, Ordering::Release);
+        self.writeback_position.store(end, Ordering::Relaxed);
     }
 
     /// Poisons the file after a failed write or sync, and returns the error with the path and operation added.

@@ -33,6 +33,7 @@ mod scan;
 mod sealed;
 mod spares;
 mod window;
+mod writeback;
 
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
@@ -58,6 +59,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use writeback::Writeback;
 
 /// The estimated memory per segment in addition to its index: two copies of its path, its slot in the map, and its row
 /// in the log's catalogue.
@@ -75,6 +77,7 @@ pub struct SegmentEngine {
     spares: Spares,
     journal: Journal,
     pool: Option<SyncPool>,
+    writeback: Option<Writeback>,
 }
 
 /// A segment that was created, recovered or opened.
@@ -107,7 +110,9 @@ impl SegmentEngine {
         disk.sync_dir(dir)?;
         // A killed process may have left the entries of group directories only in the page cache. See `recover`.
         disk.sync_dir(&segments_dir)?;
-        let pool = if helpers == HelperThreadMode::None { None } else { Some(SyncPool::start()?) };
+        let has_threads = helpers == HelperThreadMode::Threads;
+        let pool = has_threads.then(SyncPool::start).transpose()?;
+        let writeback = has_threads.then(Writeback::start).transpose()?;
         Ok(Self {
             disk,
             segments_dir,
@@ -117,6 +122,7 @@ impl SegmentEngine {
             spares,
             journal,
             pool,
+            writeback,
         })
     }
 
@@ -398,7 +404,13 @@ impl Engine for SegmentEngine {
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
         match self.slot(segment)? {
-            SegmentSlot::Active(active) => active.write(frames),
+            SegmentSlot::Active(active) => {
+                // Checking before the write spares the logs whose writes are each followed by a barrier.
+                if let Some(writeback) = &self.writeback {
+                    writeback.start_if_due(active.file());
+                }
+                active.write(frames)
+            }
             SegmentSlot::Sealed(sealed) => {
                 let message = format!(
                     "{}: the segment is sealed and accepts no writes",
