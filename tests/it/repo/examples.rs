@@ -14,6 +14,8 @@ fn examples_dir() -> &'static PathBuf {
         let cargo = option_env!("CARGO").unwrap_or("cargo");
         let mut build = Command::new(cargo);
         build.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--workspace", "--examples"]);
+        // Other features would build the server a second time.
+        build.args(cfg!(feature = "sabotage").then_some("--features=sabotage"));
         // Remove the package variables that Cargo sets for tests. Build scripts that read them would rerun, both in
         // this build and in the next regular one.
         for (name, _) in std::env::vars_os() {
