@@ -117,6 +117,11 @@ bugs! {
     PendingOffsetsStable = "pending-offsets-stable" "a consumer gets the old offset while a transaction is committing a new one";
     CopyTakesAborted    = "copy-takes-aborted"    "backups and mirrors copy the records of aborted transactions";
     AckWholeWindow      = "ack-whole-window"      "a follower's response counts for all entries that are in flight to it";
+    SettleBeforeCommit  = "settle-before-commit"  "a worker's acknowledgement is confirmed before it is replicated";
+    UnfinishedNotCheckpointed = "unfinished-not-checkpointed" "checkpoints of a partition leave out the unfinished records of its queues";
+    DeadBeforeDeadLetter = "dead-before-dead-letter" "a failed record is finished before its dead letter is written";
+    DeliveriesForgotten = "deliveries-forgotten"  "a new leader counts the deliveries of a queue's records from zero";
+    LocksForgotten      = "locks-forgotten"       "a new leader delivers records that HTTP workers have locked";
 }
 
 impl Bug {

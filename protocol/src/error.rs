@@ -208,6 +208,12 @@ rows! {
     ConcurrentTransactions = 503 50308 CONCURRENT_TRANSACTIONS retriable NotAppended;
     /// An open transaction has committed offsets for the partition, so the group's position is not known yet.
     UnstableOffsets    = 503 50309 UNSTABLE_OFFSET_COMMIT retriable NotAppended;
+    /// The queue does not exist.
+    UnknownQueue       = 404 40410 GROUP_ID_NOT_FOUND final NotAppended;
+    /// A receipt is malformed or belongs to another queue.
+    InvalidReceipt     = 400 40010 INVALID_REQUEST final NotAppended;
+    /// The name belongs to a consumer group where a queue is needed, or the reverse.
+    WrongGroupType     = 409 40910 GROUP_ID_NOT_FOUND final NotAppended;
 }
 
 /// The error for an invalid value, such as a topic name that contains a space.

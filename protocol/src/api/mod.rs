@@ -5,6 +5,7 @@ mod cluster;
 mod copy;
 mod group;
 mod moves;
+mod queue;
 mod topic;
 mod transaction;
 mod user;
@@ -24,6 +25,10 @@ pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };
 pub use moves::{MoveView, PlannedMove};
+pub use queue::{
+    QUEUE_RECORDS_MAX, QueueConfig, QueueCounts, QueuePartitionView, QueueSummary, QueueView,
+    REJECT_REASON_BYTES_MAX, ReceiptStatus,
+};
 pub use topic::{PartitionView, SettingView, TopicSummary, TopicView};
 pub use transaction::{
     AppendedBatch, Isolation, TransactionPage, TransactionPartition, TransactionReceipt,

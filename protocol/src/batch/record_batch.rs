@@ -113,6 +113,35 @@ impl RecordBatch {
         Self::seal(header, BytesMut::from(hole.bytes))
     }
 
+    /// Returns a batch of only `records`, which must be consecutive records of this batch from offset `first` on. It
+    /// keeps the leader epoch and the timestamp type, and is this batch itself if they cover all its offsets.
+    ///
+    /// # Panics
+    /// Panics if `records` is empty.
+    #[must_use]
+    pub fn excerpt<'a>(
+        &self,
+        first: i64,
+        records: impl ExactSizeIterator<Item = &'a Record>,
+    ) -> Self {
+        if u32::try_from(records.len()) == Ok(self.span()) {
+            return self.clone();
+        }
+        let mut builder = BatchBuilder::new();
+        for record in records {
+            let headers = record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+            builder.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), headers);
+        }
+        let built = builder.finish(Compression::None);
+        let header = Header {
+            base_offset: first,
+            leader_epoch: self.header.leader_epoch,
+            attributes: self.header.attributes & LOG_APPEND_TIME,
+            ..built.header
+        };
+        Self::seal(header, BytesMut::from(built.bytes))
+    }
+
     /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no records at or after
     /// `end`.
     ///

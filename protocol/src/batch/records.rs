@@ -44,6 +44,11 @@ impl Records {
         })
     }
 
+    /// Returns the size of the records without compression.
+    pub fn len_bytes(&self) -> usize {
+        self.block.len()
+    }
+
     /// Returns an iterator over all records, in order.
     pub fn iter(&self) -> RecordIter<'_> {
         self.iter_from(self.base_offset)
