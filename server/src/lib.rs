@@ -38,6 +38,7 @@ mod metrics;
 pub mod partition;
 pub mod process;
 pub mod producers;
+pub mod queue;
 pub mod retention;
 pub mod security;
 #[cfg(not(fuzzing))]

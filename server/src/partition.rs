@@ -30,6 +30,7 @@ pub(crate) use follower::{FollowerLease, FollowerState};
 pub(crate) use isolation::ReadView;
 pub use isolation::{PartitionRead, StableEnds};
 pub use lookup::EpochEnd;
+pub(crate) use machine::encode_queue_command;
 pub use machine::{Command, PartitionMachine, ReplicatedState};
 pub(crate) use transactional_append::Enlistment;
 pub use transactions::{OPEN_TRANSACTIONS_MAX, OpenTransaction, PartitionTransactions};

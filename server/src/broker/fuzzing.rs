@@ -10,6 +10,7 @@ use super::groups::{
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
+use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
     AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
     ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
@@ -96,4 +97,9 @@ pub const CALLS: &[Row] = &[
     codec::<ReadBatches>(),
     codec::<ConfirmFollower>(),
     codec::<ReadReplica>(),
+    codec::<Acquire>(),
+    codec::<AwaitRecords>(),
+    codec::<Settle>(),
+    codec::<Redrive>(),
+    codec::<GetQueueStats>(),
 ];

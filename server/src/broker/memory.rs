@@ -28,6 +28,7 @@ impl Broker {
         memory.extend(producer_state_memory(replicas));
         memory.extend(groups.memory());
         memory.push(self.components.transactions.memory());
+        memory.extend(self.components.queues.memory());
         memory
     }
 }

@@ -11,6 +11,7 @@
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── transactions ── transactions and their coordinators
+//!     ├── queues   ── work queues, which Kafka clients know as share groups
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── maintenance ── replica reconciliation, preferred-leader election, retention
 //!
@@ -28,6 +29,7 @@ mod maintenance;
 mod memory;
 mod metrics;
 mod monitor;
+mod queues;
 mod read;
 mod replicas;
 mod routing;
@@ -48,7 +50,7 @@ pub use cluster::{
     Cluster, ClusterBootstrap, Created, LedPartition, MetadataQuorum, MoveRequest, NewTopic,
     PartitionMove, ReplicaAssignment,
 };
-pub use cluster::{REPLICATION_FACTORS, record_recovery};
+pub use cluster::{QUEUE_TOPICS_MAX, REPLICATION_FACTORS, record_recovery};
 pub(crate) use cluster::{connections_max, descriptor_limit};
 pub use copies::Copies;
 pub use groups::{
@@ -59,6 +61,10 @@ pub use groups::{
 pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
+pub use queues::{
+    AcquireLimits, Acquired, DeliveredRange, PendingCommit, QueueEdit, QueueLeader, Queues,
+    RECEIVE_BYTES_MAX, Receive,
+};
 pub(crate) use read::{
     DecodedText, PageMatcher, PartitionReadResult, RecordFilter, SearchConditions, SearchStep,
     TopicFetch, TopicSearch, long_poll,
@@ -95,6 +101,7 @@ struct BrokerComponents {
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
     transactions: Arc<Transactions>,
+    queues: Arc<Queues>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory used by the running compaction.
@@ -123,6 +130,11 @@ impl Broker {
     /// Returns the interface for transactions.
     pub fn transactions(&self) -> &Arc<Transactions> {
         &self.components.transactions
+    }
+
+    /// Returns the interface for work queues.
+    pub fn queues(&self) -> &Queues {
+        &self.components.queues
     }
 
     /// Returns the sessions of the mirrors and restores that write to this cluster.

@@ -12,6 +12,7 @@ use super::groups::{
     GetPositions, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
+use super::queues::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
 use super::replicas::{
     AppendBatch, ConfirmFollower, CopyBatches, FetchBatches, GetHistory, GetStableEnds, GetTail,
     ReadBatches, ReadReplica, ReportDiskUsage, TrimLog,
@@ -64,7 +65,7 @@ impl PeerService {
         let components = self.components().ok_or_else(NotServed::no_leader)?;
         let (replicas, cluster, groups) =
             (&*components.replicas, &*components.cluster, &*components.groups);
-        let transactions = &*components.transactions;
+        let (transactions, queues) = (&*components.transactions, &*components.queues);
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.contains(from) {
             // Every broker informs a removed node of its removal, because that node's own metadata may be stale. The
@@ -160,6 +161,11 @@ impl PeerService {
             Enlist::KIND => raw.serve::<Enlist>(transactions).await,
             GetOrphanDecision::KIND => raw.serve::<GetOrphanDecision>(transactions).await,
             ListTransactions::KIND => raw.serve::<ListTransactions>(transactions).await,
+            Acquire::KIND => raw.serve::<Acquire>(queues).await,
+            AwaitRecords::KIND => raw.serve::<AwaitRecords>(queues).await,
+            Settle::KIND => raw.serve::<Settle>(queues).await,
+            Redrive::KIND => raw.serve::<Redrive>(queues).await,
+            GetQueueStats::KIND => raw.serve::<GetQueueStats>(queues).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");

@@ -10,6 +10,7 @@ use super::maintenance::{
     Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
 };
 use super::monitor::Monitor;
+use super::queues::Queues;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
@@ -211,6 +212,13 @@ impl BrokerComponents {
             live.clone(),
             tasks.clone(),
         ));
+        let queues = Queues::new(
+            Arc::clone(&router),
+            Arc::clone(&replicas),
+            Arc::clone(&cluster),
+            Arc::clone(&groups),
+            tasks.clone(),
+        );
         let transactions = Arc::new(Transactions::new(
             Arc::clone(&router),
             Arc::clone(&replicas),
@@ -234,6 +242,7 @@ impl BrokerComponents {
             cluster,
             groups,
             transactions,
+            queues,
             compaction: MemoryGauge::default(),
             replicas_max,
             tasks,
@@ -248,6 +257,8 @@ impl BrokerComponents {
         let (cluster, groups) = (|| Arc::clone(cluster), Arc::clone(groups));
         let transactions = Arc::clone(&self.transactions);
         tasks.spawn("orphaned transactions", Arc::clone(&transactions).sweep());
+        tasks.spawn("queue leaders", Arc::clone(&self.queues).sweep());
+        tasks.spawn("deleted queues", Arc::clone(&self.queues).clean_up());
         let reconciler = Reconciler {
             router: router(),
             replicas: replicas(),

@@ -5,6 +5,7 @@
 use super::access::User;
 use super::level::Software;
 use super::origin::{Origin, OriginChange};
+use super::queue::Queue;
 use super::registration::{BrokerState, Listeners, Registration};
 use crate::error::Error;
 use crate::security::quota::{Quota, QuotaOwner};
@@ -219,6 +220,18 @@ pub enum Command {
     },
     /// Changes the origins of copies. Requires feature level 2.
     ChangeOrigin(OriginChange),
+    /// Creates or replaces a queue, which the proposer has validated. Requires feature level 3.
+    SetQueue {
+        /// The revision of the image that the queue was computed from. Its new ids are the revision after it.
+        planned_at: u64,
+        /// The complete definition.
+        queue: Queue,
+    },
+    /// Deletes a queue. Requires feature level 3.
+    DeleteQueue {
+        /// The name of the queue.
+        name: String,
+    },
 }
 
 /// Why a committed command changed nothing.

@@ -13,6 +13,7 @@
 mod features;
 mod legacy_formats;
 mod moves;
+mod queues;
 mod racks;
 
 pub use moves::Move;
@@ -21,6 +22,7 @@ use super::access::AccessTable;
 use super::command::{Command, CommandResult, Refusal};
 use super::level::Software;
 use super::origin::Origins;
+use super::queue::Queue;
 use super::registration::{BrokerState, Listeners, Registration};
 use super::settings::Settings;
 use crate::config::{COORDINATORS_MAX, ClusterSettings};
@@ -113,6 +115,9 @@ pub struct Image {
     /// The sources of the topics that are copies. [`Image::encode`] writes them separately.
     #[serde(skip)]
     origins: Arc<Origins>,
+    /// The queues by name. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    queues: Arc<BTreeMap<String, Arc<Queue>>>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: BTreeMap<GroupId, RaftGroupOwner>,
@@ -127,6 +132,8 @@ const FORMAT: u8 = 7;
 const FORMAT_WITH_DELETED_USERS: u8 = 8;
 /// [`FORMAT_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
 const FORMAT_WITH_ORIGINS: u8 = 9;
+/// [`FORMAT_WITH_ORIGINS`] followed by the queues. It is written only if there are any, which requires feature level 3.
+const FORMAT_WITH_QUEUES: u8 = 10;
 
 /// The partition or coordinator that a Raft group belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,6 +161,7 @@ impl Default for Image {
             settings: ClusterSettings::new(),
             given_up: BTreeMap::new(),
             origins: Arc::default(),
+            queues: Arc::default(),
             groups: BTreeMap::new(),
             names: BTreeMap::new(),
         }
@@ -383,6 +391,11 @@ impl Image {
             }
             Command::AlterTopic { name, changes } => self.alter_topic(&name, &changes)?,
             Command::DeleteTopic { name, id } => self.delete_topic(&name, id)?,
+            Command::SetQueue { planned_at, .. } if planned_at != self.revision => {
+                return Err(Refusal::Stale);
+            }
+            Command::SetQueue { queue, .. } => self.set_queue(queue),
+            Command::DeleteQueue { name } => self.delete_queue(&name),
             Command::ReserveProducerIds => true,
             Command::NoteSoftware { broker, software } => {
                 let previous = self.versions.insert(broker, software.clone());
@@ -440,6 +453,10 @@ impl Image {
     /// Encodes the image for a checkpoint.
     pub fn encode(&self) -> Vec<u8> {
         match self.access.deleted_users() {
+            deleted if !self.queues.is_empty() => storage::codec::encode_versioned(
+                FORMAT_WITH_QUEUES,
+                &(self, deleted, &self.origins, &self.queues),
+            ),
             deleted if !self.origins.is_empty() && !planted!(OriginNotStored) => {
                 storage::codec::encode_versioned(
                     FORMAT_WITH_ORIGINS,
@@ -469,9 +486,15 @@ impl Image {
                 Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
                 Self { origins, ..image }
             }
+            None if format == FORMAT_WITH_QUEUES => {
+                let (mut image, deleted, origins, queues): (Self, _, _, _) =
+                    storage::codec::decode(bytes)?;
+                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
+                Self { origins, queues, ..image }
+            }
             None => {
                 let message = format!(
-                    "the metadata has format {format}; this version supports formats up to {FORMAT_WITH_ORIGINS}"
+                    "the metadata has format {format}; this version supports formats up to {FORMAT_WITH_QUEUES}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
@@ -668,6 +691,7 @@ impl Image {
         if self.origins.get(id).is_some() {
             Arc::make_mut(&mut self.origins).remove(id);
         }
+        self.unsubscribe_queues(id);
         self.names.remove(&id);
         self.topics.remove(name);
         Ok(true)

@@ -7,6 +7,7 @@
 //!   image/moves ── replica reassignment                                          opens, removes or retunes
 //!   settings ── topic settings
 //!   access ── users, tokens, ACLs and quotas
+//!   queue ── the definitions of queues
 //!   level ── the feature level of the cluster
 //!   identity ── the node and cluster that a data directory belongs to
 //! ```
@@ -21,6 +22,7 @@ pub mod level;
 pub mod machine;
 pub mod origin;
 pub mod placement;
+pub mod queue;
 pub mod reconcile;
 pub mod registration;
 pub mod settings;
@@ -33,6 +35,7 @@ pub use image::{Image, Move, Placement, Topic};
 pub use level::Software;
 pub use machine::MetadataMachine;
 pub use origin::{Epochs, Origin, OriginChange};
+pub use queue::{Cursor, Queue, QueueTopic};
 pub use registration::{BrokerState, Listeners, Registration};
 pub use settings::Settings;
 pub use size::IMAGE_BYTES_MAX;

@@ -65,6 +65,7 @@ impl Image {
             + access
             + settings
             + self.origins().bytes_max()
+            + self.queues().map(|queue| queue.bytes_max()).sum::<usize>()
     }
 
     /// Returns the estimated memory usage of the image.
@@ -101,6 +102,7 @@ fn growth(command: &Command) -> usize {
         Command::CreateCopy { name, placement, settings, origin, .. } => {
             empty_topic_bytes(name, &Settings::of(settings.clone())) + placements_bytes(placement) + origin.bytes_max()
         }
+        Command::SetQueue { queue, .. } => queue.bytes_max(),
         Command::ChangeOrigin(change) => change.growth(),
         Command::AddPartitions { placement, .. }
         | Command::CreateCoordinators { placement, .. } => placements_bytes(placement),
@@ -124,6 +126,7 @@ fn growth(command: &Command) -> usize {
         | Command::Register(_)
         | Command::Found { .. }
         | Command::DeleteTopic { .. }
+        | Command::DeleteQueue { .. }
         | Command::ReserveProducerIds
         | Command::NoteSoftware { .. }
         | Command::NoteListeners { .. }

@@ -3,6 +3,7 @@
 use super::transactions::{OpenTransaction, PartitionTransactions, TransactionsCheckpoint};
 use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{ProducerCheckpoint, ProducerStateManager, Table};
+use crate::queue::{PartitionQueues, QueueCommand, QueuesCheckpoint};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{self, RecordBatch, Sequenced};
 use raft::{Machine, Offset, Position};
@@ -24,6 +25,13 @@ pub(super) enum Entry {
     Compact(Compact),
     /// Admits a transaction to the partition. Requires feature level 2.
     Open(OpenTransaction),
+    /// Changes the progress of queues. Requires feature level 3.
+    Queue(QueueCommand),
+}
+
+/// Encodes a command of the partition's queues as a log entry.
+pub(crate) fn encode_queue_command(command: QueueCommand) -> Vec<u8> {
+    storage::codec::encode(&Entry::Queue(command))
 }
 
 /// A handle to a replica's state machine data, for use by the append path. Clones share the same state.
@@ -35,6 +43,8 @@ pub struct ReplicatedState {
     pub compactions: CompactionDecisions,
     /// The partition's open and aborted transactions.
     pub transactions: Arc<PartitionTransactions>,
+    /// The progress of the queues that read the partition.
+    pub queues: Arc<PartitionQueues>,
 }
 
 /// A partition's compaction decisions as of the last applied entry. Clones share the same state.
@@ -75,13 +85,15 @@ impl CompactionDecisions {
     }
 }
 
-/// The state machine of a partition, which tracks producer state, compaction decisions and transactions.
+/// The state machine of a partition, which tracks producer state, compaction decisions, transactions and queues.
 pub struct PartitionMachine {
     state: ReplicatedState,
 }
 
 /// The version of a checkpoint that is a [`Checkpoint`] followed by a [`TransactionsCheckpoint`].
 const VERSION_WITH_TRANSACTIONS: u8 = 2;
+/// The version of a checkpoint in which a [`QueuesCheckpoint`] follows those two.
+const VERSION_WITH_QUEUES: u8 = 3;
 
 /// The serialized state of a partition without transactions, which nodes below feature level 2 can read.
 #[derive(Default, Serialize, Deserialize)]
@@ -116,6 +128,7 @@ impl Machine for PartitionMachine {
     fn apply(&mut self, position: Position, command: &[u8]) -> io::Result<Vec<u8>> {
         match storage::codec::decode(command)? {
             Entry::Compact(compact) => self.state.compactions.lock().apply(compact),
+            Entry::Queue(command) => self.state.queues.apply(command),
             Entry::Open(open) => {
                 self.state.producers.set_in_transaction(open.producer.id, true);
                 self.state.transactions.apply_open(position.term, open);
@@ -151,6 +164,13 @@ impl Machine for PartitionMachine {
             compactions: self.state.compactions.snapshot(),
         };
         let transactions = self.state.transactions.checkpoint();
+        let queues = self.state.queues.checkpoint();
+        if queues != QueuesCheckpoint::default() {
+            return storage::codec::encode_versioned(
+                VERSION_WITH_QUEUES,
+                &(checkpoint, transactions, queues),
+            );
+        }
         if transactions == TransactionsCheckpoint::default() {
             return storage::codec::encode(&checkpoint);
         }
@@ -158,14 +178,20 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
-        let (checkpoint, transactions) = match storage::codec::version_of(state) {
+        let ((checkpoint, transactions), queues) = match storage::codec::version_of(state) {
             // The checkpoint predates partition state.
             _ if state.is_empty() => Default::default(),
-            1 => (storage::codec::decode(state)?, TransactionsCheckpoint::default()),
-            VERSION_WITH_TRANSACTIONS => storage::codec::decode(state)?,
+            1 => (
+                (storage::codec::decode(state)?, TransactionsCheckpoint::default()),
+                QueuesCheckpoint::default(),
+            ),
+            VERSION_WITH_TRANSACTIONS => {
+                (storage::codec::decode(state)?, QueuesCheckpoint::default())
+            }
+            VERSION_WITH_QUEUES => storage::codec::decode(state)?,
             version => {
                 let message = format!(
-                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_TRANSACTIONS}"
+                    "the partition checkpoint has format {version}; this version supports formats up to {VERSION_WITH_QUEUES}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
@@ -177,6 +203,7 @@ impl Machine for PartitionMachine {
         }
         *self.state.compactions.lock() = compactions;
         self.state.transactions.restore(transactions);
+        self.state.queues.restore(queues);
         Ok(())
     }
 }

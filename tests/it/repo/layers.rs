@@ -7,7 +7,7 @@ use std::process::Command;
 /// The layers of `server/src/`, lowest first. A module may use its own layer and lower ones.
 const LAYERS: &[(u32, &[&str])] = &[
     (2, &["config", "error", "tasks", "process", "client_limits", "stages"]),
-    (3, &["partition", "retention", "producers", "compaction", "security", "transaction"]),
+    (3, &["partition", "retention", "producers", "compaction", "security", "transaction", "queue"]),
     (4, &["metadata", "coordinator"]),
     (5, &["broker"]),
     (6, &["http", "kafka", "metrics"]),

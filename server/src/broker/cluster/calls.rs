@@ -2,6 +2,7 @@
 
 use super::access_change::AccessChange;
 use super::assignment::ReplicaAssignment;
+use super::queue_plans::QueueChange;
 use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic};
 use crate::broker::routing::{Call, RetrySafety, plain_messages};
@@ -91,6 +92,10 @@ pub(in crate::broker) enum Change {
     },
     /// Changes the origins of copies. Needs feature level 2.
     Origin(OriginChange),
+    /// Creates or changes a queue. Needs feature level 3.
+    Queue(QueueChange),
+    /// Deletes a queue. Needs feature level 3.
+    DeleteQueue(String),
 }
 
 impl Call for Change {
@@ -106,7 +111,7 @@ impl Call for Change {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct ChangeResult {
     /// The metadata revision that contains the change.
-    pub(super) revision: u64,
+    pub(in crate::broker) revision: u64,
     /// The groups that the change affects.
     pub(super) groups: Vec<GroupId>,
     /// The topic, if one was created.

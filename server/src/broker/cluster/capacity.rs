@@ -80,6 +80,8 @@ fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
         | Command::SetUser { .. }
         | Command::DeleteUser { .. }
         | Command::ChangeOrigin(_)
+        | Command::SetQueue { .. }
+        | Command::DeleteQueue { .. }
         | Command::ChangeRules { .. }
         | Command::SetToken { .. }
         | Command::SetQuota { .. }

@@ -295,6 +295,10 @@ impl Cluster {
                 topic,
                 origin,
             ),
+            Change::Queue(change) => change.plan(image),
+            Change::DeleteQueue(name) => {
+                propose(Command::DeleteQueue { name: image.queue(name)?.name.clone() })
+            }
             Change::Origin(change) => propose(Command::ChangeOrigin(change.clone())),
             Change::DeleteTopic(name) => {
                 let id = image.topic(name)?.id;
@@ -458,6 +462,8 @@ fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
         Change::Origin(OriginChange::Promote { topics }) => {
             tracing::info!(topics = topics.len(), revision, "copies promoted");
         }
+        Change::Queue(change) => tracing::info!(queue = change.name, revision, "queue changed"),
+        Change::DeleteQueue(queue) => tracing::info!(queue, revision, "queue deleted"),
         Change::Origin(_) => tracing::debug!(revision, "origins of copies changed"),
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),
         Change::AlterTopic { name, .. } => tracing::info!(topic = %name, revision, "topic altered"),

@@ -45,6 +45,7 @@ mod placement_capacity;
 mod plan;
 mod probe;
 mod producer_ids;
+mod queue_plans;
 mod rebuild;
 mod recovery;
 mod redundancy;
@@ -62,6 +63,8 @@ pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, P
 pub(crate) use capacity::{connections_max, descriptor_limit};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
+pub use queue_plans::QUEUE_TOPICS_MAX;
+pub(super) use queue_plans::{QueueChange, QueueOffsets};
 pub use recovery::record_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
 pub use request::{Created, NewTopic, REPLICATION_FACTORS};

@@ -11,12 +11,12 @@ use crate::error::{Error, ErrorKind, ExpectedProducerState};
 use crate::metadata::settings::TimestampType;
 use crate::metadata::{METADATA_GROUP, Topic};
 use crate::partition::{
-    BatchAppend, Enlistment, Freshness, LogEnds, Partition, PartitionFetchParams, PartitionRead,
-    PartitionReadError, ReadView, Receipt, StableEnds, is_durable,
+    BatchAppend, Enlistment, FetchFrom, Freshness, LogEnds, Partition, PartitionFetchParams,
+    PartitionRead, PartitionReadError, ReadView, Receipt, StableEnds, is_durable,
 };
 use crate::producers::{ProducerId, ProducerStateManager, SequenceRejection};
 use crate::stages::{self, Stage};
-use protocol::batch::Sequenced;
+use protocol::batch::{RecordBatch, Sequenced};
 use raft::{Acks, FlushPolicy, Group, GroupId, Offset, ProposalObserver, Term};
 use std::sync::Arc;
 use std::time::Duration;
@@ -191,6 +191,19 @@ impl Serve<GetStableEnds> for Replicas {
 }
 
 impl Replicas {
+    /// Reads the committed batches of a partition that this node leads, without waiting for any.
+    pub(in crate::broker) async fn read_committed(
+        &self,
+        target: &Target,
+        offset: u64,
+        bytes_max: u64,
+        deadline: Instant,
+    ) -> Result<Vec<RecordBatch>, NotServed> {
+        let (from, freshness) = (FetchFrom::Offset(offset), Freshness::Leader);
+        let call = FetchBatches { from, bytes_max, bytes_min: 1, wait: Duration::ZERO, freshness };
+        Ok(self.read_log(target, call, ReadView::COMMITTED, deadline).await?.fetched.batches)
+    }
+
     /// Reads a partition that this node leads.
     pub(super) async fn read_log(
         &self,

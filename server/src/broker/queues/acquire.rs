@@ -1,0 +1,249 @@
+//! Locks records for a receiver in the partitions that this node leads.
+
+use super::Queues;
+use super::leader::QueueLeader;
+use super::reader::{Chunk, LogRecord};
+use crate::broker::routing::NotServed;
+use crate::error::ErrorKind;
+use crate::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
+use protocol::TopicPartition;
+use protocol::batch::RecordBatch;
+use raft::GroupId;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
+
+/// The size at which no more records are added to a response.
+pub const RECEIVE_BYTES_MAX: usize = 8 << 20;
+/// The size of the reads in one partition after which a receiver gets what was found so far.
+const SCANNED_BYTES_MAX: usize = 16 << 20;
+
+/// Who receives records, and how many more.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct AcquireLimits {
+    holder: Holder,
+    lock_ms: Option<u64>,
+    records: usize,
+    bytes: usize,
+    has_records: bool,
+}
+
+impl AcquireLimits {
+    /// Allows `records` records, and stops after the one that reaches `bytes`. `lock_ms` overrides the queue's setting.
+    pub fn new(holder: Holder, lock_ms: Option<u64>, records: usize, bytes: usize) -> Self {
+        Self {
+            holder,
+            lock_ms,
+            records,
+            bytes: bytes.clamp(1, RECEIVE_BYTES_MAX),
+            has_records: false,
+        }
+    }
+
+    /// Returns whether the receiver takes no more records.
+    pub fn is_exhausted(&self) -> bool {
+        self.records == 0 || self.bytes == 0
+    }
+}
+
+/// The records that a receiver has locked in one partition.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Acquired {
+    /// The partition of the records.
+    pub partition: TopicPartition,
+    /// Exactly the locked records, in offset order.
+    #[serde(skip)]
+    pub batches: Vec<RecordBatch>,
+    /// The offsets of those records, in the same order.
+    pub ranges: Vec<DeliveredRange>,
+    /// When the locks end, in milliseconds since the Unix epoch.
+    pub locked_until_ms: i64,
+    /// The receipt of any of the records, except for its offset.
+    receipt: DeliveryReceipt,
+}
+
+/// Consecutive records with the same delivery count.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeliveredRange {
+    /// The offsets of the records.
+    pub offsets: Range<u64>,
+    /// The number of this delivery, from 1.
+    pub delivery_count: u16,
+}
+
+impl Acquired {
+    /// Returns the receipt and the delivery count of each record, in order.
+    pub fn deliveries(&self) -> impl Iterator<Item = (DeliveryReceipt, u16)> {
+        self.ranges.iter().flat_map(move |range| {
+            range.offsets.clone().map(move |offset| {
+                (DeliveryReceipt { offset, ..self.receipt }, range.delivery_count)
+            })
+        })
+    }
+}
+
+/// Records that are locked but not handed out yet. Dropping them takes the deliveries back.
+struct Locks<'a> {
+    leader: &'a Arc<QueueLeader>,
+    holder: Holder,
+    until_ms: Option<i64>,
+    records: Vec<(LogRecord, u16)>,
+}
+
+impl Queues {
+    /// Locks available records, in the order of `leaders`, and returns them once the locks are replicated. It does not wait
+    /// for records. The result omits the partitions that have neither records nor an error.
+    pub async fn acquire(
+        &self,
+        leaders: &[Arc<QueueLeader>],
+        limits: &mut AcquireLimits,
+        deadline: Instant,
+    ) -> Vec<(GroupId, Result<Acquired, NotServed>)> {
+        let (mut pending, mut outcomes) = (Vec::new(), Vec::new());
+        for leader in leaders {
+            if limits.is_exhausted() {
+                break;
+            }
+            let mut locks =
+                Locks { leader, holder: limits.holder, until_ms: None, records: Vec::new() };
+            let result = self.lock_records(&mut locks, limits, deadline).await;
+            if !locks.records.is_empty() {
+                pending.push((locks, leader.commit()));
+            } else if result.is_err() {
+                outcomes.push((locks, result));
+            }
+        }
+        for (locks, commit) in pending {
+            outcomes.push((locks, commit.wait(deadline).await));
+        }
+        let results = outcomes.into_iter();
+        results
+            .map(|(locks, result)| (locks.leader.group(), result.map(|()| locks.hand_out())))
+            .collect()
+    }
+
+    async fn lock_records(
+        &self,
+        locks: &mut Locks<'_>,
+        limits: &mut AcquireLimits,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
+        let leader = locks.leader;
+        if leader.closed.is_cancelled() || !leader.replica.has_quorum() {
+            return Err(NotServed::no_leader());
+        }
+        if !leader.has_records() {
+            return Ok(());
+        }
+        let Ok(mut reader) = timeout_at(deadline, leader.reader.lock()).await else {
+            return Ok(());
+        };
+        let (mut chunk, mut scanned_bytes) = (None::<Arc<Chunk>>, 0);
+        while let Some(offset) =
+            leader.update(|dispatcher, end| locks.fill(dispatcher, end, chunk.as_deref(), limits))
+        {
+            chunk = reader.cached(offset);
+            if chunk.is_some() {
+                continue;
+            }
+            if scanned_bytes >= SCANNED_BYTES_MAX || Instant::now() >= deadline {
+                break;
+            }
+            match Chunk::read(&self.replicas, &leader.target, offset, deadline).await {
+                Ok(read) => {
+                    scanned_bytes += read.bytes;
+                    reader.keep(chunk.insert(Arc::new(read)), &self.read_ahead);
+                }
+                // The log was trimmed meanwhile, which the next update takes into account.
+                Err(NotServed::Failed(error))
+                    if error.kind == ErrorKind::OffsetOutOfRange
+                        && offset < leader.replica.watermark().log_start.get() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Locks<'_> {
+    /// Locks records for as long as `chunk` has the next one. Returns the offset that has to be read to continue.
+    fn fill(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        end: u64,
+        chunk: Option<&Chunk>,
+        limits: &mut AcquireLimits,
+    ) -> Option<u64> {
+        // A very short lock may end during a slow read. Its record must not be added a second time.
+        let is_expired =
+            self.until_ms.is_some_and(|until_ms| until_ms <= dispatcher.lock_end(Some(0)));
+        while !limits.is_exhausted() && !is_expired {
+            let next = dispatcher.next(end)?;
+            let (Next::Deliver { offset, .. } | Next::Read(offset)) = next;
+            let Some(chunk) = chunk.filter(|chunk| chunk.offsets.contains(&offset)) else {
+                return Some(offset);
+            };
+            match (chunk.get(offset), next) {
+                (Err(gap), _) => dispatcher.skip(gap),
+                (Ok(found), Next::Read(_)) => dispatcher.admit(offset, found.record.key.as_deref()),
+                (Ok(_), Next::Deliver { alone: true, .. }) if limits.has_records => break,
+                (Ok(found), Next::Deliver { alone, .. }) => {
+                    let until_ms =
+                        *self.until_ms.get_or_insert(dispatcher.lock_end(limits.lock_ms));
+                    self.records
+                        .push((found.clone(), dispatcher.lock(offset, self.holder, until_ms)));
+                    limits.records = if alone { 0 } else { limits.records - 1 };
+                    limits.bytes = limits.bytes.saturating_sub(found.bytes());
+                    limits.has_records = true;
+                }
+            }
+        }
+        None
+    }
+
+    fn hand_out(mut self) -> Acquired {
+        let (leader, mut records) = (self.leader, std::mem::take(&mut self.records));
+        records.sort_by_key(|(record, _)| record.offset);
+        let runs = records
+            .chunk_by(|(a, _), (b, _)| a.offset + 1 == b.offset && Arc::ptr_eq(&a.batch, &b.batch));
+        let batches = runs.filter_map(|run| {
+            let (first, _) = run.first()?;
+            Some(
+                first
+                    .batch
+                    .excerpt(first.offset.cast_signed(), run.iter().map(|(it, _)| &it.record)),
+            )
+        });
+        let runs = records.chunk_by(|a, b| a.0.offset + 1 == b.0.offset && a.1 == b.1);
+        let ranges = runs.filter_map(|run| {
+            let ((first, count), (last, _)) = run.first().zip(run.last())?;
+            Some(DeliveredRange { offsets: first.offset..last.offset + 1, delivery_count: *count })
+        });
+        Acquired {
+            partition: leader.partition.clone(),
+            batches: batches.collect(),
+            ranges: ranges.collect(),
+            locked_until_ms: self.until_ms.unwrap_or_default(),
+            receipt: DeliveryReceipt {
+                queue: leader.queue_id,
+                group: leader.group(),
+                cursor: leader.cursor,
+                offset: 0,
+                token: self.holder.token(),
+            },
+        }
+    }
+}
+
+impl Drop for Locks<'_> {
+    fn drop(&mut self) {
+        if !self.records.is_empty() {
+            self.leader.update(|dispatcher, _| {
+                for (record, _) in &self.records {
+                    dispatcher.unlock(record.offset, self.holder);
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Inter-broker calls for queues. They need feature level 3.
+
+use super::acquire::{AcquireLimits, Acquired};
+use crate::broker::routing::{Call, Message, RetrySafety, plain_messages};
+use crate::queue::Disposition;
+use bytes::Bytes;
+use protocol::api::{QueuePartitionView, ReceiptStatus};
+use protocol::batch::RecordBatch;
+use raft::GroupId;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Locks records in those of `groups` that the broker leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct Acquire {
+    pub(super) queue: String,
+    pub(super) groups: Vec<GroupId>,
+    pub(super) limits: AcquireLimits,
+}
+
+/// The records that a broker has locked, and what is left of the limits.
+#[derive(Debug)]
+pub(in crate::broker) struct AcquireReply {
+    /// Whether the broker leads any of the partitions.
+    pub(super) is_leader: bool,
+    pub(super) acquired: Vec<Acquired>,
+    pub(super) limits: AcquireLimits,
+}
+
+impl Call for Acquire {
+    type Reply = AcquireReply;
+    const KIND: u8 = 96;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
+    }
+}
+
+impl Message for AcquireReply {
+    /// Each partition with the number of its batches.
+    type Control = (Vec<(Acquired, usize)>, AcquireLimits, bool);
+
+    fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
+        let (mut partitions, mut batches) = (Vec::new(), Vec::new());
+        for mut acquired in self.acquired {
+            let count = acquired.batches.len();
+            batches.append(&mut acquired.batches);
+            partitions.push((acquired, count));
+        }
+        ((partitions, self.limits, self.is_leader), batches)
+    }
+
+    fn from_parts(
+        (partitions, limits, is_leader): Self::Control,
+        batches: Bytes,
+    ) -> io::Result<Self> {
+        let mut batches = RecordBatch::split_stored(batches).map_err(io::Error::other)?.into_iter();
+        if partitions.iter().try_fold(0_usize, |sum, (_, count)| sum.checked_add(*count))
+            != Some(batches.len())
+        {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "wrong number of batches"));
+        }
+        let acquired = partitions.into_iter().map(|(mut acquired, count)| {
+            acquired.batches = batches.by_ref().take(count).collect();
+            acquired
+        });
+        Ok(Self { is_leader, acquired: acquired.collect(), limits })
+    }
+}
+
+/// Waits until one of `groups` that the broker leads may have a record. The reply is whether one has.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct AwaitRecords {
+    pub(super) queue: String,
+    pub(super) groups: Vec<GroupId>,
+    pub(super) wait: Duration,
+}
+
+impl Call for AwaitRecords {
+    type Reply = bool;
+    const KIND: u8 = 97;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+
+    fn wait(&self) -> Duration {
+        self.wait
+    }
+
+    fn without_wait(&self) -> Option<Self> {
+        Some(Self { wait: Duration::ZERO, ..self.clone() })
+    }
+}
+
+/// Applies one decision to deliveries of a partition.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct Settle {
+    pub(super) queue: String,
+    pub(super) cursor: u64,
+    /// The offset and the lock token of each delivery.
+    pub(super) deliveries: Vec<(u64, u64)>,
+    pub(super) disposition: Disposition,
+}
+
+impl Call for Settle {
+    type Reply = Vec<ReceiptStatus>;
+    const KIND: u8 = 98;
+
+    fn retry_safety(&self) -> RetrySafety {
+        match self.disposition {
+            Disposition::Acknowledge | Disposition::Extend { .. } => RetrySafety::Idempotent,
+            // A retry would report the lock as lost, although the first attempt took effect.
+            Disposition::Release { .. } | Disposition::Reject { .. } => RetrySafety::NonIdempotent,
+        }
+    }
+}
+
+/// Queues the dead records among `offsets` of a partition again.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct Redrive {
+    pub(super) queue: String,
+    pub(super) offsets: Range<u64>,
+}
+
+/// The number of records that a redrive has queued.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::broker) struct Redriven(pub(super) u64);
+
+impl Call for Redrive {
+    type Reply = Redriven;
+    const KIND: u8 = 99;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::NonIdempotent
+    }
+}
+
+/// Requests the state of one queue, or of all, in the partitions that the broker leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetQueueStats {
+    pub(super) queue: Option<String>,
+}
+
+/// The state of partitions, each with the id of its queue.
+pub(super) type QueueStats = Vec<(u64, QueuePartitionView)>;
+
+impl Call for GetQueueStats {
+    type Reply = QueueStats;
+    const KIND: u8 = 100;
+
+    fn retry_safety(&self) -> RetrySafety {
+        RetrySafety::Safe
+    }
+}
+
+plain_messages!(
+    Acquire,
+    AwaitRecords,
+    Settle,
+    Vec<ReceiptStatus>,
+    Redrive,
+    Redriven,
+    GetQueueStats,
+    QueueStats
+);

@@ -1,0 +1,220 @@
+//! A queue in one partition that this node leads, for one term.
+
+use super::reader::Reader;
+use crate::broker::routing::{NotServed, Target, outcome_unknown};
+use crate::metadata::{Image, Queue, Topic};
+use crate::partition::{PartitionTransactions, ReplicatedState};
+use crate::queue::{Dispatcher, Disposition, Holder};
+use futures::future::select_all;
+use parking_lot::Mutex;
+use protocol::TopicPartition;
+use raft::{Group, GroupId, Term};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::planted;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// The leader of a queue in one partition.
+pub struct QueueLeader {
+    pub(super) queue_name: String,
+    pub(super) queue_id: u64,
+    pub(super) cursor: u64,
+    pub(super) partition: TopicPartition,
+    pub(super) target: Target,
+    pub(super) replica: Group,
+    pub(super) term: Term,
+    transactions: Arc<PartitionTransactions>,
+    /// A moment and its wall-clock time. Later times follow the monotonic clock, so a clock step ends no lock.
+    origin: (Instant, i64),
+    pub(super) state: Mutex<State>,
+    /// Held while records are read and locked, so that concurrent receivers do not read the same ones.
+    pub(super) reader: tokio::sync::Mutex<Reader>,
+    /// Wakes the driver when there is something to replicate.
+    pub(super) changed: Notify,
+    /// Wakes the writer of dead letters.
+    pub(super) has_dying: Notify,
+    /// The number of updates that are committed.
+    pub(super) committed: watch::Sender<u64>,
+    /// Cancelled when the term or the cursor ends.
+    pub(super) closed: CancellationToken,
+}
+
+pub(super) struct State {
+    pub(super) dispatcher: Dispatcher,
+    /// The number of updates that the driver has taken.
+    pub(super) taken: u64,
+    /// The number of the last update that a request waits for.
+    pub(super) awaited: u64,
+    pub(super) dead_letter_error: Option<String>,
+    /// Whether the log start passes only superseded records, whose removal is no loss.
+    is_compacted_only: bool,
+}
+
+/// Changes that are being replicated. They continue if this is dropped.
+#[must_use]
+pub struct PendingCommit {
+    leader: Arc<QueueLeader>,
+    update: u64,
+}
+
+impl PendingCommit {
+    /// Waits until the changes are committed. After an error, their outcome is unknown.
+    pub async fn wait(&self, deadline: Instant) -> Result<(), NotServed> {
+        let QueueLeader { committed, closed, target, .. } = &*self.leader;
+        let mut committed = committed.subscribe();
+        let reason = tokio::select! {
+            biased;
+            result = timeout_at(deadline, committed.wait_for(|count| *count >= self.update)) => match result {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(_)) | Err(_) => "the deadline passed",
+            },
+            () = closed.cancelled() => "the leader changed, or the queue was reset",
+        };
+        Err(outcome_unknown(target, reason).into())
+    }
+}
+
+impl QueueLeader {
+    /// Takes over the applied progress. Returns `None` if `image` is older than that progress.
+    pub(super) fn new(
+        image: &Image,
+        queue: &Queue,
+        (replica, term): (Group, Term),
+        replicated: &ReplicatedState,
+        now_ms: i64,
+    ) -> Option<Self> {
+        let (name, partition, topic, placement) = image.group(replica.id())?;
+        let cursor = queue.cursor(topic.id, partition.0)?;
+        let progress = replicated.queues.load(cursor.id, cursor.start, image.revision())?;
+        let state = State {
+            dispatcher: Dispatcher::new(progress, Arc::clone(&queue.settings), now_ms),
+            taken: 0,
+            awaited: 0,
+            dead_letter_error: None,
+            is_compacted_only: topic.settings.is_compacted_only(),
+        };
+        Some(Self {
+            queue_name: queue.name.clone(),
+            queue_id: queue.id,
+            cursor: cursor.id,
+            partition: TopicPartition::new(name.clone(), partition),
+            target: Target::from_placement(replica.name().to_owned(), placement),
+            replica,
+            term,
+            transactions: Arc::clone(&replicated.transactions),
+            origin: (Instant::now(), now_ms),
+            state: Mutex::new(state),
+            reader: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
+            has_dying: Notify::new(),
+            committed: watch::Sender::new(0),
+            closed: CancellationToken::new(),
+        })
+    }
+
+    /// Returns the Raft group of the partition.
+    pub fn group(&self) -> GroupId {
+        self.replica.id()
+    }
+
+    /// Applies a Kafka client's decisions, all or none. Returns `None` unless `holder` has the lock of every record in the
+    /// ranges that is not acknowledged yet.
+    pub fn settle_ranges(
+        self: &Arc<Self>,
+        holder: Holder,
+        ranges: &[(Range<u64>, Disposition)],
+    ) -> Option<PendingCommit> {
+        self.update(|dispatcher, _| {
+            let held = |(offsets, _): &(Range<u64>, Disposition)| {
+                let unfinished = dispatcher.unfinished_in(offsets.clone())?;
+                let is_held = unfinished.iter().all(|it| dispatcher.holder_of(*it) == Some(holder));
+                (is_held && !dispatcher.has_dead(offsets)).then_some(unfinished)
+            };
+            let held: Vec<Vec<u64>> = ranges.iter().map(held).collect::<Option<_>>()?;
+            for (offsets, (_, disposition)) in held.into_iter().zip(ranges) {
+                for offset in offsets {
+                    dispatcher.settle(offset, holder, disposition);
+                }
+            }
+            Some(())
+        })?;
+        Some(self.commit_decisions())
+    }
+
+    /// Releases all records of a share session that has ended. Their deliveries count as failed.
+    pub fn release_all(&self, holder: Holder) {
+        self.update(|dispatcher, _| dispatcher.release_all(holder));
+    }
+
+    /// Waits until one of `leaders` may have a record to deliver, or has stopped. It locks nothing.
+    pub async fn await_any(leaders: &[Arc<Self>]) {
+        if leaders.is_empty() {
+            return std::future::pending().await;
+        }
+        select_all(leaders.iter().map(|leader| Box::pin(leader.await_records()))).await;
+    }
+
+    async fn await_records(&self) {
+        // Every change that frees a record is replicated, and therefore publishes a watermark too.
+        let mut watermarks = self.replica.watch_watermark();
+        while !self.has_records() {
+            if !matches!(self.closed.run_until_cancelled(watermarks.changed()).await, Some(Ok(())))
+            {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        self.update(|dispatcher, end| dispatcher.next(end).is_some())
+    }
+
+    /// Adopts the current settings.
+    pub(super) fn refresh(&self, queue: &Queue, topic: &Topic) {
+        let mut state = self.state.lock();
+        state.dispatcher.settings = Arc::clone(&queue.settings);
+        state.is_compacted_only = topic.settings.is_compacted_only();
+    }
+
+    /// Brings the dispatcher up to the current time and log start, and runs `change` with it and the last stable offset.
+    /// Any changes are replicated in the background.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Dispatcher, u64) -> T) -> T {
+        let watermark = self.replica.watermark();
+        let end = self.transactions.last_stable_offset(&watermark);
+        let State { dispatcher, is_compacted_only, .. } = &mut *self.state.lock();
+        dispatcher.advance_to(self.now_ms());
+        dispatcher.trim(watermark.log_start.get(), !*is_compacted_only);
+        let result = change(dispatcher, end);
+        if dispatcher.has_changes() {
+            self.changed.notify_one();
+        }
+        result
+    }
+
+    /// Requests an update that covers all changes so far. Even without changes, its commit confirms the leadership.
+    pub(super) fn commit(self: &Arc<Self>) -> PendingCommit {
+        let mut state = self.state.lock();
+        state.awaited = state.taken + 1;
+        self.changed.notify_one();
+        PendingCommit { leader: Arc::clone(self), update: state.awaited }
+    }
+
+    /// Requests the update that the response to a worker's decisions waits for.
+    pub(super) fn commit_decisions(self: &Arc<Self>) -> PendingCommit {
+        let commit = self.commit();
+        if planted!(SettleBeforeCommit) { PendingCommit { update: 0, ..commit } } else { commit }
+    }
+
+    fn now_ms(&self) -> i64 {
+        let (instant, ms) = self.origin;
+        ms.saturating_add(i64::try_from(instant.elapsed().as_millis()).unwrap_or(i64::MAX))
+    }
+
+    /// Returns the time that remains until `at_ms`.
+    pub(super) fn time_until(&self, at_ms: i64) -> Duration {
+        Duration::from_millis(at_ms.saturating_sub(self.now_ms()).try_into().unwrap_or(0))
+    }
+}

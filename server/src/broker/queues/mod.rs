@@ -1,0 +1,201 @@
+//! Work queues, accessible through any node. [`crate::queue`] has their rules.
+//!
+//! ```text
+//!   admin        ── creates, changes, resets and deletes queues
+//!   receive      ── gathers records from all brokers, with a long poll
+//!   settle       ── routes acknowledgements and redrives to their partitions
+//!   describe     ── the counts of all partitions
+//!   leader       ── a queue in one partition that this node leads
+//!     ├── acquire, reader ── lock records and read them from the log
+//!     ├── driver          ── replicates changes, and ends locks and delays
+//!     └── dead_letters    ── writes failed records to the dead-letter topic
+//!   sweep        ── starts and stops leaders, and drops the progress of deleted queues
+//!   calls        ── the calls between brokers
+//! ```
+
+mod acquire;
+mod admin;
+mod calls;
+mod dead_letters;
+mod describe;
+mod driver;
+mod leader;
+mod reader;
+mod receive;
+mod settle;
+mod sweep;
+
+pub use acquire::{AcquireLimits, Acquired, DeliveredRange, RECEIVE_BYTES_MAX};
+pub use admin::QueueEdit;
+pub(super) use calls::{Acquire, AwaitRecords, GetQueueStats, Redrive, Settle};
+pub use leader::{PendingCommit, QueueLeader};
+pub use receive::Receive;
+
+use super::cluster::Cluster;
+use super::groups::ConsumerGroups;
+use super::replicas::Replicas;
+use super::routing::{Call, NotServed, Router, Serve, Target};
+use crate::error::{Error, ErrorKind};
+use crate::metadata::{Image, METADATA_GROUP, Placement, Queue};
+use crate::queue::{DEAD_RANGES_MAX, UNFINISHED_MAX};
+use crate::tasks::Tasks;
+use parking_lot::Mutex;
+use raft::{GroupId, NodeId, Role};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use storage::MemoryPart;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+/// How often a call to another broker checks that the broker still sends heartbeats.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The queues of the cluster, and their leaders on this node.
+pub struct Queues {
+    this: Weak<Self>,
+    router: Arc<Router>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<Cluster>,
+    groups: Arc<ConsumerGroups>,
+    /// The leaders by partition and cursor. A cursor has one leader per term, which stays until the term ends.
+    leaders: Mutex<BTreeMap<(GroupId, u64), Arc<QueueLeader>>>,
+    /// For each queue, the right to wait for records on behalf of this node's long polls.
+    watchers: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+    read_ahead: Arc<Semaphore>,
+    dead_letter_writers: Semaphore,
+    tasks: Tasks,
+}
+
+impl Queues {
+    pub(super) fn new(
+        router: Arc<Router>,
+        replicas: Arc<Replicas>,
+        cluster: Arc<Cluster>,
+        groups: Arc<ConsumerGroups>,
+        tasks: Tasks,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            router,
+            replicas,
+            cluster,
+            groups,
+            leaders: Mutex::default(),
+            watchers: Mutex::default(),
+            read_ahead: Arc::new(Semaphore::new(reader::READ_AHEAD_BYTES_MAX)),
+            dead_letter_writers: Semaphore::new(dead_letters::WRITERS_MAX),
+            tasks,
+        })
+    }
+
+    /// Returns the definition of a queue.
+    pub fn get(&self, name: &str) -> Result<Arc<Queue>, Error> {
+        let image = self.router.image();
+        let queue = image.require_queues().and_then(|()| image.queue(name));
+        queue.cloned().or_else(|error| self.cluster.check_caught_up().and(Err(error)))
+    }
+
+    /// Returns the leader of a queue in the partition of `group`, which this node must lead.
+    pub fn leader(&self, name: &str, group: GroupId) -> Result<Arc<QueueLeader>, NotServed> {
+        let replica = self.router.node().group(group).ok_or_else(NotServed::no_leader)?;
+        // The lock covers the role and the image, so that a leader which was removed for either is never started again.
+        let mut leaders = self.leaders.lock();
+        let Role::Leading { term } = replica.role() else {
+            return Err(self.router.not_leader(replica.leader()));
+        };
+        let image = self.router.image();
+        let queue = image.queue(name)?;
+        let (topic_name, partition, topic, _) =
+            image.group(group).ok_or_else(NotServed::no_leader)?;
+        let cursor = queue.cursor(topic.id, partition.0).ok_or_else(|| {
+            Error::new(
+                ErrorKind::UnknownTopic,
+                format!("queue {name} does not read topic {topic_name}"),
+            )
+        })?;
+        if let Some(leader) = leaders.get(&(group, cursor.id)).filter(|it| it.term == term) {
+            leader.refresh(queue, topic);
+            return Ok(Arc::clone(leader));
+        }
+        let started = self.replicas.replicated(group).and_then(|state| {
+            QueueLeader::new(&image, queue, (replica, term), &state, self.cluster.now_ms())
+        });
+        let (leader, this) =
+            started.map(Arc::new).zip(self.this.upgrade()).ok_or_else(NotServed::no_leader)?;
+        leaders.insert((group, cursor.id), Arc::clone(&leader));
+        self.tasks.spawn("queue", this.drive(Arc::clone(&leader)));
+        Ok(leader)
+    }
+
+    /// Returns the leaders of those of `groups` that this node leads, in the same order.
+    fn leaders_among(
+        &self,
+        name: &str,
+        groups: impl IntoIterator<Item = GroupId>,
+    ) -> Vec<Arc<QueueLeader>> {
+        groups.into_iter().filter_map(|group| self.leader(name, group).ok()).collect()
+    }
+
+    /// Sends a call to one broker, which may be this one.
+    async fn call_broker<C: Call>(
+        &self,
+        broker: NodeId,
+        call: C,
+        deadline: Instant,
+    ) -> Result<C::Reply, Error>
+    where
+        Self: Serve<C>,
+    {
+        let unavailable = |reason: &dyn std::fmt::Display| {
+            Error::new(
+                ErrorKind::BrokerUnavailable,
+                format!("broker {broker} did not respond: {reason}"),
+            )
+        };
+        let reply = if broker == self.router.id() {
+            Box::pin(self.serve(&Target::metadata(Vec::new()), call, deadline)).await
+        } else {
+            let silence = async {
+                while !self.router.node().is_silent(broker) {
+                    sleep(SILENCE_CHECK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = silence => return Err(unavailable(&"it sends no heartbeats")),
+                reply = Box::pin(self.router.call_broker(broker, METADATA_GROUP, call, deadline)) => {
+                    reply.map_err(|error| unavailable(&error))?
+                }
+            }
+        };
+        reply.map_err(|error| match error {
+            NotServed::Failed(error) | NotServed::Removed(error) => error,
+            NotServed::NotLeader { .. } => {
+                Error::new(ErrorKind::NoLeader, "a partition of the queue has no leader")
+            }
+        })
+    }
+
+    pub(super) fn memory(&self) -> [MemoryPart; 2] {
+        let entries_max =
+            usize::try_from(UNFINISHED_MAX).expect("a small constant") + DEAD_RANGES_MAX;
+        let replicated = self.replicas.all_replicated();
+        let usage = replicated.values().map(|state| state.queues.memory(entries_max));
+        let (used, limit) = usage.fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+        let read_ahead = reader::READ_AHEAD_BYTES_MAX - self.read_ahead.available_permits();
+        [
+            MemoryPart::new("queue_progress", used, limit),
+            MemoryPart::new("queue_read_ahead", read_ahead, reader::READ_AHEAD_BYTES_MAX),
+        ]
+    }
+}
+
+/// Returns the partitions that a queue reads.
+fn placements<'a>(image: &'a Image, queue: &'a Queue) -> impl Iterator<Item = &'a Placement> {
+    queue
+        .topics
+        .keys()
+        .filter_map(|id| image.topic_of(*id))
+        .flat_map(|(_, topic)| &topic.partitions)
+}

@@ -1,0 +1,37 @@
+//! Work queues: the state of each record of a partition, for workers that share the partition.
+//!
+//! ```text
+//!   unread ──▶ waiting ──receive──▶ locked ──acknowledge──▶ finished
+//!                ▲  ▲                │  │
+//!                │  └─release, expiry┘  └─reject, last delivery──▶ dying ──dead letter──▶ dead
+//!                └──────────────────────────────redrive──────────────────────────────────────┘
+//!
+//!   settings   ── the settings of a queue
+//!   progress   ── the replicated state, which is part of the partition's state machine
+//!   dispatcher ── the leader's working copy, which makes all decisions
+//!   receipt    ── the token with which an HTTP worker refers to a delivery
+//! ```
+//!
+//! The leader changes its working copy and replicates the results. It responds to a receive or an acknowledgement only
+//! once they are committed, so a new leader knows every delivery that a worker has seen. No module here uses a clock,
+//! the disk or the network.
+
+mod dispatcher;
+#[cfg(test)]
+mod dispatcher_tests;
+mod progress;
+mod receipt;
+mod settings;
+
+pub use dispatcher::{DEAD_RANGES_MAX, Disposition};
+pub(crate) use dispatcher::{Dispatcher, DyingRecord, Next};
+pub use progress::{Holder, PartitionQueues};
+pub(crate) use progress::{QueueCommand, QueuesCheckpoint};
+pub use receipt::DeliveryReceipt;
+pub use settings::{
+    DELAY_MS_MAX, InitialOffset, LOCK_MS, QUEUE_SETTINGS, QueueSetting, QueueSettings,
+    SettingChanges, SettingType, UNFINISHED_MAX, names,
+};
+
+/// The feature level that queues need.
+pub const QUEUES_LEVEL: u32 = 3;
