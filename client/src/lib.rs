@@ -35,6 +35,7 @@
 //!   Producer   writes records, with batching, ordering, retries and deduplication
 //!   Consumer   reads records from manually assigned partitions, or as a member of a group
 //!   Client     a method for each API call; uses any broker, and fails over when one is down
+//!     ├── queue        manages work queues, and runs their workers
 //!     ├── transaction  writes records to several topics and commits offsets, atomically
 //!     ├── call         one request, and whether it can be retried if its response is lost
 //!     ├── error        why a call failed, and the outcome of a write: not appended, or unknown
@@ -56,9 +57,11 @@ mod copies;
 mod error;
 mod group_admin;
 mod groups;
+mod json_record;
 mod leaders;
 mod pending;
 pub mod producer;
+pub mod queue;
 mod search;
 mod security;
 mod tasks;

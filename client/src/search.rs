@@ -4,20 +4,16 @@
 //! the offsets that the previous one reached, so every match is returned once even if a response is cut off.
 
 use super::consumer::Record;
+use super::json_record::JsonRecord;
 use super::{Backoff, Call, CallResponse, Client, Error, ErrorBody, NoResponse};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use protocol::batch::RecordHeader;
 use protocol::path::segment;
-use protocol::{PartitionId, TopicName, TopicPartition, WriteOutcome};
+use protocol::{PartitionId, TopicName, WriteOutcome};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::{fmt, io};
 use tokio::time::{sleep, timeout};
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
@@ -248,23 +244,13 @@ impl Search {
     }
 
     /// Advances past a matching record and returns it, unless it is outside the remaining range of its partition.
-    fn accept(&mut self, line: RecordLine) -> Result<Option<Record>, Error> {
+    fn accept(&mut self, line: JsonRecord) -> Result<Option<Record>, Error> {
         let partition = PartitionId(line.partition);
         let Some(range) = self.ranges.get_mut(&partition).filter(|it| it.contains(&line.offset))
         else {
             return Ok(None);
         };
-        let header = |HeaderLine { name, value, encoding }| {
-            Ok(RecordHeader { name, value: decode(value, encoding)? })
-        };
-        let record = Record {
-            at: Arc::new(TopicPartition::new(self.topic.clone(), partition)),
-            offset: line.offset,
-            timestamp: line.timestamp,
-            key: decode(line.key, line.key_encoding)?,
-            value: decode(line.value, line.value_encoding)?,
-            headers: line.headers.into_iter().map(header).collect::<Result<_, Error>>()?,
-        };
+        let record = line.into_record(self.topic.clone())?;
         range.start = record.offset + 1;
         Ok(Some(record))
     }
@@ -331,7 +317,7 @@ impl SearchResponse {
 
 /// A line of a response.
 enum Line {
-    Record(RecordLine),
+    Record(JsonRecord),
     Progress(ProgressLine),
 }
 
@@ -370,42 +356,4 @@ struct ProgressLine {
     undecoded_records: u64,
     /// Why the response ends; present only in its last line.
     end: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct RecordLine {
-    partition: u32,
-    offset: u64,
-    timestamp: i64,
-    key: Option<String>,
-    key_encoding: Option<Encoding>,
-    value: Option<String>,
-    value_encoding: Option<Encoding>,
-    #[serde(default)]
-    headers: Vec<HeaderLine>,
-}
-
-#[derive(Deserialize)]
-struct HeaderLine {
-    name: String,
-    value: Option<String>,
-    encoding: Option<Encoding>,
-}
-
-/// The encoding of bytes that are not UTF-8.
-#[derive(Clone, Copy, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Encoding {
-    Base64,
-}
-
-fn decode(text: Option<String>, encoding: Option<Encoding>) -> Result<Option<Bytes>, Error> {
-    let decode = |text: String| match encoding {
-        None => Ok(text.into()),
-        Some(Encoding::Base64) => STANDARD
-            .decode(text)
-            .map(Bytes::from)
-            .map_err(|error| Error::Unreadable(format!("search response: {error}"))),
-    };
-    text.map(decode).transpose()
 }

@@ -1,0 +1,138 @@
+//! Acknowledges, releases, rejects and extends deliveries. A receipt names one delivery, so each call is safe to repeat.
+
+use super::{Queue, millis};
+use crate::{Backoff, Error, NoResponseCause};
+use protocol::api::ReceiptStatus;
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+#[derive(Default, Serialize)]
+struct SettleRequest<'a> {
+    receipts: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lock_ms: Option<u64>,
+}
+
+impl<'a> SettleRequest<'a> {
+    fn new(receipts: &'a [impl AsRef<str>]) -> Self {
+        Self { receipts: receipts.iter().map(AsRef::as_ref).collect(), ..Self::default() }
+    }
+}
+
+#[derive(Deserialize)]
+struct SettleResponse {
+    results: Vec<ReceiptStatus>,
+}
+
+impl Queue {
+    /// Finishes up to [`QUEUE_RECORDS_MAX`](crate::api::QUEUE_RECORDS_MAX) records, and returns the status of each.
+    ///
+    /// Unknown outcomes are retried until the client's timeout expires. An acknowledgement succeeds even after its lock
+    /// has expired, unless the record is dead by then.
+    ///
+    /// # Errors
+    /// Fails if no attempt returned statuses. If the error is [transient](Error::is_transient), all outcomes are unknown.
+    pub async fn ack(&self, receipts: &[impl AsRef<str>]) -> Result<Vec<ReceiptStatus>, Error> {
+        self.settle("/ack", SettleRequest::new(receipts)).await
+    }
+
+    /// Returns records for another delivery after `delay`, or else after the queue's back-off.
+    ///
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `LockLost`.
+    pub async fn release(
+        &self,
+        receipts: &[impl AsRef<str>],
+        delay: Option<Duration>,
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        let request = SettleRequest { delay_ms: delay.map(millis), ..SettleRequest::new(receipts) };
+        self.settle("/release", request).await
+    }
+
+    /// Makes records dead without further deliveries. Their dead letters carry the reason.
+    ///
+    /// It retries as [`Queue::ack`] does. If an attempt succeeds but its response is lost, the status is `LockLost`.
+    pub async fn reject(
+        &self,
+        receipts: &[impl AsRef<str>],
+        reason: Option<&str>,
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        self.settle("/reject", SettleRequest { reason, ..SettleRequest::new(receipts) }).await
+    }
+
+    /// Restarts locks, which then last for `lock`, or else for the queue's `lock_ms`. It retries as [`Queue::ack`] does.
+    pub async fn extend(
+        &self,
+        receipts: &[impl AsRef<str>],
+        lock: Option<Duration>,
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        let request = SettleRequest { lock_ms: lock.map(millis), ..SettleRequest::new(receipts) };
+        self.settle("/extend", request).await
+    }
+
+    async fn settle(
+        &self,
+        action: &str,
+        mut request: SettleRequest<'_>,
+    ) -> Result<Vec<ReceiptStatus>, Error> {
+        let (deadline, mut backoff) = (Instant::now() + self.client.timeout(), Backoff::default());
+        let mut statuses = vec![ReceiptStatus::Unknown; request.receipts.len()];
+        let (mut has_response, mut failure) = (false, None);
+        while !request.receipts.is_empty() {
+            let call = self.request(Method::POST, action).json(&request).repeatable();
+            match self.client.send(&call, deadline).await.and_then(|response| response.json()) {
+                Ok(SettleResponse { results }) => {
+                    merge(&mut statuses, &mut request.receipts, &results);
+                    (has_response, failure) = (true, None);
+                }
+                Err(error) => failure = Some(error.with_previous(failure.take(), true)),
+            }
+            let delay = backoff.next(failure.as_ref().and_then(Error::retry_after));
+            let is_final =
+                request.receipts.is_empty() || failure.as_ref().is_some_and(is_permanent);
+            if is_final || Instant::now() + delay >= deadline {
+                break;
+            }
+            sleep(delay).await;
+        }
+        failure.filter(|_| !has_response).map_or(Ok(statuses), Err)
+    }
+}
+
+/// Returns whether a retry would fail in the same way.
+pub(super) fn is_permanent(error: &Error) -> bool {
+    !error.is_transient()
+        || error.no_response_cause().is_some_and(NoResponseCause::is_handshake_failure)
+}
+
+/// Stores the `results` for the `pending` receipts, which are those whose status is unknown, and keeps only the receipts
+/// that are still unknown.
+fn merge(statuses: &mut [ReceiptStatus], pending: &mut Vec<&str>, results: &[ReceiptStatus]) {
+    let unknown = statuses.iter_mut().filter(|status| **status == ReceiptStatus::Unknown);
+    for (status, result) in unknown.zip(results) {
+        *status = *result;
+    }
+    let mut results = results.iter();
+    pending.retain(|_| results.next().is_none_or(|result| *result == ReceiptStatus::Unknown));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unknown_receipts_are_retried_and_statuses_keep_their_order() {
+        let [ok, lost, unknown] =
+            [ReceiptStatus::Ok, ReceiptStatus::LockLost, ReceiptStatus::Unknown];
+        let (mut statuses, mut pending) = ([unknown; 4], vec!["a", "b", "c", "d"]);
+        merge(&mut statuses, &mut pending, &[ok, unknown, lost, unknown]);
+        assert_eq!(pending, ["b", "d"]);
+        merge(&mut statuses, &mut pending, &[unknown, ok]);
+        assert_eq!((statuses, pending), ([ok, unknown, lost, ok], vec!["b"]));
+    }
+}
