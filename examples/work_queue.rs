@@ -1,5 +1,5 @@
-//! A work queue: three workers in one consumer group share the jobs, and each job goes to one of them. When a worker
-//! leaves, the others take over its partitions.
+//! A work queue: three workers share the jobs of a single partition. A job that fails is retried after a back-off, and
+//! one that can never succeed goes to a dead-letter topic.
 //!
 //! ```sh
 //! cargo run --example work_queue
@@ -8,124 +8,84 @@
 
 mod cluster;
 
-use client::consumer::{AutoOffsetReset, Rebalance};
-use client::{Consumer, Producer};
+use client::api::QueueConfig;
+use client::consumer::StartPosition;
+use client::queue::{Decision, Job, QueueSpec};
 use cluster::{Cluster, Outcome};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 const BOOK: &str = include_str!("data/alice.txt");
 const WORKERS: usize = 3;
-const PARTITIONS: u32 = 6;
-
-/// The result of a completed job.
-struct JobResult {
-    worker: usize,
-    job: String,
-    words: usize,
-}
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cluster::run(example()).await
+    cluster::run(Box::pin(example())).await
 }
 
 async fn example() -> Outcome<()> {
     let cluster = Cluster::open(1).await?;
-    cluster.create_topic("jobs", PARTITIONS).await?;
+    cluster.create_topic("jobs", 1).await?;
+    cluster.create_topic("jobs.dead", 1).await?;
+    let client = cluster.client();
+    let queue = client.queue("workers");
+    let config = QueueConfig {
+        backoff_ms: Some(100),
+        dead_letter_topic: Some("jobs.dead".to_owned()),
+        ..QueueConfig::default()
+    };
+    queue.declare(&QueueSpec { config, ..QueueSpec::on(["jobs"]) }).await?;
 
-    let (results_tx, mut results) = mpsc::channel(100);
-    let (rebalances_tx, mut rebalances) = mpsc::channel(100);
-    let mut workers = JoinSet::new();
-    for worker in 1..=WORKERS {
-        let (results_tx, rebalances_tx) = (results_tx.clone(), rebalances_tx.clone());
-        let announce = move |event: &Rebalance| {
-            let (verb, partitions) = describe(event);
-            println!("worker {worker} {verb} {partitions:?}");
-            // Nothing reads these events once all workers have their assignments, so a failed send is fine.
-            rebalances_tx.try_send((worker, event.clone())).ok();
-        };
-        let consumer = Consumer::builder(cluster.servers())
-            .group("workers")
-            .topics(["jobs"])
-            .begin(AutoOffsetReset::Earliest)
-            .on_rebalance(announce)
-            .build()?;
-        workers.spawn(work(worker, consumer, results_tx));
+    let sentences: Vec<&str> = BOOK.split_inclusive(['.', '!', '?']).collect();
+    let (results_tx, mut results) = mpsc::channel(sentences.len());
+    let (mut workers, stop) = (JoinSet::new(), CancellationToken::new());
+    for _ in 0..WORKERS {
+        let results_tx = results_tx.clone();
+        let handler = move |job| count_words(job, results_tx.clone());
+        workers.spawn(queue.worker().concurrency(4).run(handler, stop.clone().cancelled_owned()));
     }
     drop(results_tx);
-    wait_until_balanced(&mut rebalances).await?;
 
-    let producer = Producer::builder(cluster.servers()).build()?;
-    let sentences: Vec<&str> = BOOK.split_inclusive(['.', '!', '?']).collect();
+    let producer = client.producer().build()?;
+    producer.send("jobs", "blank", "").await?;
     for (number, sentence) in sentences.iter().enumerate() {
         producer.send("jobs", number.to_string(), sentence).await?;
     }
     producer.close().await?;
 
-    let (mut words, mut jobs) = (BTreeMap::<usize, usize>::new(), BTreeSet::new());
-    while jobs.len() < sentences.len() {
-        let JobResult { worker, job, words: count } =
-            results.recv().await.ok_or("all workers ended")?;
-        *words.entry(worker).or_default() += count;
-        if !jobs.insert(job.clone()) {
-            return Err(format!("job {job} was done twice").into());
-        }
+    // Delivery is at least once. Storing the results by job makes a repeated job harmless.
+    let mut words = BTreeMap::new();
+    while words.len() < sentences.len() {
+        let (job, count) = results.recv().await.ok_or("all workers ended")?;
+        words.insert(job, count);
     }
-    for (worker, words) in &words {
-        println!("worker {worker} counted {words} words");
+    let mut dead_letters = client.consumer().build()?;
+    dead_letters.assign_topic("jobs.dead", StartPosition::Earliest).await?;
+    println!("job {} is in the dead-letter topic", dead_letters.next().await?.key_text());
+    dead_letters.close().await?;
+
+    stop.cancel();
+    for totals in workers.join_all().await {
+        let totals = totals?;
+        println!("a worker finished {} jobs and released {}", totals.acknowledged, totals.released);
     }
-    let (total, busy) = (words.values().sum::<usize>(), words.len());
-    println!("{} jobs done once each by {busy} workers: {total} words", jobs.len());
-    workers.shutdown().await;
+    println!("{} jobs done: {} words", words.len(), words.values().sum::<usize>());
     cluster.stop().await
 }
 
-/// Processes jobs one at a time, indefinitely, and commits after each poll.
-async fn work(
-    worker: usize,
-    mut consumer: Consumer,
-    results: mpsc::Sender<JobResult>,
-) -> Outcome<()> {
-    loop {
-        for job in consumer.poll(Duration::from_secs(1)).await? {
-            let words = job.text().split_whitespace().count();
-            results.send(JobResult { worker, job: job.key_text().into_owned(), words }).await?;
-        }
-        consumer.commit().await?;
+/// Handles one job. Sentences about the Rabbit fail at first, as if a service were briefly down.
+async fn count_words(job: Job, results: mpsc::Sender<(String, usize)>) -> Decision {
+    let (name, text) = (job.record.key_text(), job.record.text());
+    if text.is_empty() {
+        return Decision::Reject("the job has no text".to_owned());
     }
-}
-
-/// Waits until the partitions are evenly assigned, so that the first worker does not process the whole book alone.
-async fn wait_until_balanced(rebalances: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcome<()> {
-    let mut owned = BTreeMap::<usize, BTreeSet<u32>>::new();
-    let is_balanced = |owned: &BTreeMap<usize, BTreeSet<u32>>| {
-        let sizes: Vec<usize> = owned.values().map(BTreeSet::len).collect();
-        sizes == [2; WORKERS]
-    };
-    while !is_balanced(&owned) {
-        let (worker, event) = rebalances.recv().await.ok_or("all workers ended")?;
-        let owned = owned.entry(worker).or_default();
-        let (_, partitions) = describe(&event);
-        match event {
-            Rebalance::Assigned(_) => owned.extend(partitions),
-            Rebalance::Revoked(_) | Rebalance::Lost(_) => {
-                owned.retain(|owned| !partitions.contains(owned));
-            }
-        }
+    if text.contains("Rabbit") && job.delivery_count == 1 {
+        println!("job {name} failed and will be retried");
+        return Decision::Release;
     }
-    Ok(())
-}
-
-/// Returns a verb that describes a rebalance event, and the affected partition numbers.
-fn describe(event: &Rebalance) -> (&'static str, Vec<u32>) {
-    let (verb, partitions) = match event {
-        Rebalance::Assigned(partitions) => ("takes", partitions),
-        Rebalance::Revoked(partitions) => ("gives back", partitions),
-        Rebalance::Lost(partitions) => ("lost", partitions),
-    };
-    (verb, partitions.iter().map(|it| it.partition.0).collect())
+    let result = (name.into_owned(), text.split_whitespace().count());
+    if results.send(result).await.is_ok() { Decision::Ack } else { Decision::Release }
 }

@@ -63,14 +63,14 @@ fn notification_fetches_the_record_of_each_notice() {
 }
 
 #[test]
-fn work_queue_runs_each_job_once_and_uses_every_worker() {
+fn work_queue_retries_failed_jobs_and_dead_letters_the_invalid_one() {
     let lines = run("work_queue");
     let jobs = sentences().count();
     let word_count: usize = sentences().map(|sentence| sentence.split_whitespace().count()).sum();
-    assert_eq!(
-        last(&lines),
-        format!("{jobs} jobs done once each by 3 workers: {word_count} words")
-    );
+    assert_eq!(last(&lines), format!("{jobs} jobs done: {word_count} words"));
+    for expected in ["will be retried", "job blank is in the dead-letter topic"] {
+        assert!(lines.iter().any(|line| line.ends_with(expected)), "{lines:?}");
+    }
 }
 
 #[test]
