@@ -14,6 +14,8 @@ use std::str::FromStr;
 
 /// The maximum length of an encoded receipt.
 const TEXT_BYTES_MAX: usize = 80;
+/// The first character of a receipt. Base64 alone could start with `-`, which a command line takes for a flag.
+const PREFIX: char = 'r';
 
 /// Identifies one delivery of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +31,7 @@ impl fmt::Display for DeliveryReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = storage::codec::encode(self);
         bytes.extend(murmur2(&bytes).to_le_bytes());
-        f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
+        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
 
@@ -38,7 +40,7 @@ impl FromStr for DeliveryReceipt {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let decode = || {
-            let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
             let (fields, checksum) = bytes.split_last_chunk::<4>()?;
             storage::codec::decode(fields)
                 .ok()
