@@ -10,6 +10,7 @@
 //!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   search       prints the records that match conditions, which the brokers evaluate
 //!   group        list, describe, reset, delete
+//!   queue        create, alter, list, describe, delete, receive, ack, release, reject, extend, redrive, reset
 //!   transaction  list, describe, abort
 //!   config       cluster-wide broker settings that need no restart
 //!   cluster      health, info, safe-to-stop, balance, finalize
@@ -141,6 +142,9 @@ enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand, aliases = ["groups", "consumer-groups"])]
     Group(commands::group::GroupCommand),
+    /// Manage work queues, and receive and acknowledge their records
+    #[command(subcommand, aliases = ["queues", "share-groups"])]
+    Queue(commands::queue::QueueCommand),
     /// List, describe and abort transactions
     #[command(subcommand, aliases = ["transactions", "txn"])]
     Transaction(commands::transaction::TransactionCommand),
@@ -266,6 +270,9 @@ async fn run(command: Command, client: &Client, output: &mut Output) -> Result<E
         Command::Search(args) => or_interrupt(commands::search::run(args, client, output)).await,
         Command::Group(command) => {
             or_interrupt(commands::group::run(command, client, output)).await
+        }
+        Command::Queue(command) => {
+            or_interrupt(Box::pin(commands::queue::run(command, client, output))).await
         }
         Command::Transaction(command) => {
             or_interrupt(commands::transaction::run(command, client, output)).await

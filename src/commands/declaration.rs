@@ -1,17 +1,20 @@
 //! `ottla cluster export` and `apply`: the configuration of a cluster as a readable file, suitable for version control.
-//! The file contains topics with their settings, cluster-wide broker settings, users without passwords, ACLs, quotas,
-//! and the committed offsets of consumer groups.
+//! The file contains topics and queues with their settings, cluster-wide broker settings, users without passwords,
+//! ACLs, quotas, and the offsets of consumer groups and queues.
 //!
 //! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
-//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas. All
-//! changes are validated before the first one is made.
+//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs, quotas and
+//! topics of queues. All changes are validated before the first one is made.
 
 mod file;
+mod queues;
 mod validate;
 
 use super::copy::cluster_state::format_quota_entity;
 use super::copy::offsets::{self, Offsets};
 use super::copy::plan::{setting_changes, setting_lines};
+use super::copy::queue_plan::QueueStep;
+use super::copy::queues::ClusterQueues;
 use super::copy::remote::RemoteCluster;
 use super::copy::source::{parse_topic_name, visible_config};
 use super::moves::YesFlag;
@@ -31,7 +34,7 @@ use std::path::PathBuf;
 /// Flags of `ottla cluster export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// Include the committed offsets of consumer groups
+    /// Include the committed offsets of consumer groups and the start offsets of queues
     #[arg(long)]
     offsets: bool,
 }
@@ -44,7 +47,7 @@ pub(crate) struct ApplyArgs {
     /// Validate and show the changes without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Also remove broker settings, ACLs and quotas that are not in the file
+    /// Also remove broker settings, ACLs and quotas that are not in the file, and the unlisted topics of its queues
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
@@ -56,6 +59,8 @@ pub(crate) struct ApplyArgs {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Declaration {
     pub(crate) topics: BTreeMap<String, TopicDeclaration>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    queues: BTreeMap<String, queues::QueueDeclaration>,
     /// The cluster-wide broker settings that differ from the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "file::settings")]
     pub(crate) settings: BTreeMap<String, String>,
@@ -119,6 +124,7 @@ enum ApplyStep {
     },
     Quota(QuotaEntry),
     Commit(String, Vec<Commit>),
+    Queue(QueueStep),
     /// The difference must be resolved manually.
     Manual,
 }
@@ -129,7 +135,12 @@ pub(crate) async fn export(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let current = Declaration::read(client, args.offsets).await?;
+    let mut current = Declaration::read(client, args.offsets).await?;
+    if !args.offsets {
+        current.queues.values_mut().for_each(|queue| queue.offsets.clear());
+    } else if let Some(missing) = current.missing_start_offsets().first() {
+        return Err(Failure::new(Exit::Unavailable, format!("cannot read {missing}")));
+    }
     let text =
         toml::to_string(&current).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
     let text = text?;
@@ -151,6 +162,7 @@ impl Declaration {
         let topics = remote.inventory().await?.topics;
         topics.iter().try_for_each(|topic| declaration.add_topic(topic))?;
         declaration.add_offsets(&topics, committed);
+        declaration.add_queues(&topics, &Box::pin(ClusterQueues::read(&remote)).await?);
         declaration.read_cluster_wide(client).await?;
         Ok(declaration)
     }
@@ -166,9 +178,13 @@ impl Declaration {
         Ok(())
     }
 
-    /// Removes a topic and its committed offsets.
+    /// Removes a topic and the offsets of groups and queues in it.
     pub(crate) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
+        for queue in self.queues.values_mut() {
+            queue.topics.remove(name);
+            queue.offsets.remove(name);
+        }
         self.offsets.retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
         self.offset_metadata
             .retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
@@ -276,6 +292,7 @@ fn replica_reduction_prompt(differences: &[Difference], current: &Declaration) -
         | ApplyStep::Acls { .. }
         | ApplyStep::Quota(_)
         | ApplyStep::Commit(..)
+        | ApplyStep::Queue(_)
         | ApplyStep::Manual => false,
     };
     let reductions: Vec<&str> = differences
@@ -326,6 +343,7 @@ async fn apply_step(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
         ApplyStep::Acls { add, remove } => client.change_access_rules(add, remove).await?,
         ApplyStep::Quota(quota) => client.set_quota(quota).await?,
         ApplyStep::Commit(group, offsets) => client.commit(group, None, offsets).await?,
+        ApplyStep::Queue(step) => step.apply(client).await?,
         ApplyStep::Manual => {}
     }
     Ok(())
@@ -367,6 +385,9 @@ fn diff(
         );
     }
     diff_quotas(&current.quotas, &desired.quotas, prune, &mut add);
+    for step in queues::diff(current, desired, prune)? {
+        add(step.line(), ApplyStep::Queue(step));
+    }
     let committed = current.commits()?;
     for (group, mut commits) in desired.commits()? {
         let existing: BTreeMap<_, _> =

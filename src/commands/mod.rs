@@ -25,6 +25,7 @@ pub(crate) mod moves;
 pub(crate) mod offline;
 pub(crate) mod partition;
 pub(crate) mod produce;
+pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod recover;
 pub(crate) mod search;

@@ -141,6 +141,8 @@ pub struct Inventory {
     pub denied: Vec<String>,
     /// The number of topics that the caller may not describe; null without `Describe` on the cluster.
     pub hidden_topics: Option<u64>,
+    /// The number of queues that the caller may not describe; null without `Describe` on the cluster.
+    pub hidden_queues: Option<u64>,
     /// The topics, by name.
     pub topics: Vec<InventoryTopic>,
 }

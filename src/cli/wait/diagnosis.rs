@@ -65,6 +65,7 @@ pub(super) enum Subject<'a> {
     Partition(&'a str, u32),
     Topic(&'a str),
     Group(&'a str),
+    Queue(&'a str),
     /// The state of a broker or the replica moves.
     Placement,
     Cluster,
@@ -79,6 +80,7 @@ impl<'a> Subject<'a> {
             }
             ["topics", topic, ..] => Self::Topic(topic),
             ["groups", group, ..] => Self::Group(group),
+            ["queues", queue, ..] => Self::Queue(queue),
             ["moves"] | ["brokers", _] => Self::Placement,
             _ => Self::Cluster,
         }
@@ -89,6 +91,7 @@ impl<'a> Subject<'a> {
         match self {
             Self::Partition(topic, _) | Self::Topic(topic) => format!("topic {topic}"),
             Self::Group(group) => format!("group {group}"),
+            Self::Queue(queue) => format!("queue {queue}"),
             Self::Placement | Self::Cluster => cluster.to_owned(),
         }
     }

@@ -11,12 +11,14 @@ use crate::cli::size::{Size, pluralize};
 use crate::commands::copy::cluster_state::{ClusterStateKind, ClusterWideState};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, Offsets};
+use crate::commands::copy::queues::ClusterQueues;
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster, is_deleted};
 use crate::commands::copy::source::{SourceTopic, TopicPattern};
 use clap::{Args, ValueEnum};
 use client::Client;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use protocol::api::Inventory;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +42,7 @@ pub(crate) struct CreateArgs {
     /// After a complete backup, keep only the last N backups and delete the files that they do not use
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Back up only the topics whose entire name matches, and their consumer group offsets
+    /// Back up only the topics whose entire name matches, with their queues and consumer group offsets
     #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
     topics: Option<TopicPattern>,
     /// Additional data to back up
@@ -202,18 +204,12 @@ impl<'a> Backup<'a> {
                 .omit(failure.exit, format!("the offsets of consumer groups: {}", failure.message));
             Offsets::default()
         });
+        let queues = Box::pin(ClusterQueues::read(cluster)).await.unwrap_or_else(|failure| {
+            backup.omit(failure.exit, format!("the queues: {}", failure.message));
+            ClusterQueues::default()
+        });
         let mut inventory = cluster.inventory().await?;
-        let hidden_topics = inventory.hidden_topics.unwrap_or(0);
-        for (count, noun) in [(hidden_topics, "topic"), (committed.hidden_groups, "consumer group")]
-        {
-            let omission =
-                format!("{}: this user lacks the describe permission", pluralize(count, noun));
-            match (count, &args.topics) {
-                (0, _) => {}
-                (_, None) => backup.omit(Exit::Failed, omission),
-                (_, Some(_)) => output.warn(format!("the backup omits {omission}")),
-            }
-        }
+        backup.report_hidden(&inventory, &committed, output);
         if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
             output.warn(
                 "the cluster is below feature level 2, so topics and groups that this user may not describe are omitted without an error",
@@ -235,6 +231,10 @@ impl<'a> Backup<'a> {
                 .is_ok()
         });
         backup.snapshot.cluster.add_offsets(&inventory.topics, committed);
+        backup.snapshot.cluster.add_queues(&inventory.topics, &queues);
+        for omission in backup.snapshot.cluster.missing_start_offsets() {
+            backup.omit(Exit::Unavailable, omission);
+        }
         for topic in inventory.topics {
             let topic = SourceTopic::from_inventory(cluster.cluster_id(), topic)?;
             let saved =
@@ -244,6 +244,23 @@ impl<'a> Backup<'a> {
                 .insert(topic.name.to_string(), (topic.id, partition_jobs(cluster, &topic, saved)));
         }
         Ok(backup)
+    }
+
+    /// Reports what the user may not describe. Only a backup of the whole cluster is incomplete without it.
+    fn report_hidden(&mut self, inventory: &Inventory, committed: &Offsets, output: &Output) {
+        for (count, noun) in [
+            (inventory.hidden_topics.unwrap_or(0), "topic"),
+            (committed.hidden_groups, "consumer group"),
+            (inventory.hidden_queues.unwrap_or(0), "queue"),
+        ] {
+            let omission =
+                format!("{}: this user lacks the describe permission", pluralize(count, noun));
+            match (count, self.snapshot.selection.is_some()) {
+                (0, _) => {}
+                (_, false) => self.omit(Exit::Failed, omission),
+                (_, true) => output.warn(format!("the backup omits {omission}")),
+            }
+        }
     }
 
     fn omit(&mut self, exit: Exit, omission: String) {

@@ -16,6 +16,7 @@ use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
+use crate::commands::copy::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner};
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{SourceTopic, with_topic_name};
@@ -47,7 +48,7 @@ pub(crate) struct RestoreArgs {
     /// The backup to restore [default: the newest complete one]
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
-    /// Restore only this topic and its consumer group offsets; repeatable
+    /// Restore only this topic, with its queues and consumer group offsets; repeatable
     #[arg(long, value_name = "NAME", value_parser = topic::parse_name)]
     topic: Vec<TopicName>,
     /// Restore each partition up to its first record at or after this time (RFC 3339, or milliseconds since 1970)
@@ -56,7 +57,7 @@ pub(crate) struct RestoreArgs {
     /// Cluster-wide state to restore as well; a new cluster without topics gets everything except users by default
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     include: Vec<ClusterStateKind>,
-    /// Reset consumer groups to the offsets in the backup, even if they have committed later ones
+    /// Reset consumer groups and queues to the offsets in the backup, even if they have later ones
     #[arg(long)]
     rewind_groups: bool,
     /// Restore from an incomplete backup
@@ -107,6 +108,8 @@ struct Plan<'a> {
     offsets: BTreeMap<GroupPartitionKey, CommittedPosition>,
     /// Maps a topic's id in the backup to its id in the target, for the topics that exist there.
     target_ids: BTreeMap<Uuid, Uuid>,
+    /// The topics whose group offsets and queues are restored.
+    offset_topics: Vec<SourceTopic>,
     lines: Vec<String>,
 }
 
@@ -139,6 +142,10 @@ pub(super) async fn run(
     };
     session.run(Box::pin(work), || None).await?.map_err(|_signal| Failure::interrupted())?;
     Ok(Exit::Done)
+}
+
+fn combine_failures(failures: Vec<Failure>) -> Result<(), Failure> {
+    failures.into_iter().take(LISTED_MAX).reduce(Failure::and).map_or(Ok(()), Err)
 }
 
 fn format_dry_run(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> String {
@@ -174,10 +181,15 @@ impl<'a> Restore<'a> {
             topics: Vec::new(),
             offsets: BTreeMap::new(),
             target_ids: BTreeMap::new(),
+            offset_topics: Vec::new(),
             lines,
         };
         let offset_topics = self.plan_topics(sources, &mut plan).await?;
         self.plan_offsets(&offset_topics, &mut plan).await?;
+        let queues = self.plan_queues(&offset_topics).await?;
+        plan.lines.extend(queues.lines());
+        combine_failures(queues.conflicts)?;
+        plan.offset_topics = offset_topics;
         if self.args.until.is_none() && !self.args.skip_verify {
             check_files(&plan.missing_files().collect::<Vec<_>>(), None, output).await?;
         }
@@ -419,6 +431,25 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
+    async fn plan_queues(&self, topics: &[SourceTopic]) -> Result<QueuePlan, Failure> {
+        let ends = topics.iter().map(|topic| {
+            let ends = topic.partitions.iter().map(|ends| ends.map_or(0, |it| it.high_watermark));
+            (topic.name.to_string(), ends.collect())
+        });
+        let planner = QueuePlanner {
+            mode: if self.args.rewind_groups {
+                QueueCopyMode::Rewind
+            } else {
+                QueueCopyMode::Restore
+            },
+            is_whole_cluster: self.args.topic.is_empty() && self.snapshot.selection.is_none(),
+            ends: ends.collect(),
+            target_topics: self.inventory.topics.iter().map(|topic| topic.name.clone()).collect(),
+        };
+        let source = self.snapshot.cluster.source_queues()?;
+        Box::pin(planner.plan(&source, self.session.target())).await
+    }
+
     async fn apply(&self, mut plan: Plan<'_>, output: &Output) -> Result<RestoreSummary, Failure> {
         let (session, target) = (self.session, self.session.target());
         // Apply the cluster-wide state first: once a topic exists, a rerun of the restore considers the cluster to be
@@ -462,6 +493,11 @@ impl<'a> Restore<'a> {
                 rejected.group
             ));
         }
+        // Plan the queues again, because workers may have advanced them while the records were restored.
+        let queues = self.plan_queues(&plan.offset_topics).await?;
+        let new_notes = queues.notes.iter().filter(|note| !plan.lines.contains(note));
+        new_notes.filter_map(|note| note.strip_prefix("! ")).for_each(|note| output.warn(note));
+        combine_failures(queues.apply(target).await)?;
         let (records, bytes) = (records.into_inner(), bytes.into_inner());
         Ok(RestoreSummary {
             snapshot: self.snapshot.name(),

@@ -12,6 +12,8 @@
 //!   session        claims topics and applies their plans
 //!   partition      copies the records of one partition
 //!   offsets        reads and commits the offsets of many groups
+//!   queues         reads the settings, topics and start offsets of queues
+//!   queue_plan     plans and applies them
 //!   cluster_state  plans and applies users, ACLs, quotas and broker settings
 //! ```
 //!
@@ -27,6 +29,8 @@ pub(crate) mod log;
 pub(crate) mod offsets;
 pub(crate) mod partition;
 pub(crate) mod plan;
+pub(crate) mod queue_plan;
+pub(crate) mod queues;
 pub(crate) mod remote;
 pub(crate) mod session;
 pub(crate) mod source;

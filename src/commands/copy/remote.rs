@@ -18,6 +18,7 @@ use protocol::api::{
 };
 use protocol::batch::RecordBatch;
 use reqwest::Method;
+use server::queue::QUEUES_LEVEL;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use storage::planted;
@@ -93,6 +94,11 @@ impl RemoteCluster {
         self.feature_level.load(Ordering::Relaxed) >= 2
     }
 
+    /// Returns whether the cluster's feature level includes queues.
+    pub(crate) fn supports_queues(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= QUEUES_LEVEL
+    }
+
     /// Retries an idempotent request after transient errors, until the retry timeout expires.
     pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
@@ -148,6 +154,7 @@ impl RemoteCluster {
             user: user_name.or(security.certificate.as_ref().map(|_| String::new())),
             denied: Vec::new(),
             hidden_topics: None,
+            hidden_queues: None,
             topics: topics.into_iter().flatten().collect(),
         })
     }

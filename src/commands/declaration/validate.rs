@@ -3,7 +3,7 @@
 //! Values are checked with the server's own validators. The cluster is then asked about what only it knows, such as
 //! whether the brokers have room for a new topic.
 
-use super::{ApplyStep, Declaration, Difference, quota_entity};
+use super::{ApplyStep, Declaration, Difference, queues, quota_entity};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -66,6 +66,8 @@ impl Plan<'_> {
             }
             if let ApplyStep::Commit(group, commits) = step {
                 rejections.extend(assigned_partition(group, commits, client).await?);
+            } else if let ApplyStep::Queue(step) = step {
+                rejections.extend(queues::conflict(step, client).await?);
             }
         }
         let Some(first) = rejections.first() else { return Ok(()) };
@@ -126,6 +128,10 @@ impl Plan<'_> {
             ApplyStep::Commit(group, commits) => (
                 format!("group {group}: "),
                 commits.iter().map(|it| self.check_commit(it)).collect(),
+            ),
+            ApplyStep::Queue(step) => (
+                format!("queue {}: ", step.name),
+                vec![queues::check(step, self.current, self.desired, limits.feature_level)],
             ),
             ApplyStep::Manual => return Vec::new(),
         };

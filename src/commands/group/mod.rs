@@ -5,6 +5,8 @@ mod describe;
 mod list;
 mod reset;
 
+pub(crate) use reset::format_rows as format_reset_rows;
+
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;

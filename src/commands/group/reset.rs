@@ -105,7 +105,8 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-fn format_rows(rows: &[ResetRow]) -> String {
+/// Formats the old and new offset of each partition as a table.
+pub(crate) fn format_rows(rows: &[ResetRow]) -> String {
     let mut table = Table::new(["TOPIC", "PARTITION", "FROM", "TO"]).right_align([1, 2, 3]);
     for row in rows {
         table.row([

@@ -35,6 +35,8 @@ pub(super) struct Options<'a> {
     pub(super) is_selected: &'a (dyn Fn(&str) -> bool + Sync),
     /// The value of `--topics`, for messages.
     pub(super) pattern: Option<&'a str>,
+    /// Whether all topics of the source are selected.
+    pub(super) is_whole_cluster: bool,
     pub(super) adopt: &'a [TopicName],
     pub(super) include: &'a [ClusterStateKind],
     /// Whether users, ACLs, quotas and settings that exist only in the target are removed, for the kinds in `include`.
@@ -150,8 +152,8 @@ impl<'a> Mirror<'a> {
         Ok(inventory)
     }
 
-    /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics and a
-    /// target that does not support claims.
+    /// Polls the source for the first time. Fails if `--topics` matches nothing, and warns about hidden topics,
+    /// hidden queues and a target that does not support claims.
     pub(super) async fn initial_poll(&self) -> Result<Inventory, Failure> {
         let inventory = self.poll_source().await?;
         let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
@@ -166,6 +168,10 @@ impl<'a> Mirror<'a> {
                 pluralize(hidden, "topic")
             )),
         }
+        warnings.extend(inventory.hidden_queues.filter(|hidden| *hidden > 0).map(|hidden| {
+            let queues = pluralize(hidden, "queue");
+            format!("! skipped {queues} of the source: this user lacks the describe permission")
+        }));
         self.print(&warnings)?;
         Ok(inventory)
     }

@@ -1,10 +1,11 @@
 //! The tasks of a running mirror.
 //!
 //! One task polls the source and publishes the results to one task per topic. A topic's task plans the topic, and then
-//! runs one task per partition until the topic fails or its id, partition count or settings change. Group offsets and
-//! cluster-wide state have their own tasks. Each task retries indefinitely, and its failures do not stop the others.
+//! runs one task per partition until the topic fails or its id, partition count or settings change. Group offsets,
+//! queues and cluster-wide state have their own tasks. Each task retries indefinitely, and does not stop the others.
 
 use super::engine::{Mirror, TargetView};
+use super::queues::QueueFollower;
 use super::sync::{plan_cluster_state, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -30,6 +31,8 @@ use tokio::time::{Instant, sleep, timeout};
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum delay between syncs of group offsets.
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum delay between syncs of queues.
+const QUEUE_SYNC_INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum delay between polls of the target, each of which also syncs the cluster-wide state.
 const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the target's group offsets are read again, in case some have expired or were deleted.
@@ -58,6 +61,7 @@ pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     tokio::select! {
         () = follow_topics(mirror, topics) => {}
         never = follow_offsets(mirror) => match never {},
+        never = Box::pin(follow_queues(mirror)) => match never {},
         never = follow_target(mirror) => match never {},
         never = show_progress(mirror) => match never {},
     }
@@ -316,6 +320,17 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
             mirror.progress().offsets_synced = start;
         }
         pace(start, OFFSET_SYNC_INTERVAL).await;
+    }
+}
+
+async fn follow_queues(mirror: &Mirror<'_>) -> Infallible {
+    let (mut follower, mut start) = (QueueFollower::default(), Instant::now());
+    mirror.progress().queues_synced = mirror.source.supports_queues().then_some(start);
+    loop {
+        // The first pause lets the tasks of the topics create their copies.
+        pace(start, QUEUE_SYNC_INTERVAL).await;
+        start = Instant::now();
+        report(mirror, "queues", follower.sync(mirror).await);
     }
 }
 

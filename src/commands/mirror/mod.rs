@@ -5,6 +5,7 @@
 //!   once      `--once` and `--dry-run`
 //!   follow    the tasks of a running mirror
 //!   sync      group offsets, users, ACLs and quotas
+//!   queues    the settings, topics and start offsets of queues
 //!   progress  the lag of each topic
 //!   status    `ottla mirror status`
 //!   promote   `ottla mirror promote`
@@ -15,6 +16,7 @@ mod follow;
 mod once;
 mod progress;
 mod promote;
+mod queues;
 mod status;
 mod sync;
 
@@ -106,6 +108,7 @@ async fn run_mirror(
     let options = Options {
         is_selected: &|name| args.topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
         pattern: args.topics.as_ref().map(TopicPattern::as_str),
+        is_whole_cluster: args.topics.is_none(),
         adopt: &args.session.adopt,
         include: &args.include,
         prune: args.prune,

@@ -3,6 +3,7 @@
 
 use super::engine::Mirror;
 use super::progress::Totals;
+use super::queues::{CopiedTopics, copy_queues, plan_queues};
 use super::sync::{pending_commits, plan_cluster_state, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -12,6 +13,7 @@ use crate::commands::copy::log::{Log, RemoteLog, await_stable, describe_held_bac
 use crate::commands::copy::offsets;
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::TopicPlan;
+use crate::commands::copy::queues::ClusterQueues;
 use crate::commands::copy::remote::{CONCURRENT_REQUESTS_MAX, is_deleted};
 use crate::commands::copy::source::{SourceTopic, with_topic_name};
 use futures::future::join_all;
@@ -71,6 +73,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
         let mut target_offsets = offsets::read(mirror.session.target()).await?;
         failures.extend(sync_offsets(mirror, committed, &mut target_offsets).await.err());
     }
+    failures.extend(Box::pin(copy_queues(mirror)).await.unwrap_or_else(|failure| vec![failure]));
     mirror.progress().offsets_synced = start;
     combine_failures(failures)?;
     let totals = mirror.progress().totals();
@@ -184,6 +187,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     let plans: Vec<Result<TopicPlan, Failure>> =
         plans.buffered(CONCURRENT_REQUESTS_MAX).collect().await;
     let (mut copies, mut failures) = (BTreeMap::new(), Vec::new());
+    let mut ends_by_name = CopiedTopics::new();
     for plan in plans {
         let plan = match plan {
             Ok(plan) => plan,
@@ -195,6 +199,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
         mirror.print(&[plan.lines.clone(), plan.record_lines()].concat())?;
         let ends =
             plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark));
+        ends_by_name.insert(plan.source.name.to_string(), (plan.source.id, ends.clone().collect()));
         // A topic that does not exist in the target yet has no id there. Use the source's id, under which the target
         // has no committed offsets either.
         copies.insert(
@@ -210,6 +215,10 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     if !groups.is_empty() {
         mirror.print(&[format!("~ the offsets of {}", pluralize(groups.len(), "group"))])?;
     }
+    let queues = ClusterQueues::read(mirror.source).await?;
+    let queues = plan_queues(mirror, queues, &target, ends_by_name).await?;
+    mirror.print(&queues.lines())?;
+    failures.extend(queues.conflicts);
     combine_failures(failures)?;
     let text = |planned: &MirrorDryRun| {
         format!("{} can be mirrored; nothing was changed", pluralize(planned.topics, "topic"))

@@ -27,6 +27,8 @@ pub(super) struct Progress {
     last_poll: Instant,
     /// The start time of the last successful sync of group offsets.
     pub(super) offsets_synced: Instant,
+    /// The start time of the last complete sync of queues, unless the source is known to have none.
+    pub(super) queues_synced: Option<Instant>,
     pub(super) topics: BTreeMap<String, TopicProgress>,
     /// The current failures that affect all topics, by task.
     pub(super) errors: BTreeMap<&'static str, String>,
@@ -79,7 +81,15 @@ impl Progress {
     /// Returns the progress of a mirror that starts now.
     pub(super) fn new(now: Instant) -> Self {
         let (topics, errors, totals) = Default::default();
-        Self { started: now, last_poll: now, offsets_synced: now, topics, errors, totals }
+        Self {
+            started: now,
+            last_poll: now,
+            offsets_synced: now,
+            queues_synced: None,
+            topics,
+            errors,
+            totals,
+        }
     }
 
     /// Returns the progress of a topic, and creates the entry if necessary.
@@ -169,7 +179,7 @@ impl Progress {
             topics.drain(REPORT_TOPICS_MAX.min(topics.len())..).map(|topic| topic.lag_ms);
         MirrorReport {
             lag_ms: unlisted.fold(ms(now - self.last_poll), u64::max),
-            offsets_lag_ms: ms(now - self.offsets_synced),
+            offsets_lag_ms: ms(now - self.offsets_synced.min(self.queues_synced.unwrap_or(now))),
             error: self.errors.values().next().cloned(),
             topics,
         }

@@ -206,6 +206,7 @@ async fn catch_up(
     let options = Options {
         is_selected,
         pattern: None,
+        is_whole_cluster: false,
         adopt: &[],
         include: &[],
         prune: false,

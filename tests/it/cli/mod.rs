@@ -9,6 +9,7 @@ pub mod dev;
 pub mod files;
 pub mod groups;
 pub mod log;
+pub mod queues;
 pub mod records;
 pub mod search;
 pub mod selection;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
 /// Runs a command with text output that must succeed, and returns its standard output.
-async fn stdout_of(site: &Site, line: &str) -> String {
+pub async fn stdout_of(site: &Site, line: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", site.address()]).args(line.split(' ')).stdin(Stdio::null());
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
@@ -14,7 +14,7 @@ async fn stdout_of(site: &Site, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn words_of(site: &Site, line: &str) -> String {
+pub async fn words_of(site: &Site, line: &str) -> String {
     stdout_of(site, line).await.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -4,4 +4,5 @@ pub mod consumer;
 pub mod faults;
 pub mod groups;
 pub mod producer;
+pub mod queues;
 pub mod transactions;

@@ -46,6 +46,7 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
     node.produce("one").await;
     let commit = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
     node.send_as_admin("PUT /v1/groups/g/offsets", commit).await;
+    node.run("queue create q -t t").await;
     let complete_snapshot = node.run(&format!("backup create {location}")).await["snapshot"].take();
     let user = node.add_user("backup").await;
     let credentials = dir.path().join("backup.password");
@@ -65,6 +66,7 @@ async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
         ("1 topic: this user lacks", allow_acl("backup", "describe", ("topic", "*"))),
         ("describe-configs on topic t", allow_acl("backup", "describe-configs", ("topic", "*"))),
         ("read on topic", allow_acl("backup", "read", ("topic", "*"))),
+        ("1 queue: this user lacks", allow_acl("backup", "describe", ("group", "q"))),
         ("1 consumer group: this user lacks", allow_acl("backup", "describe", ("group", "*"))),
     ] {
         // Without new records, the backup would not have to read any.

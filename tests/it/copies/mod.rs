@@ -6,6 +6,7 @@ pub mod basics;
 mod failover;
 mod mirrors;
 mod model;
+mod queues;
 mod restores;
 pub mod site;
 mod transactions;

@@ -36,6 +36,7 @@ impl Cluster {
             user: None,
             denied: Vec::new(),
             hidden_topics: None,
+            hidden_queues: None,
             topics: topics.collect(),
         })
     }

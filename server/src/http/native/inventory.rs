@@ -31,6 +31,9 @@ pub(super) async fn inventory(
         }
     }
     inventory.hidden_topics = principal.hidden_count(hidden);
+    let image = state.broker.cluster().metadata();
+    let hidden = image.queues().filter(|it| !principal.sees(ResourceKind::Group, &it.name)).count();
+    inventory.hidden_queues = principal.hidden_count(hidden);
     if state.broker.access().policy() != LoginPolicy::Open {
         inventory.user = Some(principal.identity.user.to_string());
     }

@@ -1,0 +1,104 @@
+//! Mirrors the settings, topics and start offsets of queues.
+
+use super::engine::{Mirror, TargetView};
+use crate::cli::failure::Failure;
+use crate::commands::copy::plan::is_promoted;
+use crate::commands::copy::queue_plan::{QueueCopyMode, QueuePlan, QueuePlanner, QueueStep};
+use crate::commands::copy::queues::ClusterQueues;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The minimum interval between two rounds that advance start offsets. Each advance of a queue is a metadata change in
+/// the target.
+const ADVANCE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The id of each copied topic in the source, and the end offsets of its copy.
+pub(super) type CopiedTopics = BTreeMap<String, (Uuid, Vec<u64>)>;
+
+/// Plans the queues that read the copied topics. After a failover of one of its topics, a queue no longer follows the
+/// source.
+pub(super) async fn plan_queues(
+    mirror: &Mirror<'_>,
+    mut source: ClusterQueues,
+    target: &TargetView,
+    copied: CopiedTopics,
+) -> Result<QueuePlan, Failure> {
+    source.exclude_readers(|topic| target.topics.get(topic).is_some_and(is_promoted));
+    let source =
+        source.on_topics(&copied.iter().map(|(name, (id, _))| (name.clone(), *id)).collect());
+    let planner = QueuePlanner {
+        mode: QueueCopyMode::Mirror,
+        is_whole_cluster: mirror.options.is_whole_cluster,
+        ends: copied.into_iter().map(|(name, (_, ends))| (name, ends)).collect(),
+        target_topics: target.topics.keys().cloned().collect(),
+    };
+    planner.plan(&source, mirror.session.target()).await
+}
+
+/// Plans the queues for the records that are copied so far. Returns `None` if the source has no queues.
+async fn plan_current(mirror: &Mirror<'_>) -> Result<Option<QueuePlan>, Failure> {
+    let source = ClusterQueues::read(mirror.source).await?;
+    if source.is_empty() {
+        return Ok(None);
+    }
+    let target = mirror.poll_target(Instant::now()).await?;
+    let copied = {
+        let progress = mirror.progress();
+        progress
+            .topics
+            .iter()
+            .filter_map(|(name, it)| Some((name.clone(), (it.ids?.0, it.ends.clone()))))
+            .collect()
+    };
+    plan_queues(mirror, source, &target, copied).await.map(Some)
+}
+
+/// Copies the queues once, and returns the failures of individual queues.
+pub(super) async fn copy_queues(mirror: &Mirror<'_>) -> Result<Vec<Failure>, Failure> {
+    let plan = plan_current(mirror).await?.unwrap_or_default();
+    mirror.print(&plan.lines())?;
+    Ok(plan.apply(mirror.session.target()).await)
+}
+
+/// What a running mirror remembers between its rounds.
+#[derive(Debug, Default)]
+pub(super) struct QueueFollower {
+    advanced_at: Option<Instant>,
+    /// The lines of the previous round, which are not printed again.
+    printed: BTreeSet<String>,
+}
+
+impl QueueFollower {
+    /// Copies changed definitions, and start offsets if they are due.
+    pub(super) async fn sync(&mut self, mirror: &Mirror<'_>) -> Result<(), Failure> {
+        let start = Instant::now();
+        let Some(mut plan) = plan_current(mirror).await? else {
+            mirror.progress().queues_synced = None;
+            return Ok(());
+        };
+        mirror.progress().queues_synced.get_or_insert(start);
+        if !plan.steps.iter().all(QueueStep::changes_definition) {
+            if self.advanced_at.is_some_and(|at| at.elapsed() < ADVANCE_INTERVAL) {
+                plan.steps.retain(QueueStep::changes_definition);
+                plan.is_incomplete = true;
+            } else {
+                self.advanced_at = Some(Instant::now());
+            }
+        }
+        let definitions =
+            plan.steps.iter().filter(|step| step.changes_definition()).map(QueueStep::line);
+        let lines: BTreeSet<String> = definitions.chain(plan.notes.iter().cloned()).collect();
+        drop(mirror.print(&lines.difference(&self.printed).cloned().collect::<Vec<_>>()));
+        self.printed = lines;
+        let is_complete = !plan.is_incomplete;
+        if let Some(failure) = plan.apply(mirror.session.target()).await.into_iter().next() {
+            return Err(failure);
+        }
+        if is_complete {
+            mirror.progress().queues_synced = Some(start);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! `ottla queue create`.
+
+use super::settings::SettingArgs;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, first_names};
+use crate::commands::topic;
+use client::{Client, Error, TopicName};
+
+/// Flags of `ottla queue create`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ottla queue create senders -t emails
+  ottla queue create senders -t emails --lock 2m --backoff 10s --dead-letter-topic emails.dead")]
+pub(crate) struct CreateArgs {
+    /// The name of the queue, which Kafka clients use as the id of their share group
+    #[arg(value_parser = super::parse_name)]
+    name: String,
+    /// A topic that the queue reads; repeatable
+    #[arg(long = "topic", short, required = true, value_name = "TOPIC", value_parser = topic::parse_name)]
+    #[arg(alias = "topics", value_delimiter = ',')]
+    topics: Vec<TopicName>,
+    #[command(flatten)]
+    settings: SettingArgs,
+    /// Succeed without a change if the queue already exists
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+/// Creates a queue, and leaves an existing one unchanged.
+pub(super) async fn run(
+    args: CreateArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let CreateArgs { name, topics, settings, if_not_exists } = args;
+    let (queue, mut spec) = (client.queue(&name), settings.into_spec(Vec::new())?);
+    spec.topics = Some(topics.into_iter().map(String::from).collect());
+    match queue.describe().await {
+        Ok(view) if if_not_exists => {
+            output.done(&view, |_| format!("queue {name} already exists and was not changed"))?;
+        }
+        Ok(_) => {
+            return Err(Failure::new(Exit::Conflict, format!("queue {name} already exists"))
+                .hint("change it with `ottla queue alter`, or pass --if-not-exists"));
+        }
+        Err(Error::Refused { status: 404, .. }) => {
+            let (_, view) = queue.declare(&spec).await?;
+            output.done(&view, |view| {
+                format!("created queue {name} on {}", first_names(&view.summary.topics))
+            })?;
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(Exit::Done)
+}

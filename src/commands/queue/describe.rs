@@ -1,0 +1,104 @@
+//! `ottla queue describe`.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Count, pluralize};
+use crate::cli::table::Table;
+use client::Client;
+use jiff::Timestamp;
+use protocol::api::{QueuePartitionView, QueueSummary, QueueView};
+use server::queue::QUEUE_SETTINGS;
+use server::security::terminal::escape_line;
+
+/// Flags of `ottla queue describe`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DescribeArgs {
+    /// The queue to describe
+    #[arg(value_parser = super::parse_name)]
+    name: String,
+}
+
+/// Prints the totals, settings and partitions of a queue, and warns about what holds it back.
+pub(super) async fn run(
+    args: DescribeArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let view = client.queue(args.name).describe().await?;
+    output.result(&view, format_queue)?;
+    output.flush()?;
+    warn_if_incomplete(&view.summary, output);
+    let limited = view.partitions.iter().filter(|partition| partition.at_limit).count();
+    if limited > 0 {
+        let partitions = pluralize(limited, "partition");
+        output.warn(format!("a limit on locked or unfinished records is reached in {partitions}"));
+    }
+    if let Some(error) = view.partitions.iter().find_map(|it| it.dead_letter_error.as_ref()) {
+        let letters = pluralize(view.summary.counts.dying, "dead letter");
+        output.warn(format!("{letters} cannot be written: {}", escape_line(error)));
+    }
+    Ok(Exit::Done)
+}
+
+/// Warns if the counts of a queue lack some partitions.
+pub(super) fn warn_if_incomplete(queue: &QueueSummary, output: &Output) {
+    if queue.unavailable_partitions > 0 {
+        let partitions = pluralize(queue.unavailable_partitions, "unavailable partition");
+        output.warn(format!("the counts of queue {} omit {partitions}", escape_line(&queue.name)));
+    }
+}
+
+/// Formats the topics of a queue as one table cell.
+pub(super) fn format_topics(queue: &QueueSummary) -> String {
+    if queue.topics.is_empty() { "-".to_owned() } else { queue.topics.join(",") }
+}
+
+fn format_queue(view: &QueueView) -> String {
+    let counts = view.summary.counts;
+    let totals = format!(
+        "queue         {}\ntopics        {}\nbacklog       {}\nacknowledged  {}\ndead          {}\nexpired       {}",
+        escape_line(&view.summary.name),
+        format_topics(&view.summary),
+        Count(counts.backlog()),
+        Count(counts.acknowledged_total),
+        Count(counts.dead),
+        Count(counts.expired_total),
+    );
+    let mut sections = vec![totals, settings_table(view)];
+    sections.extend((!view.partitions.is_empty()).then(|| partitions_table(&view.partitions)));
+    sections.join("\n\n")
+}
+
+/// Lists the common settings, and the others if they are set.
+fn settings_table(view: &QueueView) -> String {
+    let mut table = Table::new(["SETTING", "VALUE"]);
+    for setting in QUEUE_SETTINGS {
+        let explicit = view.overrides.get(setting.name).map(String::as_str);
+        let Some(value) = explicit.or(setting.field.map(|_| setting.default)) else { continue };
+        let value = if value.is_empty() { "-" } else { value };
+        table.row([setting.field.unwrap_or(setting.name).to_owned(), value.to_owned()]);
+    }
+    table.render()
+}
+
+fn partitions_table(partitions: &[QueuePartitionView]) -> String {
+    let headers =
+        ["TOPIC", "PARTITION", "START", "END", "READY", "LOCKED", "DELAYED", "DEAD", "OLDEST"];
+    let mut table = Table::new(headers).right_align([1, 2, 3, 4, 5, 6, 7]);
+    for row in partitions {
+        let oldest = row.oldest_timestamp.and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        table.row([
+            row.topic.clone(),
+            row.partition.to_string(),
+            row.start_offset.to_string(),
+            row.end_offset.to_string(),
+            row.counts.ready.to_string(),
+            row.counts.locked.to_string(),
+            row.counts.delayed.to_string(),
+            row.counts.dead.to_string(),
+            oldest.map_or_else(|| "-".to_owned(), |time| format!("{time:.0}")),
+        ]);
+    }
+    table.render()
+}

@@ -1,0 +1,88 @@
+//! `ottla queue receive`.
+
+use super::settle::check_statuses;
+use crate::cli::duration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::record::RecordAsJson;
+use client::Client;
+use client::consumer::Record;
+use client::queue::{Job, Receive};
+use serde::Serialize;
+use server::security::terminal::escape_line;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The duration of one long poll. A longer `--wait` takes several.
+const POLL_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Flags of `ottla queue receive`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Each record is one line: its receipt, a space, and its value with control characters escaped.
+--format json prints the exact value, with the key, headers, position and delivery count.
+If no record is ready in time, nothing is printed and the exit code is 0.
+
+Examples:
+  ottla queue receive senders --wait 1m
+  ottla queue receive senders -n 100 --ack --format json")]
+pub(crate) struct ReceiveArgs {
+    /// The queue to receive from
+    #[arg(value_parser = super::parse_name)]
+    name: String,
+    /// The maximum number of records, up to 1000
+    #[arg(long, short = 'n', alias = "num", value_name = "COUNT", default_value = "1")]
+    max: usize,
+    /// How long to wait for the first record
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0s")]
+    wait: Duration,
+    /// How long the records stay locked [default: the queue's setting]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    lock: Option<Duration>,
+    /// Acknowledge the records once they are printed
+    #[arg(long)]
+    ack: bool,
+}
+
+#[derive(Serialize)]
+struct JobAsJson<'a> {
+    #[serde(flatten)]
+    record: RecordAsJson<'a, Record>,
+    receipt: &'a str,
+    delivery_count: u32,
+    locked_until: i64,
+}
+
+/// Receives records once, and prints them.
+pub(super) async fn run(
+    args: ReceiveArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let (queue, start) = (client.queue(&args.name), Instant::now());
+    let receive = Receive::up_to(args.max);
+    let receive = args.lock.map_or(receive, |lock| receive.lock(lock));
+    let jobs = loop {
+        let wait = args.wait.saturating_sub(start.elapsed()).min(POLL_WAIT_MAX);
+        let jobs = queue.receive(receive.wait(wait)).await?;
+        if !jobs.is_empty() || start.elapsed() >= args.wait {
+            break jobs;
+        }
+    };
+    if jobs.is_empty() && output.format() == Format::Text {
+        output.note("no record is ready");
+    }
+    for Job { record, receipt, delivery_count, locked_until, .. } in &jobs {
+        let (delivery_count, locked_until) = (*delivery_count, *locked_until);
+        let job = JobAsJson { record: RecordAsJson(record), receipt, delivery_count, locked_until };
+        output.result(&job, |_| format!("{receipt} {}", escape_line(&record.text())))?;
+    }
+    // A record that could not be written must not be acknowledged.
+    output.flush()?;
+    if args.ack {
+        let receipts: Vec<String> = jobs.into_iter().map(|job| job.receipt).collect();
+        check_statuses(&receipts, &queue.ack(&receipts).await?)?;
+    }
+    Ok(Exit::Done)
+}
