@@ -38,6 +38,8 @@ pub enum Disposition {
         /// The duration from now in milliseconds, instead of the queue's.
         lock_ms: Option<u64>,
     },
+    /// Takes back a delivery that never reached the worker, without counting it.
+    Unlock,
 }
 
 /// The next step towards a delivery.
@@ -217,6 +219,7 @@ impl Dispatcher {
                 self.kill(offset, &format!("{REJECTED}: {reason}"));
             }
             Disposition::Reject { .. } => self.kill(offset, REJECTED),
+            Disposition::Unlock => self.unlock(offset, holder),
             Disposition::Extend { lock_ms } => {
                 let until_ms = self.lock_end(*lock_ms);
                 self.set_status(offset, Status::Locked { holder, until_ms });

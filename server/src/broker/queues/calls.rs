@@ -111,7 +111,9 @@ impl Call for Settle {
 
     fn retry_safety(&self) -> RetrySafety {
         match self.disposition {
-            Disposition::Acknowledge | Disposition::Extend { .. } => RetrySafety::Idempotent,
+            Disposition::Acknowledge | Disposition::Extend { .. } | Disposition::Unlock => {
+                RetrySafety::Idempotent
+            }
             // A retry would report the lock as lost, although the first attempt took effect.
             Disposition::Release { .. } | Disposition::Reject { .. } => RetrySafety::NonIdempotent,
         }

@@ -35,7 +35,7 @@ impl Queues {
             return Err(Error::new(ErrorKind::InvalidReceipt, message));
         }
         match disposition {
-            Disposition::Acknowledge => Ok(()),
+            Disposition::Acknowledge | Disposition::Unlock => Ok(()),
             Disposition::Release { delay_ms } => {
                 check_range("delay_ms", *delay_ms, &(0..=DELAY_MS_MAX))
             }
