@@ -7,16 +7,18 @@ use super::state::HttpState;
 use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Principal};
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
-use crate::security::Operation;
+use crate::metadata::Queue;
+use crate::security::{Operation, ResourceKind};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use protocol::TopicName;
-use protocol::api::{GroupView, TopicView};
+use protocol::api::{GroupView, QueueView, TopicView};
 use std::net::IpAddr;
 use std::ops::Deref;
+use std::sync::Arc;
 
 /// The `WWW-Authenticate` challenge for a request without credentials.
 pub(super) const CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
@@ -65,6 +67,25 @@ impl RequestPrincipal {
         name: &GroupName,
     ) -> Result<GroupView, Error> {
         Ok(self.visible_group(state.broker.groups().describe(name).await?))
+    }
+
+    /// Describes a queue, without the topics and partitions that the caller may not describe.
+    pub(super) async fn describe_queue(&self, state: &HttpState, queue: &Queue) -> QueueView {
+        let mut view = state.broker.queues().describe(queue).await;
+        view.summary.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
+        view.partitions.retain(|partition| self.sees(ResourceKind::Topic, &partition.topic));
+        view
+    }
+
+    /// Returns a queue if the caller may read all of its topics.
+    pub(super) fn readable_queue(
+        &self,
+        state: &HttpState,
+        name: &str,
+    ) -> Result<Arc<Queue>, Error> {
+        let queue = state.broker.queues().get(name)?;
+        self.check_queue_topics(&state.broker.cluster().metadata(), &queue)?;
+        Ok(queue)
     }
 
     /// Records the caller as the user who adds a member.
@@ -119,6 +140,12 @@ impl RequestPrincipal {
             RequiredPermission::Copy => self.check_topic(Operation::Alter, params.get("topic")?),
             RequiredPermission::Group(operation) => {
                 self.check_group(operation, params.get("group")?)
+            }
+            RequiredPermission::Queue(operation) => {
+                self.check_group(operation, params.get("queue")?)
+            }
+            RequiredPermission::Receive | RequiredPermission::Settle => {
+                self.check_group(Operation::Read, params.get("queue")?)
             }
             RequiredPermission::TransactionalId(operation) => {
                 self.check_transactional_id(operation, params.get("id")?)

@@ -20,6 +20,7 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
         (name = "records", description = "Produce and fetch"),
         (name = "topics", description = "Topics and their settings"),
         (name = "groups", description = "Consumer groups: members, their records, offsets and lag"),
+        (name = "queues", description = "Work queues: locks, acknowledgements, retries and dead letters"),
         (name = "transactions", description = "Atomic writes, and the state of transactional ids"),
         (name = "cluster", description = "Brokers and health"),
         (name = "security", description = "Users, ACLs and quotas"),

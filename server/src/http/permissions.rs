@@ -25,6 +25,12 @@ pub(super) enum RequiredPermission {
     CreateTopic,
     /// This operation on the consumer group in the path.
     Group(Operation),
+    /// This operation on the group with the name of the queue in the path. The handler authorizes the queue's topics.
+    Queue(Operation),
+    /// `Queue(Read)` for a receive, which counts toward the fetch quota and is too frequent to audit.
+    Receive,
+    /// `Queue(Read)` for a worker's decision, which is too frequent to audit.
+    Settle,
     /// This operation on the transactional id in the path.
     TransactionalId(Operation),
     /// Authentication only. The handler authorizes the topics and the group that the body names. These requests count
@@ -46,11 +52,14 @@ impl RequiredPermission {
             Self::Topic(Read) | Self::Group(Read) if method == Method::GET => {
                 Some(QuotaKind::Fetched)
             }
+            Self::Receive => Some(QuotaKind::Fetched),
             Self::Public
             | Self::Authenticated
             | Self::Topic(_)
             | Self::CreateTopic
             | Self::Group(_)
+            | Self::Queue(_)
+            | Self::Settle
             | Self::TransactionalId(_)
             | Self::Cluster(_)
             | Self::WriteAnyTopic
@@ -72,6 +81,7 @@ impl RequiredPermission {
                 Self::CreateTopic
                     | Self::Topic(Alter | AlterConfigs | Delete)
                     | Self::Group(Delete)
+                    | Self::Queue(Read | AlterConfigs | Delete)
                     | Self::TransactionalId(Write)
                     | Self::Cluster(Alter | AlterConfigs)
             )
@@ -163,6 +173,14 @@ const ROUTE_PERMISSIONS: &[(&str, &str, RequiredPermission)] = &[
     ("POST", "/v1/topics/{topic}/partitions/{partition}/copy", RequiredPermission::Copy),
     ("GET", "/v1/topics/*", RequiredPermission::Topic(Read)),
     ("POST", "/v1/topics/*", RequiredPermission::Topic(Write)),
+    ("GET", "/v1/queues", RequiredPermission::Authenticated),
+    ("GET", "/v1/queues/{queue}", RequiredPermission::Queue(Describe)),
+    ("PUT PATCH", "/v1/queues/{queue}", RequiredPermission::Queue(AlterConfigs)),
+    ("DELETE", "/v1/queues/{queue}", RequiredPermission::Queue(Delete)),
+    ("POST", "/v1/queues/{queue}/receive", RequiredPermission::Receive),
+    ("POST", "/v1/queues/{queue}/redrive", RequiredPermission::Queue(Read)),
+    ("POST", "/v1/queues/{queue}/reset", RequiredPermission::Queue(Read)),
+    ("POST", "/v1/queues/{queue}/*", RequiredPermission::Settle),
     ("GET", "/v1/groups", RequiredPermission::Authenticated),
     ("GET", "/v1/groups/{group}/records", RequiredPermission::Group(Read)),
     ("GET", "/v1/groups/{group}/members/{member}/records", RequiredPermission::Group(Read)),
@@ -227,7 +245,17 @@ mod tests {
                 RequiredPermission::CreateTopic => {
                     "Create on the topic or on the cluster".to_owned()
                 }
-                RequiredPermission::Group(operation) => format!("{} on the group", verb(operation)),
+                RequiredPermission::Queue(Read)
+                | RequiredPermission::Receive
+                | RequiredPermission::Settle => {
+                    "Read on the group; also Read on the queue's topics".to_owned()
+                }
+                RequiredPermission::Queue(AlterConfigs) => {
+                    "AlterConfigs on the group; also Read on the queue's topics, Write on its dead-letter topic".to_owned()
+                }
+                RequiredPermission::Group(operation) | RequiredPermission::Queue(operation) => {
+                    format!("{} on the group", verb(operation))
+                }
                 RequiredPermission::TransactionalId(operation) => {
                     format!("{} on the transactional id", verb(operation))
                 }

@@ -128,11 +128,12 @@ impl HttpState {
         }))
     }
 
-    /// Acquires a permit for a request in flight. Reads and heartbeats, which may long-poll, have a separate pool so
+    /// Acquires a permit for a request in flight. Reads, receives and heartbeats, which may long-poll, have a separate pool so
     /// that they cannot starve other requests. Each client address may use only part of a pool.
     pub(super) fn admit(&self, request: &Request) -> Result<ConcurrencyPermit, Error> {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD)
-            || request.uri().path().ends_with("/heartbeat");
+            || request.uri().path().ends_with("/heartbeat")
+            || request.uri().path().ends_with("/receive");
         let node_limit = if is_read { &self.read_limit } else { &self.request_limit };
         let address_limit =
             request.extensions().get::<Caller>().map(|caller| caller.request_limit(is_read));

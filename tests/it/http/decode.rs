@@ -204,6 +204,15 @@ async fn every_read_path_decodes_records_with_their_schemas() {
         assert_eq!(schemas(&records), expected, "{path}");
         assert!(records.iter().zip(&plain).all(|(a, b)| a["value"] == b["value"]), "{path}");
     }
+    let queue = node.0.client.put(node.0.url(0, "/v1/queues/q")).json(&json!({"topics": ["t"]}));
+    queue.send().await.unwrap().error_for_status().unwrap();
+    let mut received = Vec::new();
+    while received.len() < records.len() {
+        let page = node.post("/v1/queues/q/receive?decode=schema", json!({"max": 3})).await;
+        assert_ne!(page["records"], json!([]));
+        received.extend_from_slice(page["records"].as_array().unwrap());
+    }
+    assert_eq!(schemas(&received), expected);
     assert_eq!((registry.count("ids/1"), registry.count("subjects")), (1, 1));
     let page = node
         .get("/v1/topics/t/partitions/0/records?offset=0&max_records=1&decode=schema", "*/*")

@@ -96,6 +96,7 @@ async fn every_error_in_the_error_table_can_be_triggered() {
     body_errors(&mut observed, &cluster.client(0)).await;
     producer_errors(&mut observed, &cluster.client(0)).await;
     group_errors(&mut observed, &cluster.client(0)).await;
+    queue_errors(&mut observed, &cluster.client(0)).await;
     transaction_errors(&mut observed, &cluster).await;
     limit_errors(&mut observed, &cluster).await;
     damaged_log_error(&mut observed, &mut cluster).await;
@@ -508,6 +509,20 @@ async fn disk_full_error(observed: &mut ObservedErrors) {
     let message = body["message"].as_str().unwrap();
     assert!(message.starts_with("full-0: the disk of broker 1 is full: "), "{message}");
     cluster.stop().await;
+}
+
+/// Triggers the errors of queues.
+async fn queue_errors(observed: &mut ObservedErrors, client: &Client) {
+    let put = |path: &str, body: Value| client.request(Method::PUT, path).json(&body);
+    observed.trigger(ErrorKind::UnknownQueue, client.get("/v1/queues/jobs")).await;
+    put("/v1/queues/jobs", json!({ "topics": [] })).send().await.unwrap();
+    let ack = client.post("/v1/queues/jobs/ack", JSON, r#"{"receipts":["x"]}"#);
+    observed.trigger(ErrorKind::InvalidReceipt, ack).await;
+    let offsets = json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 0 }] });
+    put("/v1/groups/taken/offsets", offsets).send().await.unwrap();
+    observed
+        .trigger(ErrorKind::WrongGroupType, put("/v1/queues/taken", json!({ "topics": [] })))
+        .await;
 }
 
 /// Triggers the errors for unavailable brokers.

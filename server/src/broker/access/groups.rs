@@ -4,7 +4,7 @@
 use super::principal::Principal;
 use crate::coordinator::Subscription;
 use crate::error::Error;
-use crate::metadata::Image;
+use crate::metadata::{Image, Queue};
 use crate::security::{Operation, ResourceKind};
 use protocol::api::{GroupView, MemberView};
 
@@ -39,6 +39,19 @@ impl Principal {
                     return error;
                 }
                 self.denied(Operation::Read, "a topic that is assigned to this member")
+            })
+        })
+    }
+
+    /// Checks that the client may read all topics of a queue. The error does not name a topic that the client may not
+    /// describe.
+    pub(crate) fn check_queue_topics(&self, image: &Image, queue: &Queue) -> Result<(), Error> {
+        queue.topics.keys().filter_map(|id| image.topic_of(*id)).try_for_each(|(topic, _)| {
+            self.check_topic(Operation::Read, topic.as_str()).map_err(|error| {
+                if self.sees(ResourceKind::Topic, topic.as_str()) {
+                    return error;
+                }
+                self.denied(Operation::Read, &format!("a topic of queue {:?}", queue.name))
             })
         })
     }

@@ -26,6 +26,15 @@ pub(super) struct PartitionPath(pub(super) TopicName, pub(super) PartitionId);
 /// The consumer group in the request path.
 pub(super) struct GroupPath(pub(super) GroupName);
 
+/// The queue in the request path.
+#[derive(IntoParams)]
+#[into_params(names("queue"), parameter_in = Path)]
+pub(super) struct QueuePath(
+    /// The queue
+    #[param(value_type = String)]
+    pub(super) GroupName,
+);
+
 /// The consumer group and member in the request path.
 pub(super) struct MemberPath(pub(super) GroupName, pub(super) MemberId);
 
@@ -97,6 +106,14 @@ impl<S: Send + Sync> FromRequestParts<S> for GroupPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
         Ok(Self(NamedPathParams::from_request_parts(parts, state).await?.group()?))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for QueuePath {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let params = NamedPathParams::from_request_parts(parts, state).await?;
+        Ok(Self(GroupName::new(params.get("queue")?)?))
     }
 }
 

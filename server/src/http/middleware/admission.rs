@@ -229,7 +229,21 @@ impl Grant {
         if Arc::ptr_eq(table, &self.table) {
             return Ok(());
         }
-        self.principal.refreshed(&self.state).check(self.required, &self.params)
+        let principal = self.principal.refreshed(&self.state);
+        principal.check(self.required, &self.params)?;
+        if matches!(
+            self.required,
+            RequiredPermission::Receive
+                | RequiredPermission::Settle
+                | RequiredPermission::Queue(Operation::Read)
+        ) {
+            let image = self.state.broker.cluster().metadata();
+            // The handler reports an unknown queue.
+            if let Ok(queue) = image.queue(self.params.get("queue")?) {
+                principal.check_queue_topics(&image, queue)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the client may still read the topics of the group member that the path names, if it names one.

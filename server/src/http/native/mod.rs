@@ -20,6 +20,7 @@ mod inventory;
 mod moves;
 mod produce;
 mod producers;
+mod queues;
 mod quotas;
 mod recovery;
 mod redirect;
@@ -87,4 +88,5 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(transactions::describe))
         .routes(routes!(transactions::abort))
         .merge(groups::routes())
+        .merge(queues::routes())
 }

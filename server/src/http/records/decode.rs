@@ -282,11 +282,17 @@ impl<'a> DecodedPage<'a> {
     ) -> Result<PageEnd, Error> {
         let end = self.page.map_or(i64::MAX, |page| page.end);
         fill_page_before(buf, fetched, bounds, end, |buf, record, index| {
-            let fields = self.page.and_then(|page| page.fields.get(&record.offset));
-            let (key, value) =
-                fields.map_or((None, None), |[key, value]| (key.as_ref(), value.as_ref()));
-            render(buf, record, Decodings { value_as_json: self.value_as_json, key, value }, index);
+            render(buf, record, self.decodings(record.offset).unwrap_or_default(), index);
         })
+    }
+
+    /// Returns how to render the record at `offset`, or `None` if decoding ended before it.
+    pub(in crate::http) fn decodings(self, offset: i64) -> Option<Decodings<'a>> {
+        let fields = self.page.and_then(|page| page.fields.get(&offset));
+        let (key, value) =
+            fields.map_or((None, None), |[key, value]| (key.as_ref(), value.as_ref()));
+        let is_decoded = self.page.is_none_or(|page| offset < page.end);
+        is_decoded.then_some(Decodings { value_as_json: self.value_as_json, key, value })
     }
 }
 

@@ -122,7 +122,8 @@ pub(in crate::http) fn write_separator(buf: &mut BytesMut, index: u64) {
     }
 }
 
-fn record_bytes(record: &RecordRef<'_>) -> usize {
+/// Returns the size of a record's key, value and headers.
+pub(in crate::http) fn record_bytes(record: &RecordRef<'_>) -> usize {
     let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
     record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + headers.sum::<usize>()
 }

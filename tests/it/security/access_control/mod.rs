@@ -6,6 +6,7 @@ mod certificates;
 mod event_source;
 pub mod node;
 pub mod provider;
+mod queues;
 mod revocation;
 mod root_certificates;
 mod sasl;

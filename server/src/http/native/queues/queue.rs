@@ -1,0 +1,71 @@
+//! `GET /v1/queues`, and `GET` and `DELETE /v1/queues/{queue}`.
+
+use crate::error::Error;
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::{QueryParams, QueuePath};
+use crate::http::native::topic::TimeParams;
+use crate::http::state::HttpState;
+use crate::security::ResourceKind;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use protocol::api::{QueueSummary, QueueView};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// A list of queues.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct QueueList {
+    /// The queues, sorted by name.
+    queues: Vec<QueueSummary>,
+}
+
+/// Lists the queues that the caller may describe.
+#[utoipa::path(
+    get, path = "/v1/queues", tag = "queues",
+    responses((status = 200, description = "The queues with their totals", body = QueueList))
+)]
+pub(super) async fn list(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+) -> Result<Json<QueueList>, Error> {
+    if !principal.sees_any(ResourceKind::Group) {
+        return Ok(Json(QueueList { queues: Vec::new() }));
+    }
+    let mut queues = state.broker.queues().list().await?;
+    queues.retain(|queue| principal.sees(ResourceKind::Group, &queue.name));
+    for queue in &mut queues {
+        queue.topics.retain(|topic| principal.sees(ResourceKind::Topic, topic));
+    }
+    Ok(Json(QueueList { queues }))
+}
+
+/// Describes a queue and its partitions.
+#[utoipa::path(
+    get, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath),
+    responses((status = 200, description = "The queue", body = QueueView))
+)]
+pub(super) async fn describe(
+    State(state): State<HttpState>,
+    principal: RequestPrincipal,
+    QueuePath(name): QueuePath,
+) -> Result<Json<QueueView>, Error> {
+    let queue = state.broker.queues().get(name.as_str())?;
+    Ok(Json(principal.describe_queue(&state, &queue).await))
+}
+
+/// Deletes a queue and its progress.
+///
+/// Its topics keep their records.
+#[utoipa::path(
+    delete, path = "/v1/queues/{queue}", tag = "queues", params(QueuePath, TimeParams),
+    responses((status = 204, description = "The queue is deleted"))
+)]
+pub(super) async fn delete(
+    State(state): State<HttpState>,
+    QueuePath(name): QueuePath,
+    QueryParams(query): QueryParams<TimeParams>,
+) -> Result<StatusCode, Error> {
+    state.broker.queues().delete(&name, state.deadline(query.timeout_ms)?).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
