@@ -83,3 +83,32 @@ tests:
       - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{alertname="OttlaTransactionBlocksConsumers",topic="stuck"}', value: 1 }]
+  - name: newly expired records of a queue fire for an hour, and a leader change does not
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x180 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="good"}', values: 0+0x180 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="again"}', values: 7+0x90 9+0x90 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="new"}', values: _x90 3+0x90 }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n1",queue="moved"}', values: 7+0x90 stale }
+      - { series: 'ottla_queue_expired_records{job="ottla",instance="n2",queue="moved"}', values: _x93 7+0x90 }
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 100m
+        exp_samples:
+          - { labels: '{alertname="OttlaQueueRecordsExpired",queue="again"}', value: 1 }
+          - { labels: '{alertname="OttlaQueueRecordsExpired",queue="new"}', value: 1 }
+      - expr: ALERTS
+        eval_time: 152m
+        exp_samples: []
+  - name: only dead letters that keep failing fire, once for their queue
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_queue_dead_letter_failing_partitions{job="ottla",instance="n1",queue="brief"}', values: 0+0x8 1 1 0 }
+      - { series: 'ottla_queue_dead_letter_failing_partitions{job="ottla",instance="n1",queue="stuck"}', values: 1+0x20 }
+      - { series: 'ottla_queue_dead_letter_failing_partitions{job="ottla",instance="n2",queue="stuck"}', values: 2+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="OttlaQueueDeadLettersFailing",queue="stuck"}', value: 1 }]

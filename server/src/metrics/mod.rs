@@ -7,6 +7,7 @@
 //!   partitions   offsets and replicas of each partition, in a separate scrape
 //!   mirrors      the state and lag of mirrored topics
 //!   transactions commits, aborts, and the transactions that hold consumers back
+//!   queues       the records of work queues in each state
 //!   memory       the usage and limit of each cache and queue
 //!   process      CPU time, memory, threads and file descriptors
 //! ```
@@ -16,6 +17,7 @@ mod mirrors;
 mod node;
 mod partitions;
 mod process;
+mod queues;
 mod topics;
 mod transactions;
 
@@ -27,6 +29,7 @@ use mirrors::MirrorMetrics;
 use node::NodeMetrics;
 use process::ProcessMetrics;
 use prometheus_client::registry::Registry;
+use queues::QueueMetrics;
 use std::sync::Arc;
 use topics::TopicMetrics;
 use transactions::TransactionMetrics;
@@ -49,6 +52,7 @@ pub(crate) fn registry(
     registry.register_collector(Box::new(TopicMetrics(broker.clone())));
     registry.register_collector(Box::new(MirrorMetrics(broker.clone())));
     registry.register_collector(Box::new(TransactionMetrics(broker.clone())));
+    registry.register_collector(Box::new(QueueMetrics(broker.clone())));
     registry.register_collector(Box::new(NodeMemory { broker: broker.clone(), reporters }));
     register(registry);
     root

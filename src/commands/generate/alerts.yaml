@@ -101,6 +101,22 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A transaction that has been open for {{ $value | humanizeDuration }} holds back the consumers of {{ $labels.topic }}.
+      - alert: OttlaQueueRecordsExpired
+        # The total moves between nodes with the leadership, so increase() does not apply.
+        expr: >-
+          sum by (job, cluster, namespace, queue) (ottla_queue_expired_records) > 0
+          unless sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)
+          <= max_over_time(sum by (job, cluster, namespace, queue) (ottla_queue_expired_records)[30m:1m] offset 1h)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Records were removed before queue {{ $labels.queue }} had processed them, {{ $value }} in total.
+      - alert: OttlaQueueDeadLettersFailing
+        expr: sum by (job, cluster, namespace, queue) (ottla_queue_dead_letter_failing_partitions) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Queue {{ $labels.queue }} cannot write to its dead-letter topic. `ottla queue describe` gives the reason.
       - alert: OttlaMirrorBehind
         expr: >-
           max by (job, cluster, namespace, topic) (ottla_mirror_lag_seconds) > 60

@@ -114,6 +114,30 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
+        "Queues",
+        &[
+            (
+                "Ready records",
+                COUNT_UNIT,
+                &[
+                    ("sum(ottla_queue_ready_records) or vector(0)", "all queues"),
+                    ("topk(20, sum by (queue) (ottla_queue_ready_records))", "{{queue}}"),
+                ],
+            ),
+            (
+                "Records in other states",
+                COUNT_UNIT,
+                &[
+                    ("sum(ottla_queue_locked_records) or vector(0)", "locked"),
+                    ("sum(ottla_queue_delayed_records) or vector(0)", "delayed"),
+                    ("sum(ottla_queue_dying_records) or vector(0)", "dying"),
+                    ("sum(ottla_queue_dead_records) or vector(0)", "dead"),
+                    ("sum(ottla_queue_expired_records) or vector(0)", "expired"),
+                ],
+            ),
+        ],
+    ),
+    (
         "Request latency",
         &[
             (
