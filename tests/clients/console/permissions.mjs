@@ -31,7 +31,7 @@ export async function restrictedUser(browser, base, adminPassword) {
     await page.getByRole('dialog').getByRole('button', { name: 'Log in' }).click();
     await page.getByRole('row', { name: /^orders-eu healthy/ }).waitFor();
     const links = (name) => page.getByRole('navigation', { name }).getByRole('link').allInnerTexts();
-    assert.deepEqual(await links('Pages'), ['Topics', 'Consumer groups', 'Brokers', 'API']);
+    assert.deepEqual(await links('Pages'), ['Topics', 'Consumer groups', 'Queues', 'Brokers', 'API']);
     assert.doesNotMatch(await page.locator('main').innerText(), /salaries|Records in/);
     await expectOnlyReading('the start page');
 

@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util';
 import { api, browse, cluster, PATIENCE } from './browser.mjs';
 import { failedBroker, fullDisk, lostQuorum, memberIdentities, steadyRates } from './health.mjs';
 import { restrictedUser } from './permissions.mjs';
+import { queues } from './queues.mjs';
 import { recordTools } from './records.mjs';
 import { decodedRecords } from './schemas.mjs';
 import { HOSTILE, seed, traffic } from './seed.mjs';
@@ -35,6 +36,7 @@ const PAGES = [
     ['topics/orders/settings', 'retention.ms', 'settings'],
     ['groups', 'billing', 'groups'],
     ['groups/billing', 'Records behind', 'group'],
+    ['queues', 'There are no queues', 'queues'],
     ['transactions', 'There are no transactional ids', 'transactions'],
     ['brokers', 'serves this page', 'brokers'],
     ['moves', 'No moves are in progress', 'moves'],
@@ -84,6 +86,7 @@ try {
     await lostQuorum(page, base, others[1].pid);
     await fullDisk(browser, positionals[0]);
     await decodedRecords(browser, positionals[0]);
+    await queues(browser, positionals[0], accessible);
     await transactions(browser, positionals[0], accessible);
 } finally {
     await browser.close();

@@ -18,6 +18,7 @@ const PAGES = {
     overview: { key: 'o', name: 'Overview', describesCluster: true, load: () => import('./pages/overview.js') },
     topics: { key: 't', name: 'Topics', load: () => import('./pages/topics.js') },
     groups: { key: 'c', name: 'Consumer groups', load: () => import('./pages/groups.js') },
+    queues: { key: 'q', name: 'Queues', load: () => import('./pages/queues.js') },
     transactions: { key: 'x', name: 'Transactions', describesIds: true, load: () => import('./pages/transactions.js') },
     brokers: { key: 'b', name: 'Brokers', load: () => import('./pages/brokers.js') },
     moves: { key: 'm', name: 'Moves', describesCluster: true, load: () => import('./pages/moves.js') },

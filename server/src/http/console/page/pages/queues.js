@@ -1,0 +1,160 @@
+// @ts-check
+/** Work queues: the list, and one queue with its partitions. */
+
+import { call, mayWrite, path } from '../api.js';
+import { ago, count, plural } from '../format.js';
+import { html, useState } from '../html.js';
+import { useLive } from '../live.js';
+import { Action, Empty, Failure, Filter, Pill } from '../parts.js';
+import { usePermissions } from '../permissions.js';
+import { change, href } from '../route.js';
+import { Table } from '../table.js';
+
+/** @typedef {{ counts: Record<string, number>, unavailable_partitions?: number }} Counted
+ * @typedef {{ lock_ms: number, deliveries_max: number, locks_max: number, backoff_ms: number, backoff_max_ms: number,
+ *     dead_letter_topic?: string, order_by_key: boolean }} Config
+ * @typedef {Counted & { name: string, topics: string[], config: Config }} Summary
+ * @typedef {Counted & { topic: string, partition: number, leader: number, oldest_timestamp: number | null, at_limit: boolean,
+ *     dead_letter_error: string | null }} Partition
+ * @typedef {Summary & { partitions: Partition[] }} Queue */
+
+const REFRESH_MS = 3000;
+const STATES = { ready: 'Ready', locked: 'Locked', delayed: 'Delayed', dead: 'Dead' };
+
+/** Formats a count, which is a lower bound while partitions are unavailable.
+ * @param {Counted} of @param {string} field @returns {string} */
+function amount(of, field) {
+    if (!of.unavailable_partitions) return count(of.counts[field]);
+    return of.counts[field] === 0 ? 'unknown' : `≥ ${count(of.counts[field])}`;
+}
+
+/** @param {string} topic */
+const topicLink = (topic) => html`<a href=${href(['topics', topic])}>${topic}</a>`;
+
+/** @param {Partition} of @returns {string} */
+const partitionName = (of) => `${of.topic}-${of.partition}`;
+
+/** @type {import('../table.js').Column<Counted>[]} */
+const COUNT_COLUMNS = Object.entries({ ...STATES, expired_total: 'Expired' }).map(([field, name]) => ({
+    name,
+    number: true,
+    of: (it) => amount(it, field),
+    sort: (it) => it.counts[field],
+}));
+
+/** @type {import('../table.js').Column<Summary>[]} */
+const COLUMNS = [
+    { name: 'Queue', of: (it) => html`<a href=${href(['queues', it.name])}><bdi>${it.name}</bdi></a>`, sort: (it) => it.name },
+    { name: 'Topics', kind: 'optional', of: (it) => (it.topics.length === 1 ? topicLink(it.topics[0]) : plural(it.topics.length, 'topic')) },
+    ...COUNT_COLUMNS,
+];
+
+/** @type {import('../table.js').Column<Partition>[]} */
+const PARTITION_COLUMNS = [
+    {
+        name: 'Partition',
+        of: (it) => html`<a href=${href(['topics', it.topic])}>${partitionName(it)}</a> ${it.at_limit && html`<${Pill} tone="warn">at limit</${Pill}>`}`,
+        sort: partitionName,
+    },
+    ...COUNT_COLUMNS,
+    {
+        name: 'Oldest unfinished',
+        kind: 'optional',
+        of: (it) => (it.oldest_timestamp === null ? '–' : ago(it.oldest_timestamp)),
+        sort: (it) => it.oldest_timestamp,
+    },
+    { name: 'Leader', number: true, kind: 'optional', of: (it) => it.leader, sort: (it) => it.leader },
+];
+
+/** @param {{ filter: string }} props */
+function List({ filter }) {
+    const live = useLive('v1/queues', REFRESH_MS);
+    /** @type {Summary[]} */
+    const queues = live.data?.queues ?? [];
+    const rows = queues.filter((it) => it.name.toLowerCase().includes(filter.toLowerCase()));
+    const none = html`There are no queues to show. Create one with <code>ottla queue create</code>, or start a Kafka share consumer.`;
+    return html`
+        <div class="head"><h1>Queues</h1>
+            <div class="end"><${Filter} label="Filter queues" value=${filter}
+                set=${(/** @type {string} */ value) => change({ filter: value })} /></div></div>
+        ${
+            rows.length === 0
+                ? html`<${Empty} live=${live}>${queues.length === 0 ? none : 'No queue matches the filter.'}</${Empty}>`
+                : html`<${Failure} error=${live.error} />
+                    <${Table} label="Queues" columns=${COLUMNS} rows=${rows} keyOf=${(/** @type {Summary} */ it) => it.name} />`
+        }`;
+}
+
+/** @param {{ of: Queue }} props */
+function Problems({ of }) {
+    const { dying, expired_total: expired } = of.counts;
+    const error = of.partitions.find((it) => it.dead_letter_error !== null)?.dead_letter_error;
+    const problems = [
+        of.unavailable_partitions && `The counts omit ${plural(of.unavailable_partitions, 'unavailable partition')}.`,
+        error && `${plural(dying, 'dead letter')} cannot be written: ${error}`,
+        expired && `Retention or a trim removed ${plural(expired, 'unprocessed record')}.`,
+    ];
+    return html`${problems.filter(Boolean).map((text) => html`<p class="notice bad">${text}</p>`)}`;
+}
+
+/** @param {{ of: Queue }} props */
+function Facts({ of }) {
+    const { config } = of;
+    const totals = Object.entries({ ...STATES, acknowledged_total: 'Acknowledged' }).map(([field, name]) => [name, amount(of, field)]);
+    const settings = [
+        ['Lock', `${count(config.lock_ms)} ms`],
+        ['Deliveries per record', count(config.deliveries_max)],
+        ['Locks per partition', count(config.locks_max)],
+        ['Back-off', config.backoff_ms === 0 ? 'none' : `${count(config.backoff_ms)} to ${count(config.backoff_max_ms)} ms`],
+        ['Order by key', config.order_by_key ? 'yes' : 'no'],
+        ['Dead-letter topic', config.dead_letter_topic ? topicLink(config.dead_letter_topic) : 'none'],
+    ];
+    const pairs = (/** @type {unknown[][]} */ rows) =>
+        html`<dl class="pairs">${rows.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>`;
+    return html`
+        ${pairs(totals)}
+        <h2>Partitions</h2>
+        ${
+            of.partitions.length === 0
+                ? html`<${Empty}>There are no partitions to show.</${Empty}>`
+                : html`<${Table} label="Partitions of the queue" columns=${PARTITION_COLUMNS} rows=${of.partitions} keyOf=${partitionName} />`
+        }
+        <h2>Settings</h2>
+        ${pairs(settings)}`;
+}
+
+/** @param {{ name: string }} props */
+function Detail({ name }) {
+    const url = `v1/queues/${path(name)}`;
+    const live = useLive(url, REFRESH_MS);
+    const may = usePermissions({ group: name });
+    const [isConfirming, setConfirming] = useState(false);
+    /** @type {Queue | null} */
+    const queue = live.data;
+    const hasDead = queue !== null && queue.counts.dead > 0;
+    const redrive = async () => {
+        const { redriven } = await call('POST', `${url}/redrive`);
+        live.reload();
+        return `${plural(redriven, 'record')} will be delivered again.`;
+    };
+    return html`
+        <div class="head"><a href="#/queues">Queues</a><span aria-hidden="true">/</span><h1><bdi>${name}</bdi></h1>
+            ${
+                mayWrite &&
+                may.group('read') &&
+                html`<div class="end"><button disabled=${!hasDead} onClick=${() => setConfirming(true)}>Redrive …</button></div>`
+            }</div>
+        ${queue ? html`<${Failure} error=${live.error} /><${Problems} of=${queue} /><${Facts} of=${queue} />` : html`<${Empty} live=${live} />`}
+        ${
+            isConfirming &&
+            html`<${Action} title="Redrive the dead records?" action="Redrive" run=${redrive} disabled=${!hasDead}
+                close=${() => setConfirming(false)}>
+            <p>Workers will receive the dead records of <bdi class="mono">${name}</bdi> again, with new delivery counts.</p></${Action}>`
+        }`;
+}
+
+/** @param {{ route: import('../route.js').Route }} props */
+export default function Page({ route }) {
+    const name = route.parts[1];
+    return name === undefined ? html`<${List} filter=${route.query.get('filter') ?? ''} />` : html`<${Detail} key=${name} name=${name} />`;
+}
