@@ -33,5 +33,6 @@ mod http;
 mod kafka;
 mod logs;
 mod observability;
+mod queues;
 mod repo;
 mod security;

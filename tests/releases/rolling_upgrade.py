@@ -2,7 +2,7 @@
 
 The load is an idempotent producer over HTTP and one over the Kafka protocol, and a consumer group of each kind. After every
 restart all of them must make progress, and topics and groups are changed through every node. At the end each acknowledged
-record must be in the log exactly once, and every group must have read it. Transactions must be refused until
+record must be in the log exactly once, and every group must have read it. Transactions and queues must be refused until
 the upgrade is finalized, and work from then on.
 """
 
@@ -254,6 +254,27 @@ def require_no_transactions(load: Load, node: int) -> None:
         raise AssertionError("a transactional producer was initialized before finalize")
 
 
+def require_no_queues(load: Load, node: int) -> None:
+    """Checks that a node of the new version refuses to create a queue."""
+    url = f"http://{load.cluster.http[node]}/v1/queues/early"
+    request = urllib.request.Request(url, b'{"topics": ["load"]}', {"content-type": "application/json"}, method="PUT")
+    try:
+        urllib.request.urlopen(request, timeout=60).close()
+    except urllib.error.HTTPError as error:
+        message = error.read().decode()
+        assert 400 <= error.code < 500 and "finalize" in message, f"{error.code} {message}"
+    else:
+        raise AssertionError("a queue was created before finalize")
+
+
+def lock_old_record(load: Load) -> str:
+    """Creates a queue on the topic that the old version wrote, and returns the receipt of one record."""
+    request = load.cluster.request
+    load.until("the queue exists", lambda: request(1, "PUT", "/v1/queues/jobs", {"topics": ["load"], "lock_ms": 3_600_000}))
+    records = load.until("a record is locked", lambda: (request(1, "POST", "/v1/queues/jobs/receive") or {}).get("records"))
+    return str(records[0]["receipt"])
+
+
 def transact_across(load: Load, binary: str, restart: Callable[[int], None]) -> None:
     """Restarts each node during a Kafka transaction. The second transaction is aborted, and the others are committed."""
     assert load.cluster.ottla(binary, "topic", "create", "atomic", "-p", str(PARTITIONS)).returncode == 0
@@ -321,6 +342,7 @@ def run(cluster: Cluster, old: str, new: str) -> None:
                 restart(node, binary)
                 if binary == new:
                     require_no_transactions(load, node)
+                    require_no_queues(load, node)
                 if node == NODES[0]:
                     assert cluster.ottla(new, "cluster", "finalize").returncode != 0, "a mixed cluster was finalized"
         assert level() == before, "the feature level rose without finalize"
@@ -328,7 +350,9 @@ def run(cluster: Cluster, old: str, new: str) -> None:
         assert level() > before
         load.make_progress()
         load.is_finalized = True
+        locked = {"receipts": [lock_old_record(load)]}
         transact_across(load, new, lambda node: restart(node, new))
+        load.until("the lock is extended", lambda: cluster.request(2, "POST", "/v1/queues/jobs/extend", locked) == {"results": ["ok"]})
         count = load.finish(new)
     finally:
         load.http_member.kill()

@@ -4,19 +4,20 @@ use crate::cluster::moves::{options_with_nodes, ottla_json};
 use crate::harness::load::Load;
 use crate::harness::{Cluster, eventually};
 use serde_json::{Value, json};
+use server::config::FEATURE_LEVEL;
 
-const OLD_LEVEL: &str = "2";
-const NEW_LEVEL: &str = "3";
+const OLD_LEVEL: u32 = FEATURE_LEVEL;
+const NEW_LEVEL: u32 = FEATURE_LEVEL + 1;
 
 /// Restarts a node with another version, following `docs/operate/upgrades.md`: drain it, then wait until it is safe to stop.
-async fn restart(cluster: &mut Cluster, node: usize, version: &str) {
+async fn restart(cluster: &mut Cluster, node: usize, version: u32) {
     let (id, other) = (cluster.nodes[node].id.to_string(), (node + 1) % cluster.nodes.len());
     ottla_json(cluster, other, &["broker", "drain", &id, "--wait"]).await;
     ottla_json(cluster, other, &["cluster", "safe-to-stop", &id, "--wait", "--timeout", "3m"])
         .await;
     cluster.terminate(node).await;
     let mut command = cluster.command(node);
-    command.args(["--feature-level", version]);
+    command.args(["--feature-level", &version.to_string()]);
     cluster.start_node_with(node, command);
     cluster.wait_until_healthy().await;
     ottla_json(cluster, other, &["broker", "undrain", &id]).await;
@@ -52,7 +53,7 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
 
     restart(&mut cluster, 2, NEW_LEVEL).await;
     let (status, view) = finalize(&cluster).await;
-    assert_eq!((status, &view["feature_level"]), (200, &json!(3)), "{view}");
+    assert_eq!((status, &view["feature_level"]), (200, &json!(NEW_LEVEL)), "{view}");
     let history = load.stop().await;
     assert_eq!(history.unknown_count(), 0, "each write has a definite outcome");
     for partition in 0..2 {
@@ -64,6 +65,9 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
     let status = cluster.wait_for_exit(2).await;
     assert!(!status.success(), "{status}");
     let log = cluster.log_text(2);
-    assert!(log.contains("feature level 3") && log.contains("install version"), "{log}");
+    assert!(
+        log.contains(&format!("feature level {NEW_LEVEL}")) && log.contains("install version"),
+        "{log}"
+    );
     eventually("the other nodes still serve", async || cluster.get(0, "/v1/topics/t").await).await;
 }

@@ -1,0 +1,113 @@
+//! Dead records, their dead letters, and redrives.
+
+use super::worker::{each, start};
+use serde_json::{Value, json};
+
+/// Returns the headers of a record as an object.
+fn headers(record: &Value) -> Value {
+    let headers = record["headers"].as_array().unwrap().iter();
+    headers.map(|it| (it["name"].as_str().unwrap(), it["value"].clone())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_has_the_record_and_the_cause() {
+    let (cluster, worker) = start(json!({"dead_letter_topic": "dead", "deliveries_max": 2})).await;
+    let record =
+        json!({"key": "k", "value": "a", "headers": {"h": "x", "__dlq.errors.group": "earlier"}});
+    worker.call("POST topics/t/records", json!({"records": [record]})).await;
+    let held = worker.receive(1).await;
+    worker.settle_with("reject", &held, json!({"reason": "no \"größe\"\n"})).await;
+    let letter = worker.dead_letters(1).await.remove(0);
+    assert_eq!((&letter["key"], &letter["value"]), (&json!("k"), &json!("a")));
+    let expected = json!({
+        "h": "x", "__dlq.errors.topic": "t", "__dlq.errors.partition": "0", "__dlq.errors.offset": "0",
+        "__dlq.errors.group": "q", "__dlq.errors.delivery.count": "1", "__dlq.errors.message": "rejected: no \"größe\"\n",
+    });
+    assert_eq!((headers(&letter), letter["headers"].as_array().unwrap().len()), (expected, 7));
+    assert_eq!(worker.try_settle("ack", &held, json!({})).await, json!(["lock_lost"]));
+
+    worker.produce(&["b", "c"]).await;
+    worker.settle("release", &worker.receive(2).await).await;
+    for (offset, decision, fields, cause) in [
+        (1, "release", json!({}), "released"),
+        (2, "extend", json!({"lock_ms": 100}), "lock expired"),
+    ] {
+        let last = worker.receive_with(json!({"max": 9})).await;
+        assert_eq!(each(&last, "offset"), json!([offset]), "a last delivery goes alone");
+        worker.settle_with(decision, &last, fields).await;
+        let found = headers(&worker.dead_letters(offset + 1).await[offset]);
+        assert_eq!(
+            [&found["__dlq.errors.message"], &found["__dlq.errors.delivery.count"]],
+            [cause, "2"]
+        );
+    }
+    worker.assert_nothing_to_receive().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_waits_for_its_topic_without_blocking_the_queue() {
+    let (cluster, worker) = start(json!({"dead_letter_topic": "dead"})).await;
+    worker.call("DELETE topics/dead", Value::Null).await;
+    worker.produce(&["a", "b"]).await;
+    worker.settle("reject", &worker.receive(1).await).await;
+    worker
+        .wait_for_metrics(&[
+            r#"ottla_queue_dead_letter_failing_partitions{queue="q"} 1"#,
+            r#"ottla_queue_dying_records{queue="q"} 1"#,
+        ])
+        .await;
+    worker.settle("ack", &worker.receive(1).await).await;
+    let view =
+        worker.wait_for_counts(json!({"dying": 1, "dead": 0, "acknowledged_total": 1})).await;
+    assert!(
+        view["partitions"][0]["dead_letter_error"].as_str().unwrap().contains("dead"),
+        "{view}"
+    );
+
+    worker.0.create_topic("dead", json!({})).await;
+    assert_eq!(each(&worker.dead_letters(1).await, "value"), json!(["a"]));
+    worker.wait_for_metrics(&[r#"ottla_queue_dead_letter_failing_partitions{queue="q"} 0"#]).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_too_large_for_the_dead_letter_topic_leaves_only_its_cause_there() {
+    let (cluster, worker) = start(json!({"dead_letter_topic": "dead"})).await;
+    worker.call("PATCH topics/dead/config", json!({"max.message.bytes": 2048})).await;
+    worker.produce(&[&"x".repeat(10_000)]).await;
+    for deaths in 1..=2 {
+        let held = worker.receive(1).await;
+        assert_eq!(held[0]["value"].as_str().unwrap().len(), 10_000);
+        worker.settle("reject", &held).await;
+        let letters = worker.dead_letters(deaths).await;
+        assert_eq!(each(&letters, "value"), json!(vec![Value::Null; deaths]));
+        assert_eq!(headers(&letters[deaths - 1])["__dlq.errors.offset"], "0");
+        worker.call("POST queues/q/redrive", Value::Null).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_delivers_only_the_selected_dead_records_again() {
+    let (cluster, worker) = start(json!({})).await;
+    worker.produce(&["a", "b", "c", "d"]).await;
+    let held = worker.receive(4).await;
+    worker.settle("reject", &held[..3]).await;
+    worker.settle("ack", &held[3..]).await;
+    let only = |offset: u64| json!({"topic": "t", "partition": 0, "offset": offset});
+    for (selection, expected) in [
+        (only(3), json!([])),
+        (only(u64::MAX), json!([])),
+        (only(1), json!(["b"])),
+        (json!({}), json!(["a", "c"])),
+        (json!({}), json!([])),
+    ] {
+        let response = worker.call("POST queues/q/redrive", selection).await;
+        let again = worker.receive_with(json!({"max": 9})).await;
+        assert_eq!((each(&again, "value"), response), (expected, json!({"redriven": again.len()})));
+        assert!(again.iter().all(|record| record["delivery_count"] == 1), "{again:?}");
+    }
+    worker.wait_for_counts(json!({"dead": 0, "dead_total": 3, "locked": 3})).await;
+    cluster.stop().await;
+}

@@ -1,0 +1,113 @@
+//! The state of a queue survives killed processes, and queues wait for the end of an upgrade.
+
+use super::worker::{HOUR_MS, Worker, each};
+use crate::harness::{Cluster, Options, eventually, on_engines};
+use crate::http::cluster::Client;
+use serde_json::{Value, json};
+
+on_engines! {
+    every_state_survives_a_restart_of_all_nodes_from_checkpoints: segment sled;
+}
+
+fn worker_on(cluster: &Cluster, node: usize) -> Worker {
+    Worker(Client::new(cluster.nodes[node].http.parse().unwrap()))
+}
+
+/// Creates the queue with one record in each state, and returns the locked one.
+async fn create_every_state(worker: &Worker) -> Vec<Value> {
+    worker.create(json!({"dead_letter_topic": "dead"})).await;
+    worker.produce(&["acknowledged", "dead", "delayed", "released", "locked"]).await;
+    let mut held = worker.receive(5).await;
+    worker.settle("ack", &held[..1]).await;
+    worker.settle("reject", &held[1..2]).await;
+    worker.settle_with("release", &held[2..3], json!({"delay_ms": HOUR_MS})).await;
+    worker.settle("release", &held[3..4]).await;
+    held.split_off(4)
+}
+
+async fn assert_every_state(worker: &Worker, locked: &[Value], unread: u64) {
+    let counts =
+        json!({"ready": 1 + unread, "locked": 1, "delayed": 1, "dead": 1, "acknowledged_total": 1});
+    worker.wait_for_counts(counts).await;
+    assert_eq!(each(&worker.dead_letters(1).await, "value"), json!(["dead"]));
+    worker.settle("release", locked).await;
+    worker.call("POST queues/q/redrive", Value::Null).await;
+    let again = worker.receive(3).await;
+    assert_eq!(each(&again, "value"), json!(["dead", "released", "locked"]));
+    assert_eq!(each(&again, "delivery_count"), json!([1, 2, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_state_survives_a_killed_leader() {
+    let mut cluster = Cluster::start(Options::three("segment")).await;
+    let locked = create_every_state(&worker_on(&cluster, 0)).await;
+    let leader = cluster.leader("t", 0).await;
+    cluster.kill(leader);
+    assert_every_state(&worker_on(&cluster, (leader + 1) % 3), &locked, 0).await;
+}
+
+async fn every_state_survives_a_restart_of_all_nodes_from_checkpoints(engine: &'static str) {
+    let mut cluster =
+        Cluster::start(Options::three(engine).with_flag("--segment-bytes", 65_536)).await;
+    let worker = worker_on(&cluster, 0);
+    let locked = create_every_state(&worker).await;
+    // Each of these seals a segment, whose checkpoint covers all updates of the queue.
+    for _ in 0..6 {
+        worker.produce(&[&"x".repeat(70_000)]).await;
+    }
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.start_node(node));
+    cluster.wait_until_healthy().await;
+    assert_every_state(&worker_on(&cluster, 1), &locked, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledgement_without_a_quorum_is_unknown_and_can_be_repeated() {
+    let mut cluster = Cluster::start(Options::three("segment")).await;
+    let locked = create_every_state(&worker_on(&cluster, 0)).await;
+    let leader = cluster.leader("t", 0).await;
+    let (worker, follower) = (worker_on(&cluster, leader), (leader + 1) % 3);
+    cluster.kill(follower);
+    cluster.kill((leader + 2) % 3);
+    assert_eq!(
+        worker.try_settle("ack?timeout_ms=200", &locked, json!({})).await,
+        json!(["unknown"])
+    );
+    let request = json!({"ack": each(&locked, "receipt")});
+    let response = worker.call("POST queues/q/receive?timeout_ms=200", request).await;
+    assert_eq!(response, json!({"records": [], "acks": ["unknown"]}));
+    cluster.start_node(follower);
+    eventually("the acknowledgement is confirmed", async || {
+        (worker.try_settle("ack", &locked, json!({})).await == json!(["ok"])).then_some(())
+    })
+    .await;
+    worker.wait_for_counts(json!({"acknowledged_total": 2})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queues_are_refused_until_the_upgrade_from_level_2_is_finalized() {
+    let mut cluster = Cluster::prepare(Options { nodes: 1, ..Options::three("segment") });
+    let mut previous_version = cluster.command(0);
+    previous_version.args(["--feature-level", "2"]);
+    cluster.start_node_with(0, previous_version);
+    cluster.wait_until_healthy().await;
+    cluster.terminate(0).await;
+    cluster.start_node(0);
+    cluster.wait_until_healthy().await;
+
+    let worker = worker_on(&cluster, 0);
+    assert_eq!(worker.0.json("/v1/queues").await, json!({"queues": []}));
+    for (line, body) in [
+        ("PUT queues/q", json!({"topics": []})),
+        ("POST queues/q/receive", Value::Null),
+        ("DELETE queues/q", Value::Null),
+    ] {
+        worker.assert_rejected(line, body, "ottla cluster finalize").await;
+    }
+    eventually("the controller knows the new version", async || {
+        let (_, view) = worker.try_call("POST cluster/finalize", Value::Null).await;
+        (view["feature_level"].as_u64()? > 2).then_some(())
+    })
+    .await;
+    assert_every_state(&worker, &create_every_state(&worker).await, 0).await;
+}

@@ -1,0 +1,110 @@
+//! Queues on logs with transactions, compression, compaction and trims.
+
+use super::worker::{Worker, each, start};
+use crate::harness::transactions::TransactionalProducer;
+use crate::http::cluster::{Cluster, eventually};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_committed_records_are_delivered() {
+    let (cluster, worker) = start(json!({})).await;
+    let mut producer = TransactionalProducer::start(&cluster, "p").await;
+    producer.produce("t", 0, &["committed"]).await;
+    worker.produce(&["behind"]).await;
+    worker.assert_nothing_to_receive().await;
+    producer.commit().await;
+    // These fill several reads.
+    for _ in 0..3 {
+        producer.produce("t", 0, &[&"x".repeat(70_000)]).await;
+    }
+    producer.abort().await;
+    producer.produce("t", 0, &["last"]).await;
+    producer.commit().await;
+    let held = worker.receive(3).await;
+    assert_eq!(each(&held, "value"), json!(["committed", "behind", "last"]));
+    worker.settle("ack", &held).await;
+    worker.assert_nothing_to_receive().await;
+    worker.wait_for_counts(json!({"ready": 0, "acknowledged_total": 3, "expired_total": 0})).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_batch_is_delivered_whole_or_in_parts() {
+    let (cluster, worker) = start(json!({})).await;
+    let values = ["a", "b", "c"].map(|letter| letter.repeat(500));
+    let records = values.each_ref().map(|value| json!({"value": value}));
+    for codec in ["gzip", "snappy", "lz4", "zstd"] {
+        worker
+            .call(
+                &format!("POST topics/t/records?compression={codec}"),
+                json!({"records": records}),
+            )
+            .await;
+        let whole = worker.receive(3).await;
+        assert_eq!(each(&whole, "value"), json!(values), "{codec}");
+        let outer = [whole[0].clone(), whole[2].clone()];
+        worker.settle("release", &outer).await;
+        let parts = worker.receive(2).await;
+        for field in ["offset", "timestamp", "value"] {
+            assert_eq!(each(&parts, field), each(&outer, field), "{codec}");
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_compaction_removes_are_skipped_and_do_not_expire() {
+    let cluster = Cluster::start_with(1, |config| {
+        (config.segment_bytes, config.retention_check) = (65_536, Duration::from_millis(100));
+    })
+    .await;
+    let worker = Worker(cluster.client(0));
+    worker.create(json!({})).await;
+    worker
+        .call(
+            "PATCH topics/t/config",
+            json!({"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}),
+        )
+        .await;
+    for keys in [&["a"][..], &["b", "a", "c", "a"], &["a"], &["a"], &["d"], &["e"], &["f"]] {
+        let records: Value =
+            keys.iter().map(|key| json!({"key": key, "value": "x".repeat(70_000)})).collect();
+        worker.call("POST topics/t/records", json!({"records": records})).await;
+    }
+    let expected = json!([1, 3, 6, 7, 8, 9]);
+    eventually("the log is compacted", async || {
+        let page = worker.0.json("/v1/topics/t/partitions/0/records?offset=earliest").await;
+        (each(page["records"].as_array()?, "offset") == expected).then_some(())
+    })
+    .await;
+    assert_eq!(each(&worker.receive(6).await, "offset"), expected);
+    worker.wait_for_counts(json!({"ready": 0, "locked": 6, "expired_total": 0})).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trim_counts_only_unprocessed_records_as_expired() {
+    let (cluster, worker) = start(json!({})).await;
+    worker
+        .produce(&["acknowledged", "dead", "released", "finishing", "failing", "unread", "kept"])
+        .await;
+    let held = worker.receive(5).await;
+    for (decision, record) in ["ack", "reject", "release"].into_iter().zip(held.chunks(1)) {
+        worker.settle(decision, record).await;
+    }
+    worker.call("POST topics/t/partitions/0/trim", json!({"offset": 6})).await;
+    worker.wait_for_counts(json!({"expired_total": 2, "locked": 2, "dead": 0})).await;
+    worker.settle("ack", &held[3..4]).await;
+    worker.settle("release", &held[4..]).await;
+    assert_eq!(each(&worker.receive_with(json!({"max": 9})).await, "value"), json!(["kept"]));
+    let metrics = [
+        r#"ottla_queue_expired_records{queue="q"} 3"#,
+        r#"ottla_queue_acknowledged_records{queue="q"} 2"#,
+        r#"ottla_queue_failed_records{queue="q"} 1"#,
+        r#"ottla_queue_locked_records{queue="q"} 1"#,
+        r#"ottla_queue_ready_records{queue="q"} 0"#,
+    ];
+    worker.wait_for_metrics(&metrics).await;
+    cluster.stop().await;
+}

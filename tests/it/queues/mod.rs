@@ -1,0 +1,9 @@
+//! Work queues through the HTTP API.
+
+mod administration;
+mod dead_letters;
+mod delivery;
+mod failures;
+mod limits;
+mod logs;
+mod worker;
