@@ -6,6 +6,7 @@
 //!   records    produce, fetch, offsets          cluster   versions, metadata, brokers
 //!   topics     topics and settings              groups    consumer groups
 //!   security   authentication, users, ACLs      transactions
+//!   share      share groups
 //!   consumer   the subscriptions and assignments that group members exchange
 //!   header     request and response headers
 //!   error_code error codes
@@ -22,6 +23,7 @@ mod header;
 mod message;
 mod records;
 mod security;
+mod share;
 mod topics;
 mod transactions;
 mod wire;
@@ -33,6 +35,7 @@ pub use header::RequestHeader;
 pub use message::{Request, encode};
 pub use records::*;
 pub use security::*;
+pub use share::*;
 pub use topics::*;
 pub use transactions::*;
 pub use wire::{Batches, Double, ELEMENTS_MAX, Field, Input, Malformed, Nullable, Output};
@@ -102,6 +105,8 @@ table! {
     describe_cluster describe_producers consumer_group_heartbeat consumer_group_describe describe_topic_partitions
     alter_replica_log_dirs list_config_resources
     add_partitions_to_txn add_offsets_to_txn end_txn txn_offset_commit describe_transactions list_transactions
+    share_group_heartbeat share_group_describe share_fetch share_acknowledge
+    describe_share_group_offsets alter_share_group_offsets delete_share_group_offsets
 }
 
 /// Returns the API with the given key, if it is supported.
