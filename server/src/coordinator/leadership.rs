@@ -15,6 +15,7 @@ use super::clock::SessionClock;
 use super::deliveries::Deliveries;
 use super::planner::Planner;
 use super::retention::{Retention, RetentionPolicy};
+use super::share::ShareGroups;
 use super::visibility::Catalog;
 use super::{
     Command, Due, Group, GroupName, Groups, MemberId, MemberSpec, Sessions, Target, Topics,
@@ -39,6 +40,7 @@ pub struct Leadership {
     orphan_free_revision: Option<u64>,
     retention: Retention,
     retention_policy: RetentionPolicy,
+    pub(crate) share_groups: ShareGroups,
 }
 
 /// The leader's state for a member with server-side delivery.

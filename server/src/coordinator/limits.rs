@@ -5,6 +5,9 @@
 pub const GROUPS_MAX: usize = 1000;
 /// The maximum number of members per group.
 pub const MEMBERS_MAX: usize = 1000;
+
+/// The maximum memory in bytes of the members of all share groups of a coordinator.
+pub const SHARE_MEMBERS_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of committed offsets per coordinator, across all its groups.
 pub const OFFSETS_MAX: usize = 50_000;
 /// The maximum size in bytes of the metadata stored with an offset, as in Kafka.

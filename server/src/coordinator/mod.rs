@@ -38,6 +38,7 @@ pub mod pending;
 pub mod planner;
 pub mod retention;
 pub mod sessions;
+pub(crate) mod share;
 pub mod starts;
 pub mod subscription;
 pub mod target;

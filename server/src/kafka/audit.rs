@@ -7,7 +7,7 @@ use protocol::kafka::{self as api, Request};
 use std::sync::atomic::Ordering;
 
 /// The administrative APIs, which are audited even when they are allowed.
-const ADMIN_APIS: [i16; 15] = [
+const ADMIN_APIS: [i16; 17] = [
     api::create_topics::Request::KEY,
     api::delete_topics::Request::KEY,
     api::delete_records::Request::KEY,
@@ -16,6 +16,8 @@ const ADMIN_APIS: [i16; 15] = [
     api::incremental_alter_configs::Request::KEY,
     api::delete_groups::Request::KEY,
     api::offset_delete::Request::KEY,
+    api::alter_share_group_offsets::Request::KEY,
+    api::delete_share_group_offsets::Request::KEY,
     api::elect_leaders::Request::KEY,
     api::alter_partition_reassignments::Request::KEY,
     api::unregister_broker::Request::KEY,

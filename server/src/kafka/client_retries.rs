@@ -53,6 +53,7 @@ const COORDINATOR_CHANGE: &[ErrorCode] = &[LOADING, NO_COORDINATOR, NOT_COORDINA
 enum ErrorCodeMapper {
     Produce,
     Partition,
+    ShareFetch,
     AutoCreation,
     /// The request goes to a group's coordinator, and the response can say that this node is not the coordinator.
     Group,
@@ -129,7 +130,7 @@ const TABLE: &[ApiRetryRow] = &[
         franz_go: Some(FRANZ_RETRIABLE),
     },
     ApiRetryRow {
-        apis: &["JoinGroup", "ConsumerGroupHeartbeat", "LeaveGroup"],
+        apis: &["JoinGroup", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat", "LeaveGroup"],
         mapping: ErrorCodeMapper::Group,
         java: Some(COORDINATOR_CHANGE),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
@@ -159,6 +160,28 @@ const TABLE: &[ApiRetryRow] = &[
     },
     ApiRetryRow {
         apis: &["DescribeGroups", "ConsumerGroupDescribe", "DeleteGroups", "OffsetDelete"],
+        mapping: ErrorCodeMapper::Group,
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: None,
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    ApiRetryRow {
+        apis: &["ShareFetch"],
+        mapping: ErrorCodeMapper::ShareFetch,
+        java: Some(&[UNKNOWN_TOPIC, NOT_LEADER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
+        librdkafka: Some(&[UNKNOWN_TOPIC, NOT_LEADER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    ApiRetryRow {
+        // After a leader change, clients report the acknowledgement as failed and receive its records again.
+        apis: &["ShareAcknowledge"],
+        mapping: ErrorCodeMapper::Produce,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: None,
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    ApiRetryRow {
+        apis: &["ShareGroupDescribe", "DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets"],
         mapping: ErrorCodeMapper::Group,
         java: Some(COORDINATOR_CHANGE),
         librdkafka: None,
@@ -251,6 +274,7 @@ fn temporary_codes(mapping: ErrorCodeMapper) -> Vec<(String, ErrorCode)> {
     let code = |error: Error| match mapping {
         ErrorCodeMapper::Produce => errors::of_produce(&error.into()),
         ErrorCodeMapper::Partition => errors::of_not_served(&error.into()),
+        ErrorCodeMapper::ShareFetch => errors::of_share_fetch(&error.into()),
         ErrorCodeMapper::AutoCreation => errors::of_auto_creation(&error),
         ErrorCodeMapper::Group => errors::of_group(&ClassicError::Failed(error)),
         ErrorCodeMapper::Coordinator => errors::of_coordinator(&error),
@@ -267,6 +291,7 @@ fn temporary_codes(mapping: ErrorCodeMapper) -> Vec<(String, ErrorCode)> {
     let leader_change = match mapping {
         ErrorCodeMapper::Produce => Some(errors::of_produce(&not_leader)),
         ErrorCodeMapper::Partition => Some(errors::of_not_served(&not_leader)),
+        ErrorCodeMapper::ShareFetch => Some(errors::of_share_fetch(&not_leader)),
         ErrorCodeMapper::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
         ErrorCodeMapper::TransactionalProduce => {
             Some(errors::of_transactional_produce(&not_leader, NEWEST))

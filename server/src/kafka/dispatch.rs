@@ -2,7 +2,7 @@
 
 use super::api::{
     acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
-    reassignments, sasl, topics, transactions, versions,
+    reassignments, sasl, share, topics, transactions, versions,
 };
 use super::close_reason::CloseReason;
 use super::frames::Frame;
@@ -185,6 +185,13 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture
         delete_groups => groups::describe::delete,
         consumer_group_heartbeat => groups::consumer_heartbeat::heartbeat,
         consumer_group_describe => groups::describe::describe_consumer,
+        share_group_heartbeat => share::heartbeat::heartbeat,
+        share_group_describe => share::groups::describe,
+        share_fetch => share::records::fetch,
+        share_acknowledge => share::records::acknowledge,
+        describe_share_group_offsets => share::offsets::describe_offsets,
+        alter_share_group_offsets => share::offsets::alter_offsets,
+        delete_share_group_offsets => share::offsets::delete_offsets,
     }
 }
 

@@ -83,6 +83,15 @@ pub(super) fn of_not_served(failure: &NotServed) -> ErrorCode {
     }
 }
 
+/// Returns the code of a partition in which `ShareFetch` could not lock records.
+pub(super) fn of_share_fetch(failure: &NotServed) -> ErrorCode {
+    match of_not_served(failure) {
+        // The broker chose the offset, and share consumers treat this code as fatal.
+        ErrorCode::OFFSET_OUT_OF_RANGE => ErrorCode::KAFKA_STORAGE_ERROR,
+        code => code,
+    }
+}
+
 /// Returns the code of a topic that `Metadata` could not create automatically.
 pub(super) fn of_auto_creation(error: &Error) -> ErrorCode {
     if is_temporary(error.kind) { ErrorCode::LEADER_NOT_AVAILABLE } else { error.kind.into() }

@@ -7,6 +7,7 @@
 //!   login   authentication state                 authorization  permission checks
 //!   lookup  topics and broker addresses          errors         error codes
 //!   state   shared and per-connection state      metrics        Prometheus metrics
+//!   share_sessions  the partitions and record locks of share consumers
 //! ```
 //!
 //! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their requests are not
@@ -32,6 +33,7 @@ mod metrics;
 mod operations;
 mod output;
 mod pending_retries;
+mod share_sessions;
 mod state;
 
 use crate::broker::Broker;

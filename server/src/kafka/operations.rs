@@ -16,8 +16,13 @@ const TOPIC_OPERATIONS: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 /// The operations that apply to a consumer group.
-const GROUP_OPERATIONS: &[Operation] =
-    &[Operation::Read, Operation::Delete, Operation::Describe, Operation::DescribeConfigs];
+const GROUP_OPERATIONS: &[Operation] = &[
+    Operation::Read,
+    Operation::Delete,
+    Operation::Describe,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
 /// The operations that apply to the cluster.
 const CLUSTER_OPERATIONS: &[Operation] = &[
     Operation::Create,

@@ -5,6 +5,7 @@ use super::login::Login;
 use super::memory::{REQUESTS_BYTES_MAX, RESPONSES_BYTES_MAX};
 use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
+use super::share_sessions::{SessionTable, ShareSessions};
 use crate::broker::{Broker, Connection};
 use crate::client_limits::{Budget, Caller, CallerLimits, Callers};
 use parking_lot::Mutex;
@@ -31,6 +32,7 @@ pub(super) struct Inner {
     pub(super) metrics: KafkaMetrics,
     /// The permits that limit the number of connections.
     pub(super) connection_permits: Arc<Semaphore>,
+    pub(super) share_sessions: Arc<SessionTable>,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
 }
@@ -65,6 +67,7 @@ impl KafkaState {
             broker,
             callers: Arc::new(Callers::new(caller_limits)),
             connection_permits: Arc::new(Semaphore::new(options.connections_max)),
+            share_sessions: Arc::default(),
             options,
             stopping,
         }))
@@ -92,6 +95,7 @@ pub(super) struct Client {
     pub(super) connection: Connection,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
+    pub(super) share_sessions: ShareSessions,
     /// The client id from the connection's first request.
     pub(super) first_client_id: OnceLock<String>,
     /// The client software, once `ApiVersions` has reported it.

@@ -2,6 +2,7 @@
 
 pub mod quotas;
 pub mod semantics;
+mod share;
 mod transactions;
 
 use crate::consumers::{committed, create_topic, produce, topic_partition};

@@ -7,7 +7,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 
 /// Sets one limit of the entity `(type, name)`, and returns the error code and message.
-async fn alter_quota(
+pub(super) async fn alter_quota(
     connection: &mut Connection,
     (entity_type, entity_name): (&str, Option<&str>),
     (key, limit): (&str, f64),

@@ -232,6 +232,10 @@ async fn each_kafka_request_requires_its_documented_permission() {
     let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 0}]});
     checker.node.send_as_admin("PUT /v1/groups/g/offsets", &offsets).await;
     let (t, g) = (|| "t".to_owned(), || "g".to_owned());
+    let (admin, password) = admin_credentials(&checker.node.security_dir);
+    let mut connection = checker.node.kafka(&admin, &password).await.unwrap();
+    let all = api::metadata::Request { topics: None, ..Default::default() };
+    let topic_id = connection.call(12, &all).await.topics[0].topic_id;
     try_each! { checker, it;
         produce { *it = produce_request("t", &["a"]) }
         fetch { *it = fetch_request(0, 0) }
@@ -257,6 +261,13 @@ async fn each_kafka_request_requires_its_documented_permission() {
         consumer_group_heartbeat { it.group_id = g(); it.member_id = g(); it.member_epoch = 1; it.subscribed_topic_names = Some(vec![t()]) }
         describe_groups { it.groups.push(g()) }
         consumer_group_describe { it.group_ids.push(g()) }
+        share_group_heartbeat { it.group_id = g(); it.member_id = g(); it.subscribed_topic_names = Some(vec![t()]) }
+        share_group_describe { it.group_ids.push(g()) }
+        share_fetch { it.group_id = Some(g()); it.member_id = Some(g()); it.max_records = 1; push_default(&mut it.topics).topic_id = topic_id; _ = push_default(&mut it.topics[0].partitions) }
+        share_acknowledge { it.group_id = Some(g()) }
+        describe_share_group_offsets { push_default(&mut it.groups).group_id = g(); let topic = push_default(it.groups[0].topics.insert(Vec::new())); topic.topic_name = t(); topic.partitions.push(0) }
+        alter_share_group_offsets { it.group_id = g(); push_default(&mut it.topics).topic_name = t(); _ = push_default(&mut it.topics[0].partitions) }
+        delete_share_group_offsets { it.group_id = g(); push_default(&mut it.topics).topic_name = t() }
         add_partitions_to_txn { it.transactional_id = g(); push_default(&mut it.topics).name = t(); it.topics[0].partitions.push(0) }
         add_offsets_to_txn { it.transactional_id = g(); it.group_id = g() }
         txn_offset_commit { it.transactional_id = g(); it.group_id = g(); push_default(&mut it.topics).name = t(); _ = push_default(&mut it.topics[0].partitions) }
@@ -320,6 +331,39 @@ async fn a_transactional_id_is_hidden_from_and_unusable_by_other_users() {
     .await;
     let listed = eve.call(0, &list).await;
     assert_eq!((listed.error_code, listed.transaction_states.len()), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_grants_no_access_to_other_topics_or_sessions() {
+    let mut node = Node::start(&[]).await;
+    node.cluster.create_default_topic("dead").await;
+    node.send_as_admin("PUT /v1/queues/q", &json!({"topics": ["t"]})).await;
+    let mut alter = api::incremental_alter_configs::Request::default();
+    let resource = push_default(&mut alter.resources);
+    (resource.resource_type, resource.resource_name) = (32, "q".into());
+    let config = push_default(&mut resource.configs);
+    (config.name, config.value) = ("errors.deadletterqueue.topic.name".into(), Some("dead".into()));
+    for (user, on_group, on_topics, expected) in [
+        ("worker", "READ", "ALL", ErrorCode::GROUP_AUTHORIZATION_FAILED),
+        ("reader", "ALL", "READ", ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        ("writer", "ALL", "WRITE", ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        ("owner", "ALTER_CONFIGS", "ALL", ErrorCode::NONE),
+    ] {
+        let acls =
+            [(on_group, "GROUP"), (on_topics, "TOPIC")].map(|it| acl(user, "ALLOW", it, "*"));
+        node.add_user(user, acls.into()).await;
+        let response = node.kafka(user, PASSWORD).await.unwrap().call(1, &alter).await;
+        assert_eq!(ErrorCode(response.responses[0].error_code), expected, "{user}");
+    }
+
+    let (group_id, member_id) = (Some("q".into()), Some("m".into()));
+    let mut fetch = api::share_fetch::Request { group_id, member_id, ..Default::default() };
+    let mut worker = node.kafka("worker", PASSWORD).await.unwrap();
+    assert_eq!(worker.call(2, &fetch).await.error_code, 0);
+    fetch.share_session_epoch = -1;
+    let foreign = node.kafka("reader", PASSWORD).await.unwrap().call(2, &fetch).await;
+    assert_eq!(ErrorCode(foreign.error_code), ErrorCode::SHARE_SESSION_NOT_FOUND);
+    assert_eq!(worker.call(2, &fetch).await.error_code, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,6 +96,7 @@ impl ConsumerGroups {
             rows.push(OffsetCommit { partition, topic_id, offset, leader_epoch: None, metadata });
         }
         offsets::check(&rows)?;
+        self.check_not_queue(&group)?;
         let (name, metadata_revision) = (group.clone(), image.revision());
         match mode {
             ImportMode::Validate => Ok(()),

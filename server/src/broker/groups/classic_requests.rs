@@ -70,17 +70,17 @@ impl From<NotServed> for ClassicError {
 }
 
 /// The context of one request for one group, on a coordinator that this node leads.
-struct ClassicRequestContext<'a> {
+pub(super) struct ClassicRequestContext<'a> {
     groups: &'a ConsumerGroups,
-    coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
     target: Target,
     name: &'a GroupName,
-    term: u64,
+    pub(super) term: u64,
 }
 
 impl ConsumerGroups {
     /// Returns the group's coordinator after confirming that this node leads it.
-    async fn classic_context<'a>(
+    pub(super) async fn classic_context<'a>(
         &'a self,
         name: &'a GroupName,
     ) -> Result<ClassicRequestContext<'a>, ClassicError> {
@@ -124,7 +124,9 @@ impl ConsumerGroups {
         join: JoinRequest,
     ) -> Result<JoinOutcome, ClassicError> {
         let context = self.classic_context(name).await?;
-        if context.coordinator.members(name).is_ok_and(|group| group.members().len() > 0) {
+        if self.check_not_queue(name).is_err()
+            || context.coordinator.members(name).is_ok_and(|group| group.members().len() > 0)
+        {
             return Err(ClassicRejection::Protocol.into());
         }
         let instance = join.member.instance.clone();

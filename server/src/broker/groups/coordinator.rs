@@ -9,6 +9,7 @@ use super::describe::classic_assignments;
 use crate::broker::routing::{NotServed, Target};
 use crate::coordinator::clock::CONFIRM_INTERVAL;
 use crate::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
+use crate::coordinator::limits::SHARE_MEMBERS_BYTES_MAX;
 use crate::coordinator::{
     Applied, ApplyResult, Catalog, Command, CoordinatorMachine, Group as Members, GroupName,
     Groups, GroupsReader, Leadership, Moment, RetentionPolicy, Topics, TransactionsReader,
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage::MemoryPart;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Changes within this interval are processed together, which bounds the cost of many small commits.
@@ -49,6 +50,8 @@ pub(super) struct Coordinator {
     leadership: Mutex<Leadership>,
     /// The in-memory state of the classic groups, used while this node is the leader.
     pub(super) classics: ClassicGroups,
+    /// Wakes the session clock when a share group may have gained a member.
+    pub(super) share_changed: Notify,
     /// Orders the offsets of transactions and their ends.
     pub(super) gate: Arc<Gate>,
     /// Has one permit, held by the request that evicts empty groups.
@@ -62,7 +65,8 @@ impl Coordinator {
         let classics = ClassicGroups::new(groups.clone(), first_delay);
         let (eviction_lock, evictions) = (Semaphore::new(1), AtomicU64::new(0));
         let (leadership, gate) = (Mutex::default(), Arc::default());
-        Self { group, groups, leadership, classics, gate, eviction_lock, evictions }
+        let share_changed = Notify::new();
+        Self { group, groups, leadership, classics, share_changed, gate, eviction_lock, evictions }
     }
 
     /// Returns a group with its current members, or an error if the group is unknown.
@@ -96,6 +100,13 @@ impl Coordinator {
         self.groups
             .with_groups(|groups| groups.iter().any(|(_, group, _)| group.members().len() > 0))
             || !self.classics.names().is_empty()
+            || !self.leadership.lock().share_groups.is_empty()
+    }
+
+    fn expire_share_members(&self, term: u64) {
+        let mut leadership = self.leadership(term);
+        let now = leadership.clock().read(Instant::now().into_std());
+        leadership.share_groups.expire(now);
     }
 
     /// Confirms the quorum regularly while this node leads groups with members. Runs as long as the replica.
@@ -113,12 +124,14 @@ impl Coordinator {
                     changed = roles.changed() => changed,
                     changed = memberships.changed(), if term.is_some() => changed,
                     changed = classics.changed(), if term.is_some() => changed,
+                    () = self.share_changed.notified() => Ok(()),
                 };
                 if changed.is_err() {
                     return;
                 }
                 continue;
             };
+            self.expire_share_members(term);
             let started_at = Instant::now();
             let confirmed = self.leadership(term).clock().confirmed_at().map(Instant::from_std);
             let next = match confirmed.map(|confirmed| confirmed + CONFIRM_INTERVAL) {
@@ -284,9 +297,14 @@ impl ConsumerGroups {
     /// Returns the memory used by the groups of the local coordinators and by the poll receipts.
     pub(in crate::broker) fn memory(&self) -> [MemoryPart; 2] {
         let coordinators = self.coordinators.lock();
-        let bytes =
-            coordinators.values().map(|open| open.groups.with_groups(Groups::memory_bytes)).sum();
-        let limit = coordinators.len() * GROUPS_BYTES_MAX;
+        let bytes = coordinators
+            .values()
+            .map(|open| {
+                let share_bytes = open.leadership.lock().share_groups.bytes();
+                share_bytes + open.groups.with_groups(Groups::memory_bytes)
+            })
+            .sum();
+        let limit = coordinators.len() * (GROUPS_BYTES_MAX + SHARE_MEMBERS_BYTES_MAX);
         [MemoryPart::new("consumer_groups", bytes, limit), self.receipts.memory()]
     }
 

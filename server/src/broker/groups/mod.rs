@@ -33,6 +33,7 @@ mod receipts;
 mod request;
 mod reset;
 mod serve;
+mod share;
 mod start_offsets;
 
 pub(super) use bulk::{CommitForward, ExportOffsets};

@@ -57,6 +57,7 @@ impl ConsumerGroups {
         by: Option<Committer>,
         offsets: Vec<NewOffset>,
     ) -> Result<TransactionOffsets, Error> {
+        self.check_not_queue(&group)?;
         let (offsets, metadata_revision) = self.bind_offsets(offsets)?;
         Ok(TransactionOffsets { group, by, offsets, metadata_revision })
     }

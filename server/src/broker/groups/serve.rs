@@ -151,6 +151,7 @@ impl GroupCallContext<'_> {
     async fn join(&self, call: &Join) -> Result<MemberAssignment, NotServed> {
         let Join { spec, metadata_revision, .. } = call;
         spec.check()?;
+        self.context.groups.check_not_queue(self.name)?;
         let (group, spec, at_ms) = (self.name.clone(), spec.clone(), now_ms());
         let term = self.context.leader_term()?;
         let applied =
@@ -374,6 +375,7 @@ impl GroupCallContext<'_> {
         metadata_revision: u64,
     ) -> Result<(), NotServed> {
         offsets::check(&rows)?;
+        self.context.groups.check_not_queue(self.name)?;
         let term = self.context.leader_term()?;
         if let Committer::Member { id, .. } = &committer {
             self.renew_or_expel(term, id).await?;

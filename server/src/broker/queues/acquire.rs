@@ -4,7 +4,7 @@ use super::Queues;
 use super::leader::QueueLeader;
 use super::reader::{Chunk, LogRecord};
 use crate::broker::routing::NotServed;
-use crate::error::ErrorKind;
+use crate::error::{Error, ErrorKind};
 use crate::queue::{DeliveryReceipt, Dispatcher, Holder, Next};
 use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
@@ -12,6 +12,7 @@ use raft::GroupId;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 /// The size at which no more records are added to a response.
@@ -92,6 +93,11 @@ struct Locks<'a> {
 }
 
 impl Queues {
+    /// Counts a receiver against this node's limit on concurrent fetches, until the permit is dropped.
+    pub(crate) fn admit_receiver(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.replicas.admission().fetch()
+    }
+
     /// Locks available records, in the order of `leaders`, and returns them once the locks are replicated. It does not wait
     /// for records. The result omits the partitions that have neither records nor an error.
     pub async fn acquire(

@@ -1,11 +1,13 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
+use super::group_configs::queue_settings;
 use super::groups::consumer_heartbeat::HEARTBEAT_INTERVAL;
 use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, admin_error};
 use crate::coordinator::limits::SESSION_TIMEOUT_MS;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
 use crate::metadata::settings::Setting;
+use crate::queue::{QUEUE_SETTINGS, QUEUES_LEVEL, SettingType};
 use crate::security::{Operation, ResourceKind};
 use protocol::TopicName;
 use protocol::api::SettingView;
@@ -21,6 +23,8 @@ pub(in crate::kafka) const GROUP: i8 = 32;
 
 /// The config source of a broker setting that was fixed at startup.
 const SOURCE_STATIC: i8 = 4;
+/// The config source of a setting that a group overrides.
+const SOURCE_GROUP: i8 = 8;
 
 /// Config value types, as numbered in the Kafka protocol.
 const BOOLEAN: i8 = 1;
@@ -97,28 +101,30 @@ fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
     let name = authorized_topic(client, name, Operation::DescribeConfigs)?;
     let settings =
         client.broker().cluster().settings(&name).map_err(|error| admin_error(&error))?;
-    let to_result = |setting: SettingView| {
-        let source = if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC };
-        let mut synonyms = vec![Synonym {
-            name: setting.name.clone(),
-            value: Some(setting.default),
-            source: SOURCE_DEFAULT,
-        }];
-        if !setting.is_default {
-            let value = Some(setting.value.clone());
-            synonyms.insert(0, Synonym { name: setting.name.clone(), value, source });
-        }
-        ResourceResult {
-            config_type: setting_type(&setting.name, &setting.value),
-            name: setting.name,
-            value: Some(setting.value),
-            config_source: source,
-            synonyms,
-            documentation: Some(setting.documentation),
-            ..ResourceResult::default()
-        }
-    };
-    Ok(settings.into_iter().map(to_result).collect())
+    Ok(settings.into_iter().map(|setting| alterable_setting(setting, SOURCE_TOPIC)).collect())
+}
+
+/// Converts a setting that has the config source `source` unless it has its default value.
+fn alterable_setting(setting: SettingView, source: i8) -> ResourceResult {
+    let source = if setting.is_default { SOURCE_DEFAULT } else { source };
+    let mut synonyms = vec![Synonym {
+        name: setting.name.clone(),
+        value: Some(setting.default),
+        source: SOURCE_DEFAULT,
+    }];
+    if !setting.is_default {
+        let value = Some(setting.value.clone());
+        synonyms.insert(0, Synonym { name: setting.name.clone(), value, source });
+    }
+    ResourceResult {
+        config_type: setting_type(&setting.name, &setting.value),
+        name: setting.name,
+        value: Some(setting.value),
+        config_source: source,
+        synonyms,
+        documentation: Some(setting.documentation),
+        ..ResourceResult::default()
+    }
 }
 
 /// Returns the name of an existing topic on which the client may perform `operation`.
@@ -199,7 +205,8 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, T
     Ok(rows.into_iter().map(to_result).collect())
 }
 
-/// Returns the read-only settings that apply to the `group.protocol=consumer` members of a group, which need not exist.
+/// Returns the settings of a group, which need not exist: the read-only ones for `group.protocol=consumer`, and those of
+/// a share group.
 fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     if name.is_empty() {
         return Err((ErrorCode::INVALID_REQUEST, "the group name is empty".to_owned()));
@@ -211,9 +218,23 @@ fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, To
         ("consumer.heartbeat.interval.ms", HEARTBEAT_INTERVAL.as_millis().to_string()),
         ("consumer.session.timeout.ms", SESSION_TIMEOUT_MS.to_string()),
     ];
-    Ok(rows
-        .map(|(name, value)| read_only_setting(name, Some(value), INTEGER, SOURCE_DEFAULT))
-        .into())
+    let mut rows = Vec::from(
+        rows.map(|(name, value)| read_only_setting(name, Some(value), INTEGER, SOURCE_DEFAULT)),
+    );
+    let cluster = client.broker().cluster();
+    cluster.check_caught_up().map_err(|error| admin_error(&error))?;
+    let image = cluster.metadata();
+    if image.has_level(QUEUES_LEVEL) {
+        for (view, setting) in queue_settings(&image, name).into_iter().zip(QUEUE_SETTINGS) {
+            let config_type = match setting.kind {
+                SettingType::Number(_) => INTEGER,
+                SettingType::Boolean => BOOLEAN,
+                SettingType::Topic | SettingType::InitialOffset | SettingType::Fixed => STRING,
+            };
+            rows.push(ResourceResult { config_type, ..alterable_setting(view, SOURCE_GROUP) });
+        }
+    }
+    Ok(rows)
 }
 
 fn read_only_setting(
@@ -232,8 +253,7 @@ fn read_only_setting(
     }
 }
 
-/// Handles `ListConfigResources`. It lists no groups, because Kafka lists only groups with config overrides and Ottla
-/// has none.
+/// Handles `ListConfigResources`. As in Kafka, it lists only those groups that override a setting.
 pub(in crate::kafka) async fn list(
     client: &Client,
     version: i16,
@@ -265,6 +285,13 @@ pub(in crate::kafka) async fn list(
         names
             .filter(|name| client.may_describe(ResourceKind::Topic, name))
             .for_each(|name| add(TOPIC, name));
+    }
+    if is_requested(GROUP) {
+        image
+            .queues()
+            .filter(|queue| !queue.settings.overrides().is_empty())
+            .filter(|queue| client.may_describe(ResourceKind::Group, &queue.name))
+            .for_each(|queue| add(GROUP, queue.name.clone()));
     }
     Response { config_resources, ..Response::default() }
 }

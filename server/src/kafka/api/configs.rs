@@ -1,6 +1,7 @@
-//! Changes of topic settings: `AlterConfigs` and `IncrementalAlterConfigs`.
+//! Changes of topic and group settings: `AlterConfigs` and `IncrementalAlterConfigs`.
 
 use super::config_resources::{BROKER, GROUP, LIST, TOPIC, authorized_topic, setting_type};
+use super::group_configs;
 use super::topics::{TopicRequestError, admin_error, find_duplicates};
 use crate::kafka::state::Client;
 use crate::metadata::settings::{self, IgnoredSetting, Setting};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The timeout for changing a topic's settings.
+/// The timeout for changing the settings of a resource.
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The operations of `IncrementalAlterConfigs`.
@@ -42,7 +43,8 @@ pub(in crate::kafka) async fn alter(
                 .map(|row| (row.name, None))
                 .collect();
             changes.extend(configs.into_iter().map(|config| (config.name, config.value)));
-            apply_changes(client, &resource_name, changes, request.validate_only).await
+            apply_changes(client, resource_type, &resource_name, changes, request.validate_only)
+                .await
         };
         let (error_code, error_message) =
             result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
@@ -81,7 +83,8 @@ pub(in crate::kafka) async fn alter_incrementally(
                 let value = value_after_change(&current, &config)?;
                 changes.insert(config.name, value);
             }
-            apply_changes(client, &resource_name, changes, request.validate_only).await
+            apply_changes(client, resource_type, &resource_name, changes, request.validate_only)
+                .await
         };
         let (error_code, error_message) =
             result.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
@@ -125,13 +128,13 @@ fn current_settings(
     kind: i8,
     name: &str,
 ) -> Result<Vec<SettingView>, TopicRequestError> {
+    if kind == GROUP {
+        return group_configs::alterable_settings(client, name);
+    }
     if kind != TOPIC {
         let message = match kind {
-            BROKER => {
-                "only the settings of topics can be changed; configure a broker with its flags"
-            }
-            GROUP => "only the settings of topics can be changed; those of a group are read-only",
-            _ => "only the settings of topics can be changed",
+            BROKER => "the settings of a broker are read-only; configure it with its flags",
+            _ => "only the settings of topics and share groups can be changed",
         };
         return Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
     }
@@ -171,10 +174,15 @@ fn value_after_change(
 
 async fn apply_changes(
     client: &Client,
+    kind: i8,
     name: &str,
     mut changes: BTreeMap<String, Option<String>>,
     validate_only: bool,
 ) -> Result<(), TopicRequestError> {
+    let deadline = Instant::now() + ALTER_TIMEOUT;
+    if kind == GROUP {
+        return group_configs::alter(client, name, changes, validate_only, deadline).await;
+    }
     let name = authorized_topic(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
     changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
@@ -182,7 +190,6 @@ async fn apply_changes(
         let result = client.broker().cluster().check_topic_changes(&name, &changes);
         return result.map_err(|error| admin_error(&error));
     }
-    let result =
-        client.broker().cluster().alter_topic(&name, changes, Instant::now() + ALTER_TIMEOUT).await;
+    let result = client.broker().cluster().alter_topic(&name, changes, deadline).await;
     result.map_err(|error| admin_error(&error))
 }

@@ -2,6 +2,7 @@
 
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::state::Client;
+use crate::queue::QUEUES_LEVEL;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
 
@@ -9,16 +10,15 @@ use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, f
 pub(in crate::kafka) const SUPPORTED_APIS: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29,
     30, 31, 32, 33, 34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 65, 66,
-    68, 69, 74, 75,
+    68, 69, 74, 75, 76, 77, 78, 79, 90, 91, 92,
 ];
 
 /// The Kafka feature that tells producers which transaction protocol to use.
 const TRANSACTION_FEATURE: &str = "transaction.version";
 /// The level of [`TRANSACTION_FEATURE`] that selects the protocol of KIP-890.
 const TRANSACTION_FEATURE_LEVEL: i16 = 2;
-/// The epoch of the finalized features. Clients ignore a list unless its epoch is above the last one that they saw, so
-/// it must grow whenever the list changes.
-const FEATURES_EPOCH: i64 = 1;
+/// The Kafka feature whose level 1 enables share groups.
+const SHARE_FEATURE: &str = "share.version";
 
 /// Handles an `ApiVersions` request of any version. For an unsupported version, the response uses version 0 and lists
 /// the supported `ApiVersions` range, so that the client can retry (KIP-511).
@@ -54,26 +54,30 @@ pub(in crate::kafka) fn versions(
     if response.error_code == 0 {
         response.api_keys = SUPPORTED_APIS.iter().filter_map(version_range).collect();
         if client.broker().transactions().is_enabled() {
-            announce_transactions(&mut response, header.version);
+            announce(&mut response, header.version, TRANSACTION_FEATURE, TRANSACTION_FEATURE_LEVEL);
+        }
+        if client.broker().cluster().metadata().has_level(QUEUES_LEVEL) {
+            announce(&mut response, header.version, SHARE_FEATURE, 1);
         }
     }
     Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
 }
 
-/// Adds the feature that makes producers use the transaction protocol of KIP-890.
-fn announce_transactions(response: &mut api_versions::Response, version: i16) {
-    response.supported_features = Some(vec![api_versions::SupportedFeatureKey {
-        name: TRANSACTION_FEATURE.to_owned(),
+/// Adds a feature that is finalized at `level`.
+fn announce(response: &mut api_versions::Response, version: i16, name: &str, level: i16) {
+    response.supported_features.get_or_insert_default().push(api_versions::SupportedFeatureKey {
+        name: name.to_owned(),
         // Java clients that use version 3 fail on a minimum of 0.
         min_version: i16::from(version < 4),
-        max_version: TRANSACTION_FEATURE_LEVEL,
-    }]);
-    response.finalized_features_epoch = Some(FEATURES_EPOCH);
-    response.finalized_features = Some(vec![api_versions::FinalizedFeatureKey {
-        name: TRANSACTION_FEATURE.to_owned(),
-        max_version_level: TRANSACTION_FEATURE_LEVEL,
-        min_version_level: TRANSACTION_FEATURE_LEVEL,
-    }]);
+        max_version: level,
+    });
+    // Clients ignore the list unless its epoch is above the last one that they saw. Features are only ever added.
+    *response.finalized_features_epoch.get_or_insert(0) += 1;
+    response.finalized_features.get_or_insert_default().push(api_versions::FinalizedFeatureKey {
+        name: name.to_owned(),
+        max_version_level: level,
+        min_version_level: level,
+    });
 }
 
 /// Returns whether a client software name or version is valid: ASCII letters and digits, with dots and hyphens only

@@ -5,6 +5,7 @@ use crate::client_limits::Caller;
 use crate::kafka::close_reason::CloseReason;
 use crate::kafka::login::Login;
 use crate::kafka::pending_retries::PendingRetries;
+use crate::kafka::share_sessions::ShareSessions;
 use crate::kafka::state::{Client, KafkaState};
 use crate::security::tls::until_invalid;
 use parking_lot::Mutex;
@@ -138,6 +139,7 @@ async fn serve_caller(
         caller,
         connection,
         retries: PendingRetries::default(),
+        share_sessions: ShareSessions::new(&state.share_sessions),
         first_client_id: OnceLock::new(),
         software: OnceLock::new(),
         state,

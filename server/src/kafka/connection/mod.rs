@@ -21,7 +21,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use protocol::kafka::{Request, RequestHeader, fetch, join_group, produce, sync_group};
+use protocol::kafka::{
+    Request, RequestHeader, fetch, join_group, produce, share_fetch, sync_group,
+};
 use std::pin::pin;
 use std::time::Duration;
 use storage::planted;
@@ -39,8 +41,12 @@ const SHUTDOWN_IDLE: Duration = Duration::from_millis(250);
 const DRAIN_GRACE: Duration = Duration::from_secs(1);
 
 /// The requests that wait for records or for other clients.
-const LONG_POLL_APIS: [i16; 3] =
-    [fetch::Request::KEY, join_group::Request::KEY, sync_group::Request::KEY];
+const LONG_POLL_APIS: [i16; 4] = [
+    fetch::Request::KEY,
+    share_fetch::Request::KEY,
+    join_group::Request::KEY,
+    sync_group::Request::KEY,
+];
 
 type PendingResponses<'a> = FuturesOrdered<BoxFuture<'a, Result<EncodedResponse, CloseReason>>>;
 

@@ -69,7 +69,7 @@ impl Connection {
     }
 
     /// Returns the value of one setting of a resource.
-    pub(super) async fn setting(&mut self, kind: i8, resource: &str, name: &str) -> Option<String> {
+    pub async fn setting(&mut self, kind: i8, resource: &str, name: &str) -> Option<String> {
         let mut request = api::describe_configs::Request::default();
         request.resources.resize_with(1, Default::default);
         request.resources[0].resource_type = kind;

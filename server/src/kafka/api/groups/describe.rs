@@ -4,6 +4,7 @@ use crate::broker::{ClassicError, CurrentGroup, FIRST_EPOCH, member_host};
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{ClassicMember, ClassicState, Group, GroupState, Member, Partitions};
 use crate::error::ErrorKind;
+use crate::kafka::api::share;
 use crate::kafka::errors;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
@@ -74,10 +75,9 @@ pub(in crate::kafka) async fn list(
 ) -> list_groups::Response {
     let mut groups = Vec::new();
     let may_list_all = client.permissions().may_cluster(Operation::Describe);
+    let is_visible = |name: &str| may_list_all || client.may_describe(ResourceKind::Group, name);
     let coordinated = client.broker().groups().coordinated_groups().into_iter();
-    for name in coordinated
-        .filter(|name| may_list_all || client.may_describe(ResourceKind::Group, name.as_str()))
-    {
+    for name in coordinated.filter(|name| is_visible(name.as_str())) {
         let group = match client.broker().groups().current_group(&name).await {
             Ok(group) => group,
             // A partial list would look complete to the client.
@@ -90,20 +90,21 @@ pub(in crate::kafka) async fn list(
         };
         let GroupStateAndType { state, is_classic, protocol_type } = state_and_type(&group);
         let kind = if is_classic { "classic" } else { CONSUMER };
-        let matches_filter = |filter: &[String], value: &str| {
-            filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
-        };
-        if matches_filter(&request.states_filter, state)
-            && matches_filter(&request.types_filter, kind)
-        {
-            groups.push(list_groups::ListedGroup {
-                group_id: name.to_string(),
-                protocol_type,
-                group_state: state.to_owned(),
-                group_type: kind.to_owned(),
-            });
-        }
+        groups.push(list_groups::ListedGroup {
+            group_id: name.to_string(),
+            protocol_type,
+            group_state: state.to_owned(),
+            group_type: kind.to_owned(),
+        });
     }
+    groups.extend(share::groups::list(client).filter(|it| is_visible(&it.group_id)));
+    let matches_filter = |filter: &[String], value: &str| {
+        filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
+    };
+    groups.retain(|it| {
+        matches_filter(&request.states_filter, &it.group_state)
+            && matches_filter(&request.types_filter, &it.group_type)
+    });
     list_groups::Response { groups, ..Default::default() }
 }
 
@@ -320,6 +321,9 @@ pub(in crate::kafka) async fn delete(
     let mut results = Vec::new();
     for name in request.groups_names {
         let result = match client.authorize_group(&name, Operation::Delete) {
+            Ok(group) if client.broker().cluster().metadata().has_queue(&name) => {
+                share::groups::delete(client, &group).await.map_err(|(code, _)| code)
+            }
             Ok(group) => {
                 let result =
                     client.broker().groups().delete(&group, Instant::now() + DELETE_TIMEOUT).await;

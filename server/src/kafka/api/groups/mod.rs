@@ -73,7 +73,7 @@ async fn coordinator_address(
             return Err((client.no_transactions_code(), Some(TRANSACTIONS_DISABLED.to_owned())));
         }
         KEY_TYPE_SHARE => {
-            let message = "share groups are not supported".to_owned();
+            let message = "partition leaders keep the state of share groups".to_owned();
             return Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)));
         }
         _ => {
