@@ -34,6 +34,7 @@ use super::cli::stop::ShutdownSignals;
 use clap::{Args, Subcommand};
 use client::Client;
 use nodes::{NodesArgs, TemporaryCluster, TemporaryClusterOptions};
+use options::queue::QueueBenchArgs;
 use options::transactions::TransactionsArgs;
 use options::{
     ChurnArgs, ConnectionsArgs, DecommissionArgs, EndToEndArgs, FailoverArgs, IdleArgs,
@@ -45,6 +46,7 @@ use report::series::{Run, SeriesReport};
 use scenarios::plan::Plan;
 use scenarios::run::{Job, RunEnvironment, WorkloadKind};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The arguments of `ottla bench`.
 #[derive(Debug, Args)]
@@ -60,6 +62,7 @@ Examples:
   ottla bench produce --server a:8080 --duration 60s --format json
   ottla bench failover --demo --times 30 --fault kill
   ottla bench transactions --demo                            cost of transactions, and small transactions per second
+  ottla bench queue --demo --per-receive 1                   records per second that 64 workers process
   ottla bench work --demo                                    system calls, flushes and bytes per request")]
 pub(super) struct BenchArgs {
     #[command(subcommand)]
@@ -84,6 +87,8 @@ enum BenchCommand {
     Mixed(Box<ScanArgs>),
     /// Measure transactional against idempotent write throughput, and small transactions per second
     Transactions(TransactionsArgs),
+    /// Measure how fast workers process the backlog of a queue, and how much memory the backlog needs
+    Queue(QueueBenchArgs),
     /// Count the flushes, frames and system calls per request; machine load barely affects these counts
     Work(WorkArgs),
     /// Kill, stop and pause leaders; measure the gap in acknowledgements and check for lost records
@@ -108,6 +113,7 @@ impl BenchCommand {
             Self::E2e(_) => "e2e",
             Self::Mixed(_) => "mixed",
             Self::Transactions(_) => "transactions",
+            Self::Queue(_) => "queue",
             Self::Work(_) => "work",
             Self::Failover(_) => "failover",
             Self::Decommission(_) => "decommission",
@@ -141,6 +147,7 @@ pub(super) async fn run(
             run_plan(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
         BenchCommand::Transactions(args) => transactions(&args, client, results, stop).await,
+        BenchCommand::Queue(args) => queue(&args, client, results, stop).await,
         BenchCommand::Work(args) => {
             let options = TemporaryClusterOptions::unsecured(args.engine);
             run_on_temporary_nodes(options, client, results, stop, scenarios::work::run)
@@ -290,6 +297,24 @@ async fn transactions(
     };
     let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
         scenarios::transactions::run(args, &load, nodes, client, output).await
+    };
+    run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
+}
+
+async fn queue(
+    args: &QueueBenchArgs,
+    client: &Client,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
+) -> Result<(), Failure> {
+    let load = Arc::new(args.check()?);
+    let options = TemporaryClusterOptions {
+        auth_mode: args.closed.auth_mode(),
+        round_trip: args.network.round_trip(),
+        ..TemporaryClusterOptions::unsecured(args.engine.clone())
+    };
+    let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
+        scenarios::queue::run(args, &load, nodes, client, output).await
     };
     run_on_temporary_nodes(options, client, results, stop, measure).await.map(drop)
 }

@@ -2,7 +2,9 @@
 
 pub(super) mod auditor;
 pub(super) mod consumer;
+pub(super) mod preload;
 pub(super) mod producer;
+pub(super) mod queue;
 pub(super) mod recorder;
 pub(super) mod schedule;
 pub(super) mod steady;

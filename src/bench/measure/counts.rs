@@ -7,8 +7,10 @@ use client::Call;
 pub(in crate::bench) const FLUSHES: &str = "storage_flushes_total";
 /// The number of frames that brokers sent to each other.
 pub(in crate::bench) const FRAMES: &str = "transport_frames_sent_total";
+/// The size limit of the tail cache.
+pub(in crate::bench) const TAIL_CACHE_LIMIT: &str = "memory_limit_bytes{part=\"tail_cache\"}";
 
-/// Returns the sum of each unlabelled counter over all brokers, or `None` if a broker does not report one.
+/// Returns the sum of each series over all brokers, or `None` if a broker does not report one.
 pub(in crate::bench) async fn counters<const N: usize>(
     target: &Target,
     names: [&str; N],
@@ -26,7 +28,7 @@ pub(in crate::bench) async fn counters<const N: usize>(
     Some(sums)
 }
 
-/// Returns the value of the unlabelled counter whose name ends with `name`.
+/// Returns the value of the series whose name and labels end with `name`.
 fn counter(metrics: &str, name: &str) -> Option<u64> {
     let mut lines = metrics.lines().filter_map(|line| line.split_once(' '));
     let (_, value) = lines.find(|(series, _)| series.ends_with(name))?;

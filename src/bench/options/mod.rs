@@ -1,6 +1,7 @@
 //! The command-line options of the benchmarks, and their validation.
 
 pub(super) mod batch;
+pub(super) mod queue;
 pub(super) mod rate;
 pub(super) mod transactions;
 

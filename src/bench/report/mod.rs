@@ -1,6 +1,7 @@
 //! The result of a run, as a JSON object or as human-readable text.
 
 pub(super) mod compare;
+pub(super) mod queue;
 pub(super) mod series;
 
 use super::load::recorder::Latency;

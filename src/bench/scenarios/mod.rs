@@ -6,6 +6,7 @@ pub(super) mod decommission;
 pub(super) mod failover;
 pub(super) mod idle;
 pub(super) mod plan;
+pub(super) mod queue;
 pub(super) mod run;
 pub(super) mod suite;
 pub(super) mod transactions;

@@ -9,15 +9,15 @@
 //! | `e2e --subscribers` | | producers, and subscribers that each receive every record | as for `e2e` |
 //! | `mixed` | records | producers, and consumers that read the preloaded records | per request and per page |
 
+use crate::bench::load::preload::preload;
 use crate::bench::load::producer::ProducerStopCondition;
-use crate::bench::load::recorder::Recorder;
 use crate::bench::load::schedule::Schedule;
 use crate::bench::load::workers::{WorkerTotals, Workers};
 use crate::bench::measure::baseline::{Baseline, BaselineWorkload};
 use crate::bench::measure::cost::ResourceCost;
 use crate::bench::measure::flow::TrafficStats;
 use crate::bench::measure::meter::{self, Meter, MeterDirection};
-use crate::bench::nodes::{TemporaryCluster, check_disk};
+use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::{DurationArgs, Load, WritePath};
 use crate::bench::report::{ConsumerDeliveryStats, Report};
 use crate::bench::verify::readback::{self, PartitionDigest, Readback};
@@ -27,17 +27,10 @@ use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::size::Count;
 use client::Client;
 use protocol::{PartitionId, TopicName};
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, interval_at};
-
-/// The interval between progress and disk space checks while records are preloaded.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The environment of a run.
 pub(in crate::bench) struct RunEnvironment<'a> {
@@ -181,31 +174,7 @@ pub(in crate::bench) async fn run(
 impl SharedRunState {
     /// Preloads records, then reads them back to verify them and compute their digests.
     async fn preload(&mut self, records: u64, env: &RunEnvironment<'_>) -> Result<(), Failure> {
-        env.output.note(format!("preloading {} records", Count(records)));
-        let per_request = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
-        let requests = records.div_ceil(per_request * u64::from(self.load.producers));
-        let mut workers = Workers::new(&self.target, &self.load, Schedule::untimed());
-        let goal = ProducerStopCondition::Requests(requests);
-        let recorder: Arc<Recorder> = Arc::default();
-        workers.spawn_producers(self.load.producers, goal, None, &self.tracker, &recorder);
-        let mut finished = pin!(workers.join_all());
-        let (mut ticker, mut written) =
-            (interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL), 0);
-        loop {
-            tokio::select! {
-                finished = &mut finished => {
-                    finished?;
-                    break;
-                }
-                _ = ticker.tick() => {
-                    written += recorder.take().records;
-                    env.output.note(format!("         written {}", Count(written)));
-                }
-            }
-            if let Some(nodes) = env.nodes {
-                check_disk(nodes)?;
-            }
-        }
+        preload(&self.target, &self.load, records, &self.tracker, env.nodes, env.output).await?;
         let (acknowledged, unknown) = self.tracker.totals();
         let read_back = readback::read(&self.target, &unknown, env.output).await?;
         Comparison::new(acknowledged, &unknown, &read_back.consumed).check()?;

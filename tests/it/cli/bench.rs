@@ -341,3 +341,26 @@ fn the_transaction_loads_read_back_what_they_committed() {
         assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
     }
 }
+
+#[test]
+fn queue_workers_acknowledge_each_record_of_the_backlog_once() {
+    let report = report(
+        "bench queue --demo --records 90 --record-size 64KiB --workers 4 --duration 5m --memory",
+    );
+    assert_eq!(report["backlog"], 90, "{report}");
+    assert_eq!(report["verified"]["records"], 90, "{report}");
+    assert_eq!(report["ran_dry"], true, "{report}");
+    let resident = |stage: &str| report["memory"][stage][0].as_u64().unwrap();
+    assert!(resident("empty") > resident("at_start"), "the tail cache is filled first: {report}");
+    assert!(report["memory"]["backlog_bytes"].is_u64(), "{report}");
+}
+
+#[test]
+fn a_queue_run_that_ends_on_time_leaves_the_other_records_ready() {
+    // Each receive takes a round trip, so no machine can finish the backlog.
+    let report = report(
+        "bench queue --demo --records 1000 --workers 3 --round-trip 20ms --duration 1s --warm-up 0s",
+    );
+    assert_eq!(report["ran_dry"], false, "{report}");
+    assert!(report["memory"].is_null(), "{report}");
+}
