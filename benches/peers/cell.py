@@ -19,6 +19,9 @@ TAIL_SECONDS = 3
 # Records that may be acknowledged by the same barrier, of a cell: all that are under way at once.
 UNDER_WAY = {"single": 64, "batched": 8192, "transactional": 8192, "small-transactions": 48}
 UNDER_WAY |= {"live": 8192}
+# The records per receive in the queue cells. Each of 64 workers acknowledges that many while it receives the next ones.
+PER_RECEIVE = {"queue-1": 1, "queue-10": 10}
+UNDER_WAY |= {cell: 2 * 64 * records for cell, records in PER_RECEIVE.items()}
 # At a fixed rate, one sync is taken to cover at most the records of this period.
 FIXED_RATE_SYNC_SECONDS = 0.05
 # Two followers receive each record, but one of them may lag behind.
@@ -101,7 +104,8 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
     warm_up = WarmUp(cell, pids, max(settings.warm, cluster.warm_seconds_min), settings.warm_max)
     spans = {"window": f"{settings.seconds}s", "tail": f"{tail}s"}
     delayed_before = cluster.delayed_bytes()
-    with Load(program, cluster, cell, logs=LOGS, rate=settings.rate, **spans) as load:
+    is_queue = cell in PER_RECEIVE
+    with Load(program, cluster, cell, logs=1 if is_queue else LOGS, rate=settings.rate, **spans) as load:
         while warm_up.should_continue(load.event()):
             load.tell("continue")
         load.tell("measure")
@@ -134,7 +138,8 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
     transactions = result["records"] / SMALL_TRANSACTION_RECORDS / result["seconds"]
     under_way = UNDER_WAY.get(cell, max(LOGS, settings.rate * FIXED_RATE_SYNC_SECONDS))
     copies = (cluster.delayed_bytes() - delayed_before) / (result["acknowledged_in_all"] * RECORD_BYTES)
-    waits_for_followers = cell != "catch-up" and cluster.tier != "leader-cache"
+    has_latency = cell != "catch-up" and not is_queue
+    waits_for_followers = has_latency and cluster.tier != "leader-cache"
     is_delayed = copies >= DELAYED_COPIES_MIN and (not waits_for_followers or result["min_ms"] >= cluster.round_trip_ms)
     return {
         "system": cluster.name,
@@ -143,7 +148,8 @@ def watched(program: Path, cluster: Cluster, cell: str, settings: Settings, coun
         **({"transactions_per_second": transactions} if cell == "small-transactions" else {}),
         "records_per_second": result["records"] / result["seconds"],
         "megabytes_per_second": result["records"] * RECORD_BYTES / result["seconds"] / 1e6,
-        **({} if cell == "catch-up" else {key: result[key] for key in ("min_ms", "p50_ms", "p99_ms")}),
+        **({key: result[key] for key in ("min_ms", "p50_ms", "p99_ms")} if has_latency else {}),
+        **({"backlog_lasted": not result["ran_dry"]} if is_queue else {}),
         "warm_up_seconds": warm_up.seconds,
         "plateaued": warm_up.plateaued,
         "round_trip_ms": cluster.round_trip_ms,

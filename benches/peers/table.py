@@ -35,6 +35,7 @@ def lines(report: dict) -> list[str]:
             note = "" if all(run["tier_proven"] for run in runs) else " (tier not proven)"
             note += "" if all(run.get("delay_proven", True) for run in runs) else " (delay not proven)"
             note += "" if all(run["plateaued"] for run in runs) else " (no plateau)"
+            note += "" if all(run.get("backlog_lasted", True) for run in runs) else " (backlog ran dry)"
             failed = sum(run["failed"] for run in runs)
             note += f" ({failed} failed)" if failed else ""
             text.append(f"| {system}{note} | " + " | ".join(values) + " |")

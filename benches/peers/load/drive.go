@@ -37,6 +37,7 @@ type Result struct {
 	P999         float64 `json:"p999_ms"`
 	Acknowledged int64   `json:"acknowledged_in_all"`
 	Stored       int64   `json:"stored"`
+	RanDry       bool    `json:"ran_dry"`
 }
 
 type mark struct {
@@ -83,6 +84,11 @@ func (w *Watch) note(at int, began time.Time, err error) {
 // spans waits through the phases and says when each ends.
 func (w *Watch) spans(spans Spans) Result {
 	w.warmUp()
+	return w.measure(spans)
+}
+
+// measure waits through the phases after the warm-up.
+func (w *Watch) measure(spans Spans) Result {
 	began, before := time.Now(), w.acknowledged.Load()
 	w.open.Store(true)
 	say(mark{"mark", "begin", w.acknowledged.Load()})

@@ -53,6 +53,9 @@ func openNats(ctx context.Context, plan Plan) (System, error) {
 			Name: system.stream(log), Subjects: []string{system.stream(log)},
 			Storage: jetstream.FileStorage, Replicas: len(plan.Nodes),
 		}
+		if perReceive[plan.Cell] > 0 {
+			config.Retention = jetstream.WorkQueuePolicy
+		}
 		err := until(ctx, func() error {
 			// A request that is sent before the servers have elected a leader gets no response.
 			ctx, cancel := context.WithTimeout(ctx, natsRequestTimeout)

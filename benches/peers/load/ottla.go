@@ -85,7 +85,11 @@ func ottlaConfig(tier Tier) map[string]string {
 func (o *ottla) call(
 	ctx context.Context, method, node, path, media string, body []byte, into any,
 ) error {
-	target := "http://" + node + "/v1/topics/" + o.topic + path
+	return o.request(ctx, method, node, "/v1/topics/"+o.topic+path, media, body, into)
+}
+
+func (o *ottla) request(ctx context.Context, method, node, path, media string, body []byte, into any) error {
+	target := "http://" + node + path
 	request, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
 	if err != nil {
 		return err

@@ -36,6 +36,9 @@ const (
 	CatchUp Cell = "catch-up"
 	// EndToEnd: records are written at a fixed rate while consumers read them.
 	EndToEnd Cell = "end-to-end"
+	// QueueOne and QueueTen: workers process a backlog, with one or ten records per receive.
+	QueueOne Cell = "queue-1"
+	QueueTen Cell = "queue-10"
 	// Failover: a record every few milliseconds, while leaders are killed.
 	Failover Cell = "failover"
 )
