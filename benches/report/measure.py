@@ -45,8 +45,26 @@ def run(command: list[str], ottla: Path) -> Json:
     return report
 
 
+def queue_row(report: Json) -> Json:
+    """Returns the figures of `ottla bench queue --memory`. Each stage has the memory of its largest node."""
+    processed, memory = report["processed"], report["memory"]
+    if not processed["latency_ms"]:
+        raise RuntimeError("no record was acknowledged during the measurement")
+    stages = ("at_start", "empty", "with_backlog", "after_workers")
+    return {
+        "records_per_second": processed["records_per_second"],
+        "p99_ms": processed["latency_ms"]["p99"],
+        "broker_cpu_per_million": processed["broker_cpu_seconds_per_million"],
+        "backlog_lasted": not report["ran_dry"],
+        "backlog_mib": memory["backlog_bytes"] / 2**20,
+        **{f"{stage}_mib": max(memory[stage]) / 2**20 for stage in stages},
+    }
+
+
 def bench_row(report: Json) -> Json:
     """Returns the figures of the last run. They describe the reads, if there are any."""
+    if report["bench"] == "queue":
+        return queue_row(report)
     report = report.get("runs", [report])[-1]
     flow = report["read"] or report["written"]
     if not flow["records"]:

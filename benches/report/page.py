@@ -10,7 +10,7 @@ from ratios import ratios
 from results import Results, Row
 
 PAGE = "reference/benchmarks.md"
-SECTION = re.compile(r"<!-- generated: ([a-z-]+) -->\n.*?<!-- end -->", re.DOTALL)
+SECTION = re.compile(r"<!-- generated: ([a-z0-9-]+) -->\n.*?<!-- end -->", re.DOTALL)
 NODES = 3
 
 
@@ -49,6 +49,8 @@ CELLS = {
     "transactional": ("peers", RECORDS, "Records per second with a commit every 100 ms"),
     "small-transactions": ("peers", TRANSACTIONS, "Small transactions per second"),
     "end-to-end": ("end-to-end", P99, "End-to-end p99 in ms (lower is better)"),
+    "queue-1": ("queues", RECORDS, "Records processed per second, one per receive"),
+    "queue-10": ("queues", RECORDS, "Records processed per second, 10 per receive"),
 }
 
 
@@ -89,6 +91,20 @@ def sizing_table(results: Results) -> str:
     return table(["load", "share of one core"], "lr", rows)
 
 
+def backlog_table(results: Results) -> str:
+    columns = (
+        Column("MiB of a new node", "at_start_mib"),
+        Column("MiB with an empty queue and a full tail cache", "empty_mib"),
+        Column("MiB with the backlog", "with_backlog_mib"),
+        Column("MiB after the workers ran", "after_workers_mib"),
+        RECORDS,
+        P99,
+        BROKER_CPU,
+    )
+    row = results.row("queues", plan.BACKLOG.name)
+    return table(["figure", label(row)], "lr", [[column.title, column.text(row)] for column in columns if row.rounds])
+
+
 def bench_table(results: Results, part: str) -> str:
     options = {measurement.name: measurement.options for measurement in plan.PARTS[part]}
     rows = [
@@ -115,7 +131,7 @@ def comparison(results: Results, cell: str, docs: Path) -> str:
 
 
 def render(results: Results, docs: Path) -> None:
-    summaries = {"ratios": ratio_table, "runs": run_table, "sizing": sizing_table}
+    summaries = {"ratios": ratio_table, "runs": run_table, "sizing": sizing_table, "backlog": backlog_table}
 
     def section(match: re.Match[str]) -> str:
         name = match[1]

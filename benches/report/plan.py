@@ -13,10 +13,12 @@ class Bench:
 
     name: str
     options: str
+    has_baseline: bool = True
 
     def arguments(self, short: bool) -> list[str]:
         timing = "--duration 3s --warm-up 1s" if short else "--duration 15s --warm-up 3s"
-        return f"{self.options} --demo --no-baseline {timing}".split()
+        baseline = "--no-baseline" if self.has_baseline else ""
+        return f"{self.options} --demo {baseline} {timing}".split()
 
 
 @dataclass(frozen=True)
@@ -49,6 +51,11 @@ def end_to_end(system: str, *steps: str) -> Peer:
     return Peer(system, steps, tiers, "--round-trip 2ms --rate 1000", short_seconds=10)
 
 
+def work_queue(system: str) -> Peer:
+    steps = (f"{FSYNC}:queue-1:4", f"{FSYNC}:queue-10:4")
+    return Peer(system, steps, (f"{CACHE}:queue-1", f"{CACHE}:queue-10"), short_seconds=3)
+
+
 DISTANT = f"produce --round-trip {ROUND_TRIP_MS}ms -p 1"
 SINGLE = "produce --path single --producers 64"
 LONE = Bench("One record at a time", f"{DISTANT} --batch 1 --producers 1")
@@ -59,6 +66,7 @@ MANY_PARTITIONS = Bench("Single records, 64 partitions", f"{SINGLE} -p 64")
 BATCHES = Bench("Batches of 64 KiB, 16 partitions", "produce --producers 32")
 JSON = Bench("JSON, 1,000 records per request", "produce --path json --batch 1000 -p 6 --producers 8")
 HALF_RATE = Bench("Single records at half of the maximum rate", f"{SINGLE} --rate 50%")
+BACKLOG = Bench("A backlog of 10 million records", "queue --records 10000000 --memory", has_baseline=False)
 
 PARTS: dict[str, tuple[Bench | Peer, ...]] = {
     "round-trip": (LONE, STEADY, WINDOW),
@@ -104,4 +112,5 @@ PARTS: dict[str, tuple[Bench | Peer, ...]] = {
         end_to_end("nats"),
         end_to_end("rabbitmq"),
     ),
+    "queues": (work_queue("ottla"), work_queue("nats"), work_queue("rabbitmq"), BACKLOG),
 }

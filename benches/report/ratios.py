@@ -11,7 +11,7 @@ RATE = "records_per_second"
 
 @dataclass
 class Ratio:
-    """A figure of one row, divided by the highest such figure among the reference rows."""
+    """A figure of one row, divided by the highest such figure among the reference rows, if there are any."""
 
     label: str
     key: str
@@ -24,7 +24,7 @@ class Ratio:
         """Returns `None` unless all rows were measured, because a missing reference might have been the best."""
         own = self.row.value(self.key)
         references = [row.value(self.key) or 0 for row in self.references]
-        return own / max(references) if own is not None and all(references) else None
+        return own / max(references, default=1) if own is not None and all(references) else None
 
     def cells(self) -> list[str]:
         value = self.value()
@@ -42,6 +42,10 @@ def ratios(results: Results) -> list[Ratio]:
 
     def against_kafka(tier: str, cell: str) -> tuple[Row, list[Row]]:
         return peer("ottla-kafka", tier, cell), [peer("kafka", CACHE, cell)]
+
+    def against_queues(cell: str) -> tuple[Row, list[Row]]:
+        own, *others = (results.row("queues", system, FSYNC, cell) for system in ("ottla", "nats", "rabbitmq"))
+        return own, others
 
     lone, steady, window = (results.row("round-trip", one.name) for one in (plan.LONE, plan.STEADY, plan.WINDOW))
     ideal = Row("ideal", "", [{"requests_per_second": plan.BATCHES_IN_FLIGHT * 1000 / plan.ROUND_TRIP_MS}])
@@ -92,5 +96,17 @@ def ratios(results: Results) -> list[Ratio]:
         Ratio(
             "Small transactions per second with fsync, against Kafka with its defaults",
             "transactions_per_second", *against_kafka(FSYNC, "small-transactions"), at_least=1.0,
+        ),
+        Ratio(
+            "Queue over HTTP with fsync, 10 records per receive, against the better of NATS and RabbitMQ",
+            RATE, *against_queues("queue-10"), at_least=2.0,
+        ),
+        Ratio(
+            "Queue over HTTP with fsync, one record per receive, against the better of NATS and RabbitMQ",
+            RATE, *against_queues("queue-1"), at_least=1.0,
+        ),
+        Ratio(
+            "MiB per node that a backlog of 10 million records adds to an empty queue",
+            "backlog_mib", results.row("queues", plan.BACKLOG.name), [], at_most=20,
         ),
     ]

@@ -9,7 +9,12 @@ from typing import Any
 from plan import PARTS
 
 Json = dict[str, Any]
-CHECKS = {"plateaued": "no plateau", "tier_proven": "tier not proven", "delay_proven": "delay not proven"}
+CHECKS = {
+    "plateaued": "no plateau",
+    "tier_proven": "tier not proven",
+    "delay_proven": "delay not proven",
+    "backlog_lasted": "backlog ran dry",
+}
 
 
 @dataclass
