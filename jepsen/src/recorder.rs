@@ -2,12 +2,14 @@
 //! time order.
 
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{BTreeMap, HashMap};
+use protocol::api::ReceiptStatus;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::history::queue::{Action, Delivery, QueueStep};
 use crate::history::transaction::Step;
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
 use crate::index::OpKind;
@@ -35,6 +37,9 @@ struct Counts {
     /// Commits that were acknowledged, by group.
     commits: BTreeMap<String, u64>,
     transactions: Tally,
+    /// The confirmed decisions of a queue's workers.
+    decisions: u64,
+    long_locks: BTreeSet<Delivery>,
 }
 
 impl Counts {
@@ -115,6 +120,30 @@ impl Recorder {
     /// Returns the number of commits (`ok`) and aborts (`fail`) so far in the `transactions` workload.
     pub fn transactions(&self) -> Tally {
         self.lock().counts.transactions
+    }
+
+    /// Writes one step of the `queues` workload.
+    pub fn record_queue_step(&self, step: QueueStep) {
+        if let QueueStep::Settled(action, delivery, status) = &step {
+            let counts = &mut self.lock().counts;
+            counts.decisions += u64::from(*status == ReceiptStatus::Ok);
+            if *action == Action::Extend {
+                counts.long_locks.insert(delivery.clone());
+            } else if *action == Action::Release && *status != ReceiptStatus::Unknown {
+                counts.long_locks.remove(delivery);
+            }
+        }
+        self.record(Process::Observer, Kind::Info, Operation::Queue(step), Detail::default());
+    }
+
+    /// Returns the number of confirmed decisions so far in the `queues` workload.
+    pub(crate) fn decisions(&self) -> u64 {
+        self.lock().counts.decisions
+    }
+
+    /// Returns the deliveries whose locks may have been extended, and are not known to be released.
+    pub(crate) fn long_locks(&self) -> Vec<Delivery> {
+        self.lock().counts.long_locks.iter().cloned().collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -99,6 +99,14 @@ names! {
     DuplicateOutput "duplicate-output" "a record of a transaction was stored twice, or an input was copied twice",
     StableOffsetBack "stable-offset-back" "a last stable offset moved backwards",
     StuckStableOffset "stuck-stable-offset" "a transaction still blocks a partition long after its timeout",
+    LostJob "lost-job" "a record of a queue was neither acknowledged, dead-lettered nor expired",
+    FinishedRedelivered "finished-redelivered" "a record was delivered after its confirmed acknowledgement or rejection",
+    WrongDeliveryCount "wrong-delivery-count" "a delivery count did not rise, or exceeded the limit",
+    BrokenLock "broken-lock" "a record was delivered while another worker held its lock",
+    KeyOutOfOrder "key-out-of-order" "a record was delivered before an earlier one with its key was finished",
+    WrongDeadLetter "wrong-dead-letter" "a dead letter has no cause, has a wrong delivery count, or is a duplicate",
+    WrongQueueTotals "wrong-queue-totals" "the totals of a queue contradict what its workers saw",
+    StuckQueue "stuck-queue" "a queue in a healthy cluster does not finish its records",
 }
 
 impl Name {
@@ -164,11 +172,20 @@ impl Name {
             | Name::LostOutput
             | Name::DuplicateOutput
             | Name::StableOffsetBack
-            | Name::StuckStableOffset => false,
+            | Name::StuckStableOffset
+            | Name::LostJob
+            | Name::FinishedRedelivered
+            | Name::WrongDeliveryCount
+            | Name::BrokenLock
+            | Name::KeyOutOfOrder
+            | Name::WrongDeadLetter
+            | Name::WrongQueueTotals
+            | Name::StuckQueue => false,
         }
     }
 
     /// Returns the name of this anomaly in `jepsen.tests.kafka`, or `None` if that checker does not detect it.
+    #[expect(clippy::too_many_lines, reason = "the match lists every anomaly")]
     pub fn jepsen_name(self) -> Option<&'static str> {
         match self {
             Name::InconsistentOffsets
@@ -233,7 +250,15 @@ impl Name {
             | Name::LostOutput
             | Name::DuplicateOutput
             | Name::StableOffsetBack
-            | Name::StuckStableOffset => None,
+            | Name::StuckStableOffset
+            | Name::LostJob
+            | Name::FinishedRedelivered
+            | Name::WrongDeliveryCount
+            | Name::BrokenLock
+            | Name::KeyOutOfOrder
+            | Name::WrongDeadLetter
+            | Name::WrongQueueTotals
+            | Name::StuckQueue => None,
         }
     }
 

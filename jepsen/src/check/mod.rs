@@ -6,6 +6,7 @@
 //! | stricter rules for records | `nonlinear_append` … `refused_inside` |
 //! | stricter rules for groups and metadata | `two_owners` … `nonlinear_register` |
 //! | rules for transactions | `transactions` |
+//! | rules for queues | `queues` |
 //! | the cluster's guarantees during a fault | `broken_promise` |
 //!
 //! Offsets determine the order of records, so only the two register checks need to search for an order. All other
@@ -39,6 +40,7 @@ mod nonmonotonic_send;
 mod outcomes;
 mod poll_skip;
 mod precommitted_read;
+mod queues;
 mod redelivered;
 mod refused_inside;
 mod register;
@@ -105,6 +107,7 @@ const CHECKS: &[fn(&Index) -> Findings] = &[
     redelivered::check,
     fault_guarantees::check,
     transactions::check,
+    queues::check,
 ];
 
 /// Runs all checks on a history and returns the summary with the verdict.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::anomaly::{Anomaly, Findings, Name};
 use super::outcomes::Outcomes;
-use super::transactions;
 use super::zombie_write::count_fenced;
+use super::{queues, transactions};
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
 use crate::index::{FINAL_PROCESS_FIRST, Index, OpKind, Source};
 
@@ -147,6 +147,7 @@ impl Summary {
 
 fn operations(index: &Index) -> BTreeMap<&'static str, Outcomes> {
     let mut operations: BTreeMap<&'static str, Outcomes> = transactions::outcomes(index);
+    operations.extend(queues::outcomes(index));
     for op in index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST) {
         let name = match op.act {
             OpKind::Send => "send",
@@ -243,6 +244,7 @@ fn inconclusive_reasons(
         }
     }
     reasons.extend(transactions::inconclusive_reason(index));
+    reasons.extend(queues::inconclusive_reason(index));
     reasons.extend(missing_final_reads(index, header));
     reasons
 }

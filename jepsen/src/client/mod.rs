@@ -14,6 +14,7 @@ mod group;
 mod http;
 mod kafka;
 pub mod payload;
+mod queue;
 pub(crate) mod tls;
 mod topic;
 mod transaction;

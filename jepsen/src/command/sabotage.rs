@@ -90,7 +90,13 @@ fn run_trials(arguments: &Arguments) -> io::Result<Table> {
         seed: arguments.seed.unwrap_or_else(|| u64::from(rand::rng().random::<u32>())),
     };
     let all: Vec<&Trial> = TRIALS.iter().collect();
-    let workloads = [Workload::Log, Workload::Idempotent, Workload::Group, Workload::Transactions];
+    let workloads = [
+        Workload::Log,
+        Workload::Idempotent,
+        Workload::Group,
+        Workload::Transactions,
+        Workload::Queues,
+    ];
     let controls = workloads.into_iter().map(|workload| BugSearch::Control(workload, &all));
     let bugs = trials.into_iter().map(BugSearch::Bug);
     let with_controls = arguments.only.is_empty() || arguments.only.iter().any(|it| it == CONTROL);

@@ -20,6 +20,7 @@ mod line;
 mod micro;
 mod nemesis;
 mod operation;
+pub mod queue;
 mod reader;
 mod replica;
 pub mod transaction;

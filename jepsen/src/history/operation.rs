@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::queue::QueueStep;
 use super::transaction::Step;
 use super::{Commit, Committed, Fault, GroupView, Key, Membership, Micro, Replica, State};
 
@@ -82,6 +83,8 @@ pub enum Operation {
     State(State),
     /// `transaction` of the process `observer`: a step of the `transactions` workload.
     Transaction(Step),
+    /// `queue` of the process `observer`: a step of the `queues` workload.
+    Queue(QueueStep),
 }
 
 impl Operation {
@@ -113,6 +116,7 @@ impl Operation {
             Operation::Fault(fault) => &fault.name,
             Operation::State(_) => "state",
             Operation::Transaction(_) => "transaction",
+            Operation::Queue(_) => "queue",
         }
     }
 

@@ -66,6 +66,9 @@ impl Builder {
             (_, Operation::Transaction(step)) => {
                 self.index.transaction_steps.push((event_index(event.index), step.clone()));
             }
+            (_, Operation::Queue(step)) => {
+                self.index.queue_steps.push((event_index(event.index), step.clone()));
+            }
             (Process::Client(process), _) => self.client_event(process, event),
             (Process::Nemesis | Process::Observer, _) => {}
         }

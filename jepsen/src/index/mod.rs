@@ -30,6 +30,7 @@ pub use names::Names;
 pub use op::{IndexedSend, Mark, MarkKind, Op, OpId, OpKind, SendDetail};
 pub use reading::Reading;
 
+use crate::history::queue::QueueStep;
 use crate::history::transaction::Step;
 use crate::history::{
     Fault, Header, InvalidRecord, Key, Outcome, Reader, ReaderError, State, Tail,
@@ -78,6 +79,7 @@ pub struct Index {
     send_details: Vec<(OpId, SendDetail)>,
     group_polls: Vec<(OpId, u32, u32)>,
     transaction_steps: Vec<(u32, Step)>,
+    queue_steps: Vec<(u32, QueueStep)>,
 }
 
 impl Index {
@@ -147,6 +149,11 @@ impl Index {
     /// Returns the steps of the `transactions` workload, each with its event index.
     pub fn transaction_steps(&self) -> &[(u32, Step)] {
         &self.transaction_steps
+    }
+
+    /// Returns the steps of the `queues` workload, each with its event index.
+    pub fn queue_steps(&self) -> &[(u32, QueueStep)] {
+        &self.queue_steps
     }
 
     /// Returns the first value that was observed at an offset of a partition.

@@ -85,7 +85,8 @@ impl OpKind {
             | Operation::ReplicaDump(_)
             | Operation::Fault(_)
             | Operation::State(_)
-            | Operation::Transaction(_) => OpKind::Other,
+            | Operation::Transaction(_)
+            | Operation::Queue(_) => OpKind::Other,
         }
     }
 

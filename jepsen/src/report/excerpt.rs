@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 
 use crate::check::Summary;
+use crate::history::queue::QueueStep;
 use crate::history::transaction::Step;
 use crate::history::{Event, Kind, Micro, Operation, Reader, ReaderError};
 
@@ -90,6 +91,9 @@ fn describe_event(event: &Event) -> String {
         }
         Operation::Transaction(Step::Final(state)) => {
             format!("final read of the transaction topics; copiers at {:?}", state.offsets.values())
+        }
+        Operation::Queue(QueueStep::Final(state)) => {
+            format!("final read of the queue; {} dead letters", state.dead_letters.len())
         }
         other => match other.micros() {
             Some(micros) => micros.iter().map(describe_micro).collect::<Vec<_>>().join("; "),

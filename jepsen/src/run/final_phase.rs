@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, name_of};
 use crate::environment::ProcessState;
 use crate::fault::InjectionError;
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Workload, read_transaction_topics};
+use crate::workload::{Workload, drain_queue, read_transaction_topics};
 
 /// How long the cluster may take to recover.
 pub(super) const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -37,7 +37,7 @@ impl FinalPhase {
         self.heal().await?;
         self.reader.write_all().await?;
         self.reader.read_all(0).await?;
-        self.read_transactions().await?;
+        self.read_extra_topics().await?;
         print_progress(
             &self.reader.recorder,
             "final phase: stopping all nodes and reading their disks",
@@ -49,14 +49,20 @@ impl FinalPhase {
         );
         self.heal().await?;
         self.reader.read_all(1).await?;
-        self.read_transactions().await
+        self.read_extra_topics().await
     }
 
-    async fn read_transactions(&self) -> Result<(), InjectionError> {
-        if self.workload != Workload::Transactions {
-            return Ok(());
-        }
-        let result = read_transaction_topics(&self.reader.client, &self.reader.recorder).await;
+    async fn read_extra_topics(&self) -> Result<(), InjectionError> {
+        let (client, recorder) = (&self.reader.client, &self.reader.recorder);
+        let result = match self.workload {
+            Workload::Transactions => read_transaction_topics(client, recorder).await,
+            Workload::Queues => Box::pin(drain_queue(client, recorder)).await,
+            Workload::Log
+            | Workload::Idempotent
+            | Workload::Group
+            | Workload::Compacted
+            | Workload::Topics => Ok(()),
+        };
         result.map_err(InjectionError::Lasting)
     }
 

@@ -18,11 +18,15 @@ const COMMITS_MIN: u64 = 10;
 /// The required numbers of committed and aborted transactions.
 const TRANSACTION_COMMITS_MIN: u64 = 100;
 const TRANSACTION_ABORTS_MIN: u64 = 15;
+/// The required number of confirmed decisions of a queue's workers.
+const QUEUE_DECISIONS_MIN: u64 = 300;
 
 /// Returns the required number of successful operations of each kind.
 const fn required_operations(workload: Workload) -> &'static [(OpKind, u64)] {
     match workload {
-        Workload::Log | Workload::Transactions => &[(OpKind::Send, 150), (OpKind::Poll, 100)],
+        Workload::Log | Workload::Transactions | Workload::Queues => {
+            &[(OpKind::Send, 150), (OpKind::Poll, 100)]
+        }
         Workload::Idempotent | Workload::Compacted => &[(OpKind::Send, 150)],
         Workload::Group => &[(OpKind::Send, 150), (OpKind::Poll, 150), (OpKind::Group, 150)],
         Workload::Topics => &[(OpKind::Send, 150), (OpKind::Metadata, 10)],
@@ -51,6 +55,7 @@ pub(super) async fn wait_reached(
                 let ended = recorder.transactions();
                 ended.ok >= TRANSACTION_COMMITS_MIN && ended.fail >= TRANSACTION_ABORTS_MIN
             }
+            Workload::Queues => recorder.decisions() >= QUEUE_DECISIONS_MIN,
             Workload::Log | Workload::Topics => true,
         };
         if done { Ok(()) } else { Err(workload.to_string()) }

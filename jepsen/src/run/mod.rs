@@ -49,7 +49,7 @@ use crate::history::{Header, Key};
 use crate::index::OpKind;
 use crate::recorder::{Recorder, Tally};
 use crate::timeouts::ScaledDeadline;
-use crate::workload::{Load, LoadConfig, Workload, create_transaction_topics};
+use crate::workload::{Load, LoadConfig, Workload, create_queue, create_transaction_topics};
 use executor::FaultExecutor;
 use final_phase::{DEGRADED_HEAL_TIMEOUT, FinalPhase, HEAL_TIMEOUT};
 use progress::{STATUS_INTERVAL, print_status};
@@ -65,7 +65,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const VOLUME_BYTES: u64 = 1 << 30;
 /// The default server flags: small segments, to exercise segment rolls and file recycling.
 const DEFAULT_FLAGS: &[&str] = &["--segment-bytes", "1048576"];
-/// The server flags for compaction: minimal segments and frequent checks, because only sealed segments are compacted.
+/// The server flags for compaction and checkpoints, which both need sealed segments: minimal segments and frequent checks.
 const COMPACTION_FLAGS: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
 
 /// The settings of a run.
@@ -225,8 +225,10 @@ pub(crate) fn server_under_test(settings: &Settings) -> ServerUnderTest {
         binary: settings.binary.clone(),
         engine: settings.engine.clone(),
         flags: if settings.flags.is_empty() {
-            let flags = if matches!(settings.workload, Workload::Compacted | Workload::Transactions)
-            {
+            let flags = if matches!(
+                settings.workload,
+                Workload::Compacted | Workload::Transactions | Workload::Queues
+            ) {
                 COMPACTION_FLAGS
             } else {
                 DEFAULT_FLAGS
@@ -247,6 +249,7 @@ async fn prepare_topics(workload: Workload, client: &Client) -> io::Result<()> {
     match workload {
         Workload::Compacted => enable_compaction(client).await,
         Workload::Transactions => create_transaction_topics(client).await.map_err(io::Error::other),
+        Workload::Queues => create_queue(client).await.map_err(io::Error::other),
         Workload::Log | Workload::Idempotent | Workload::Group | Workload::Topics => Ok(()),
     }
 }

@@ -104,6 +104,15 @@ const fn transactions(
     Trial { workload: Workload::Transactions, partitions: 1, load: 20, ..log(bug, acts, signs) }
 }
 
+/// Returns a trial with a queue. Its clients hold long locks and block dead letters on their own.
+const fn queues(
+    bug: &'static str,
+    acts: &'static [(u64, Kind, u64)],
+    signs: &'static [Symptom],
+) -> Trial {
+    Trial { workload: Workload::Queues, partitions: 1, load: 15, ..log(bug, acts, signs) }
+}
+
 /// Restarts that make every replica restore its checkpoint.
 const RESTARTS: &[(u64, Kind, u64)] =
     &[(8_000, Kind::RollingRestart, 300), (12_000, Kind::RollingRestart, 300)];
@@ -422,6 +431,25 @@ pub const TRIALS: &[Trial] = &[
     transactions("late-end-taken", &[], NOT_ATOMIC),
     transactions("timeout-keeps-epoch", &[], NOT_ATOMIC),
     transactions("aborted-supersedes", &[], NOT_ATOMIC),
+    queues(
+        "settle-before-commit",
+        &[
+            (2_000, Kind::IsolateLeader, 300),
+            (5_000, Kind::IsolateLeader, 300),
+            (8_000, Kind::IsolateLeader, 300),
+            (11_000, Kind::IsolateLeader, 300),
+            (14_000, Kind::IsolateLeader, 300),
+        ],
+        &[Symptom::Anomaly(Name::FinishedRedelivered)],
+    ),
+    queues(
+        "unfinished-not-checkpointed",
+        &[(6_000, Kind::KillAll, 300), (11_000, Kind::KillAll, 300), (16_000, Kind::KillAll, 300)],
+        &[Symptom::Anomaly(Name::LostJob), Symptom::Anomaly(Name::WrongQueueTotals)],
+    ),
+    queues("dead-before-dead-letter", &[], &[Symptom::Anomaly(Name::LostJob)]),
+    queues("deliveries-forgotten", RESTARTS, &[Symptom::Anomaly(Name::WrongDeliveryCount)]),
+    queues("locks-forgotten", RESTARTS, &[Symptom::Anomaly(Name::BrokenLock)]),
 ];
 
 impl fmt::Display for Trial {

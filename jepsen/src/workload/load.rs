@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::pace::OperationSchedule;
-use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, transactions};
+use super::{AdminWorker, Consumer, LoadConfig, Workload, Writer, queues, transactions};
 use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
@@ -73,6 +73,9 @@ impl Load {
         if config.workload == Workload::Transactions {
             transactions::start(config.seed, (http, kafka), source, recorder, (&mut tasks, &stop))?;
         }
+        if config.workload == Workload::Queues {
+            queues::start(config.seed, http, source, recorder, (&mut tasks, &stop))?;
+        }
         Ok(Self { stop, tasks, values })
     }
 
@@ -93,7 +96,8 @@ fn role_of(workload: Workload, slot: u32) -> ClientRole {
         | Workload::Group
         | Workload::Compacted
         | Workload::Topics
-        | Workload::Transactions => ClientRole::Write,
+        | Workload::Transactions
+        | Workload::Queues => ClientRole::Write,
     }
 }
 

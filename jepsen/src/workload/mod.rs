@@ -6,6 +6,7 @@ mod consumer;
 mod load;
 mod pace;
 mod producer;
+mod queues;
 mod transactions;
 mod writer;
 
@@ -14,6 +15,7 @@ use std::fmt;
 
 pub use load::Load;
 pub(crate) use pace::seeded_rng;
+pub use queues::{QueueClient, create_queue, drain_queue};
 pub use transactions::{create_transaction_topics, read_transaction_topics};
 pub(crate) use writer::with_state;
 
@@ -49,6 +51,8 @@ pub enum Workload {
     Topics,
     /// Clients append and read. Additional clients write, copy and read transactions on two topics of their own.
     Transactions,
+    /// Clients append and read. Additional clients fill a queue on a topic of their own, and work on its records.
+    Queues,
 }
 
 impl fmt::Display for Workload {
@@ -60,6 +64,7 @@ impl fmt::Display for Workload {
             Self::Compacted => "compacted",
             Self::Topics => "topics",
             Self::Transactions => "transactions",
+            Self::Queues => "queues",
         })
     }
 }
@@ -82,7 +87,7 @@ impl Workload {
         header.kept = match self {
             // Retention or compaction deletes records in these workloads.
             Self::Topics | Self::Compacted => RetentionMode::Limited,
-            Self::Log | Self::Idempotent | Self::Group | Self::Transactions => {
+            Self::Log | Self::Idempotent | Self::Group | Self::Transactions | Self::Queues => {
                 RetentionMode::UntilTrimmed
             }
         };

@@ -1,0 +1,60 @@
+//! The checks of the `queues` workload.
+//!
+//! They use only the order of events, and never compare clocks. A request with an unknown outcome may take effect at any
+//! later time, so it can excuse an observation but never demand one.
+
+mod deliveries;
+mod final_state;
+mod records;
+
+use std::collections::BTreeMap;
+
+use protocol::api::ReceiptStatus;
+
+use super::anomaly::Findings;
+use super::outcomes::Outcomes;
+use crate::history::queue::{FinalState, QueueStep};
+use crate::index::Index;
+use crate::workload::Workload;
+use records::{Checker, Records};
+
+pub(super) fn check(index: &Index) -> Findings {
+    let (mut checker, mut records) = (Checker::new(index), Records::default());
+    for steps in index.queue_steps().split_inclusive(|(_, it)| matches!(it, QueueStep::Final(_))) {
+        records.extend(steps);
+        checker.check_final_state(&records);
+    }
+    checker.check_deliveries(&records);
+    checker.findings
+}
+
+/// Counts the workers' decisions by outcome.
+pub(super) fn outcomes(index: &Index) -> BTreeMap<&'static str, Outcomes> {
+    let mut all: BTreeMap<&'static str, Outcomes> = BTreeMap::new();
+    for (_, step) in index.queue_steps() {
+        let QueueStep::Settled(action, _, status) = step else { continue };
+        let outcomes = all.entry(action.name()).or_default();
+        match status {
+            ReceiptStatus::Ok => outcomes.ok += 1,
+            ReceiptStatus::LockLost => outcomes.fail += 1,
+            ReceiptStatus::Unknown => outcomes.info += 1,
+        }
+    }
+    all
+}
+
+/// Returns why a history with a queue proves too little, if it does.
+pub(super) fn inconclusive_reason(index: &Index) -> Option<String> {
+    let has_work = |state: &FinalState| {
+        !state.dead_letters.is_empty()
+            && state.partitions.iter().any(|it| it.counts.acknowledged_total > 0)
+    };
+    let mut steps = index.queue_steps().iter();
+    let is_conclusive =
+        steps.any(|(_, it)| matches!(it, QueueStep::Final(state) if has_work(state)));
+    (index.header.workload == Workload::Queues.to_string() && !is_conclusive)
+        .then(|| "no final read shows both acknowledged records and dead letters".to_owned())
+}
+
+#[cfg(test)]
+mod tests;
