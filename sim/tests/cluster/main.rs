@@ -9,6 +9,8 @@
 //!     ├── operation ── lost disks, brokers that join and leave, upgrades
 //!     ├── drill ─── guarantees that histories cannot show
 //!     ├── transaction_drill ── rare interleavings of transactions
+//!     ├── queue_drill ── failures while a record of a queue is in a particular state
+//!     ├── history ─ checks what the clients saw
 //!     ├── outside ─ how clients and attackers reach the nodes
 //!     ├── sasl ──── clients that authenticate with a password
 //!     ├── membership ── invariants of Raft group membership
@@ -31,13 +33,14 @@
 mod cluster;
 mod copies;
 mod faults;
+mod history;
 mod member;
 mod membership;
 mod outside;
 mod round;
 mod sasl;
 
-use cluster::{Cluster, TransactionDrill};
+use cluster::{Cluster, QueueDrill, TransactionDrill};
 use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
@@ -68,13 +71,17 @@ async fn simulate(run: Run) -> Summary {
     cluster.start_all().await;
     cluster.settle().await;
     let mut totals = round::Totals::default();
-    let drills = TransactionDrill::selected();
+    let (drills, queue_drills) = (TransactionDrill::selected(), QueueDrill::selected());
     while trace.seconds() < time.as_secs_f64() {
-        if drills.is_empty() {
+        if drills.is_empty() && queue_drills.is_empty() {
             Round::random(&mut rng, totals.rounds).run(&mut cluster, &mut totals).await;
         }
         for drill in &drills {
             cluster.transaction_drill(*drill, totals.rounds).await;
+            totals.rounds += 1;
+        }
+        for drill in &queue_drills {
+            cluster.queue_drill(*drill, totals.rounds).await;
             totals.rounds += 1;
         }
     }

@@ -2,33 +2,30 @@
 
 use crate::cluster::{Cluster, Operation};
 use crate::copies::read_replica;
+use crate::history::{HISTORY, check_history};
 use crate::member::{http_of, kafka_of};
-use jepsen::check::{Summary, Verdict, check};
+use jepsen::check::Summary;
 use jepsen::client::{Client, Failure, MemberAssignment};
 use jepsen::cluster::name_of;
-use jepsen::history::{Header, Key, Partition, Reader};
-use jepsen::index::Index;
+use jepsen::history::queue::QueueStep;
+use jepsen::history::{Header, Key, Partition};
 use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
 use jepsen::workload::{
-    Load, LoadConfig, Workload, create_transaction_topics, read_transaction_topics,
+    Load, LoadConfig, Workload, create_queue, create_transaction_topics, drain_queue,
+    read_transaction_topics,
 };
 use protocol::TopicName;
 use raft::NodeId;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
-use std::fmt::Write;
-use std::fs::{self, File};
-use std::io::BufReader;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// The file that a round's history is written to.
-const HISTORY: &str = "history.ndjson";
 /// The broker-side timeout of each request, which matches that of real runs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the clients continue after all faults are repaired.
@@ -40,10 +37,8 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_mins(1);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum failover time for an unresponsive node, even after many recent elections.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
-/// The maximum number of examples shown per anomaly.
-const SHOWN_MAX: usize = 5;
 /// The workloads that a round draws from.
-const WORKLOADS: [Workload; 7] = [
+const WORKLOADS: [Workload; 8] = [
     Workload::Log,
     Workload::Idempotent,
     Workload::Group,
@@ -51,6 +46,7 @@ const WORKLOADS: [Workload; 7] = [
     Workload::Compacted,
     Workload::Topics,
     Workload::Transactions,
+    Workload::Queues,
 ];
 /// The environment variable that selects one workload for all rounds.
 const WORKLOAD_VARIABLE: &str = "SIM_WORKLOAD";
@@ -99,8 +95,9 @@ impl Round {
     pub fn random(rng: &mut StdRng, number: u64) -> Self {
         let drawn = WORKLOADS[rng.random_range(0..WORKLOADS.len())];
         let workload = selected_workload().unwrap_or(drawn);
-        // The transactional clients come on top of these.
-        let (clients, rate) = if workload == Workload::Transactions { (4, 10) } else { (8, 40) };
+        // The clients of transactions and queues come on top of these.
+        let has_extra_clients = matches!(workload, Workload::Transactions | Workload::Queues);
+        let (clients, rate) = if has_extra_clients { (4, 10) } else { (8, 40) };
         Self {
             number,
             config: LoadConfig { workload, clients, rate, seed: rng.random() },
@@ -139,9 +136,13 @@ impl Round {
         cluster.create_topic(&topic, self.partitions, setting).await;
         let (http, _) = self.clients(&topic, cluster.nodes(), cluster);
         let has_transactions = config.workload == Workload::Transactions;
+        let has_queue = config.workload == Workload::Queues;
         let extra_topics = http.transaction_topics().map(|name| TopicName::new(&name).unwrap());
         if has_transactions {
             create_transaction_topics(&http).await.unwrap();
+            cluster.settle().await;
+        } else if has_queue {
+            create_queue(&http).await.unwrap();
             cluster.settle().await;
         }
 
@@ -152,6 +153,9 @@ impl Round {
         let keys = self.keys();
         let load = Load::start(*config, (&http, &kafka), None, &keys, &recorder).unwrap();
         cluster.inject_faults(*time).await;
+        if has_queue {
+            recorder.record_queue_step(QueueStep::ClockShifted(cluster.clock_shift_ms));
+        }
         sleep(COOLDOWN).await;
         let values = load.stop().await;
         cluster.settle().await;
@@ -163,21 +167,17 @@ impl Round {
             FinalReader::new(seed, (http.clone(), None), targets, values, final_recorder);
         reader.write_all().await.unwrap();
         reader.read_all(0).await.unwrap();
-        if has_transactions {
-            read_transaction_topics(&http, &recorder).await.unwrap();
-        }
+        self.read_extra_topics(&http, &recorder).await;
         self.compare_disks(&topic, cluster, &mut reader);
         if self.ends_with_blackout {
             cluster.lose_quorum().await;
             cluster.blackout();
             cluster.settle().await;
             reader.read_all(1).await.unwrap();
-            if has_transactions {
-                read_transaction_topics(&http, &recorder).await.unwrap();
-            }
+            self.read_extra_topics(&http, &recorder).await;
         }
         recorder.finish().unwrap();
-        totals.add(&check_history(cluster));
+        totals.add(&check_history(&cluster.trace));
         self.admit_members(&[&http, &kafka]).await;
         cluster.assert_removed_node_rejected().await;
         self.fail_over(&topic, cluster, &http).await;
@@ -185,10 +185,24 @@ impl Round {
         for topic in extra_topics.iter().filter(|_| has_transactions) {
             cluster.delete_topic(topic).await;
         }
+        if has_queue {
+            cluster.delete_queue(&http).await;
+            let drill = cluster.draw_queue_drill();
+            cluster.queue_drill(drill, self.number).await;
+        }
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
         if has_transactions {
             let drill = cluster.draw_transaction_drill();
             cluster.transaction_drill(drill, self.number).await;
+        }
+    }
+
+    /// Records the final state of the topics that the workload has besides the round's own.
+    async fn read_extra_topics(&self, http: &Client, recorder: &Arc<Recorder>) {
+        if self.config.workload == Workload::Transactions {
+            read_transaction_topics(http, recorder).await.unwrap();
+        } else if self.config.workload == Workload::Queues {
+            drain_queue(http, recorder).await.unwrap();
         }
     }
 
@@ -307,32 +321,4 @@ fn selected_workload() -> Option<Workload> {
 /// Returns the name that histories use for a node.
 fn name(node: NodeId) -> String {
     name_of(u8::try_from(node.0).unwrap())
-}
-
-/// Checks the round's history with the harness's checker, and panics if it is invalid.
-fn check_history(cluster: &Cluster) -> Summary {
-    let bytes = fs::read(HISTORY).unwrap();
-    cluster.trace.record(format_args!(
-        "a history of {} bytes, {:08x}",
-        bytes.len(),
-        crc32c::crc32c(&bytes)
-    ));
-    let reader = Reader::open(BufReader::new(File::open(HISTORY).unwrap())).unwrap();
-    let index = Index::read(reader).unwrap();
-    let summary = check(&index);
-    if summary.verdict == Verdict::Invalid {
-        let saved = std::env::temp_dir().join(format!("history-{}.ndjson", index.header.seed));
-        fs::copy(HISTORY, &saved).unwrap();
-        let names: Vec<_> = summary.anomalies.keys().map(|name| name.word()).collect();
-        let mut text = format!("the clients saw {}, in {}", names.join(", "), saved.display());
-        for (name, count) in &summary.anomalies {
-            write!(text, "\n  {}: {count} ({})", name.word(), name.meaning()).unwrap();
-            let shown = summary.shown.iter().filter(|anomaly| anomaly.name == *name);
-            for anomaly in shown.take(SHOWN_MAX) {
-                write!(text, "\n    {} (events {:?})", anomaly.what, anomaly.events).unwrap();
-            }
-        }
-        panic!("{text}");
-    }
-    summary
 }

@@ -2,9 +2,11 @@
 
 mod drill;
 mod operation;
+mod queue_drill;
 mod transaction_drill;
 
 pub use operation::Operation;
+pub use queue_drill::QueueDrill;
 pub use transaction_drill::TransactionDrill;
 
 use crate::faults::{Fault, State};
@@ -62,6 +64,8 @@ pub struct Cluster {
     stopped: BTreeMap<NodeId, Instant>,
     /// The only node whose clock is skewed in this round, because a majority must have the correct time.
     skewed: Option<NodeId>,
+    /// An upper bound of the largest shift of a wall clock in this round.
+    pub clock_shift_ms: u64,
     engine: EngineKind,
     outside: ClientNetworks,
     pub coverage: Coverage,
@@ -94,6 +98,7 @@ impl Cluster {
             agenda: Agenda::default(),
             memberships: Memberships::default(),
             skewed: None,
+            clock_shift_ms: 0,
             engine,
             wires,
             tasks: TaskTracker::new(),
@@ -160,6 +165,7 @@ impl Cluster {
     /// Injects faults for `time`, then repairs all of them.
     pub async fn inject_faults(&mut self, time: Duration) {
         self.rng = StdRng::seed_from_u64(self.schedule.begin_round());
+        self.clock_shift_ms = 0;
         let until = Instant::now() + time;
         while let Some(due) = self.schedule.next(until).await {
             match due {
@@ -198,7 +204,7 @@ impl Cluster {
                 }
                 self.schedule(Repair::Mend(RepairAction::Join(links)), 100..8000);
             }
-            Fault::ClockJump => simulation::set_wall_clock_offset(self.rng.random_range(-600..600)),
+            Fault::ClockJump => self.jump_clocks(),
             Fault::ClockSkew => self.skew_clock(node),
             Fault::Move => self.begin_move(),
             Fault::Isolate => self.inject_breakage(node, InfraFault::Isolate),
@@ -213,12 +219,20 @@ impl Cluster {
         }
     }
 
+    /// Sets the clocks of all machines to within ten minutes of the true time.
+    fn jump_clocks(&mut self) {
+        simulation::set_wall_clock_offset(self.rng.random_range(-600..600));
+        self.clock_shift_ms = self.clock_shift_ms.max(2 * 600_000);
+    }
+
     /// Skews the clock of one process: up to ten minutes back, or up to a month ahead, which exceeds every retention
     /// time.
     fn skew_clock(&mut self, node: NodeId) {
         let Some(process) = &self.members[self.skewed.get_or_insert(node)].process else { return };
         let skew_max = [600_000, 30 * 86_400_000][self.rng.random_range(0..2)];
-        process.life.store.clock().set_skew(self.rng.random_range(-600_000..skew_max));
+        let skew_ms: i64 = self.rng.random_range(-600_000..skew_max);
+        process.life.store.clock().set_skew(skew_ms);
+        self.clock_shift_ms = self.clock_shift_ms.max(skew_ms.unsigned_abs());
     }
 
     /// Injects a link or disk fault, and schedules its repair.

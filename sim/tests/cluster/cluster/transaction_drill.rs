@@ -173,7 +173,7 @@ impl Cluster {
         self.delete_topic(&topic).await;
     }
 
-    fn kafka_client(&self, name: &str) -> Client {
+    pub(super) fn kafka_client(&self, name: &str) -> Client {
         let nodes = || self.nodes().iter().map(|node| (u8::try_from(node.0).unwrap(), *node));
         let http = nodes().map(|(number, node)| (number, http_of(node))).collect();
         let client = Client::simulated(http, name, self.clients(), REQUEST_TIMEOUT).unwrap();
@@ -240,7 +240,7 @@ impl Cluster {
         assert_eq!(records, [INITIAL, FIRST], "a late marker committed the next transaction");
     }
 
-    fn cut_outbound(&self, node: NodeId, is_cut: bool) {
+    pub(super) fn cut_outbound(&self, node: NodeId, is_cut: bool) {
         for other in self.nodes().iter().filter(|other| **other != node) {
             self.wires.cut(node, *other, is_cut);
         }
