@@ -34,6 +34,9 @@ const WATCH_TIME: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long the receivers on a node start at the same partition, which lets them share its replication rounds.
 const STICKY_MS: i64 = 50;
+/// Receivers ask their own broker first, which saves a hop, except in one of this many periods. Those keep a local
+/// backlog from starving the partitions of other brokers.
+const FAIR_PERIODS: usize = 4;
 
 /// The parameters of a receive.
 #[derive(Debug, Clone, Copy)]
@@ -117,10 +120,10 @@ impl Queues {
             )
         })?;
         partitions.rotate_left(first);
-        let leader = partitions
-            .first()
-            .and_then(|it| self.router.leader_of(it.group))
-            .map(|(leader, _)| leader);
+        let is_fair = (turn / partitions.len()).is_multiple_of(FAIR_PERIODS);
+        let first_leader = partitions.first().and_then(|it| self.router.leader_of(it.group));
+        let leader =
+            if is_fair { first_leader.map(|(leader, _)| leader) } else { Some(self.router.id()) };
         let replicas = partitions.iter().flat_map(|it| it.replicas.iter().chain(&it.joining));
         let mut brokers = Vec::new();
         for broker in first_broker.iter().chain(&leader).chain(replicas) {
