@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"time"
 )
 
 // How long a receive waits for records.
@@ -59,6 +60,11 @@ func (q ottlaQueue) Work(ctx context.Context, perReceive int, done func(...[]byt
 		page.Reset()
 		if _, err := page.ReadFrom(response.Body); err != nil {
 			return err
+		}
+		// A leader on a starved machine may briefly lack a quorum. The wait counts against Ottla's rate.
+		if response.StatusCode == http.StatusServiceUnavailable && len(receipts) == 0 {
+			time.Sleep(lookAgain)
+			continue
 		}
 		acks := page.Bytes()[max(0, bytes.LastIndex(page.Bytes(), []byte(`"acks":`))):]
 		if response.StatusCode != http.StatusOK || bytes.Count(acks, []byte(`"ok"`)) != len(receipts) {
