@@ -152,6 +152,7 @@ mod tests {
             for flag in command.get_arguments() {
                 let value = match flag.get_value_names().and_then(<[_]>::first) {
                     Some(name) if name == "BYTES" || name == "SIZE" => "1MB",
+                    Some(_) if flag.get_id() == "round_trip" => "20ms",
                     // `--until` takes a point in time.
                     Some(name) if name == "TIME" && flag.get_id() != "until" => "2s",
                     Some(name) if name == "MS" => "2s",

@@ -107,5 +107,5 @@ async fn a_target_without_queues_gets_the_records_and_a_warning() {
         );
     }
     assert_eq!(target.partition("t", 0).await.end, 4);
-    target.run_failing("queue describe q", 1, "feature level 3").await;
+    target.run_failing("queue describe q", 5, "feature level 3").await;
 }
