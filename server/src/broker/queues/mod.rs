@@ -51,6 +51,9 @@ use tokio::time::{Instant, sleep};
 /// How often a call to another broker checks that the broker still sends heartbeats.
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The id of a queue, and the ids of the topics that it had when a receive began.
+type Subscription = (u64, Vec<uuid::Uuid>);
+
 /// The queues of the cluster, and their leaders on this node.
 pub struct Queues {
     this: Weak<Self>,
@@ -60,8 +63,8 @@ pub struct Queues {
     groups: Arc<ConsumerGroups>,
     /// The leaders by partition and cursor. A cursor has one leader per term, which stays until the term ends.
     leaders: Mutex<BTreeMap<(GroupId, u64), Arc<QueueLeader>>>,
-    /// For each queue, the right to wait for records on behalf of this node's long polls.
-    watchers: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+    /// For each subscription, the right to wait for records on behalf of this node's long polls.
+    watchers: Mutex<BTreeMap<Subscription, Arc<Semaphore>>>,
     read_ahead: Arc<Semaphore>,
     dead_letter_writers: Semaphore,
     tasks: Tasks,

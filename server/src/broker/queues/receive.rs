@@ -97,11 +97,14 @@ impl Queues {
             };
             let woken = tokio::select! {
                 biased;
-                () = &mut interrupted => None,
+                () = &mut interrupted => return result,
                 woken = timeout_at(wait_until, Box::pin(watch)) => woken.ok(),
             };
-            let Some(broker) = woken else { return result };
-            first_broker = Some(broker?);
+            // An error from before the wait may no longer apply, so it takes one more attempt.
+            if woken.is_none() && result.is_ok() {
+                return result;
+            }
+            first_broker = woken.transpose()?;
         }
     }
 
@@ -175,7 +178,8 @@ impl Queues {
     /// Waits until a broker may have a record, and returns that broker.
     async fn watch(&self, queue: &Queue) -> Result<NodeId, Error> {
         let new = || Arc::new(Semaphore::new(1));
-        let watcher = Arc::clone(self.watchers.lock().entry(queue.id).or_insert_with(new));
+        let key = (queue.id, queue.topics.keys().copied().collect());
+        let watcher = Arc::clone(self.watchers.lock().entry(key).or_insert_with(new));
         let _turn = watcher.acquire().await;
         loop {
             let Sources { groups, brokers } = self.sources(queue, None)?;
