@@ -2,7 +2,7 @@
 //! becomes of it, and collects the changes for the next update.
 
 use super::progress::{Failed, Holder, Progress, Status, Unfinished, Update};
-use super::settings::{QueueSettings, UNFINISHED_MAX};
+use super::settings::{DELAY_MS_MAX, LOCK_MS, QueueSettings, UNFINISHED_MAX};
 use protocol::api::QueueCounts;
 use protocol::partitioner::murmur2;
 use rangemap::{RangeMap, RangeSet};
@@ -97,6 +97,13 @@ impl Dispatcher {
                 record.deliveries -=
                     u16::from(record.deliveries >= dispatcher.settings.deliveries_max);
                 record.status = Status::Waiting;
+            }
+            // The previous leader's clock may have been far ahead.
+            let cap = |at: i64, duration_ms| at.min(now_ms.saturating_add_unsigned(duration_ms));
+            match &mut record.status {
+                Status::Locked { until_ms, .. } => *until_ms = cap(*until_ms, *LOCK_MS.end()),
+                Status::Delayed { until_ms } => *until_ms = cap(*until_ms, DELAY_MS_MAX),
+                Status::Waiting | Status::Dying { .. } => {}
             }
             if planted!(DeliveriesForgotten) {
                 record.deliveries = 0;

@@ -109,6 +109,15 @@ fn a_leader_change_keeps_the_locks_of_receipts_and_ends_those_of_sessions() {
 }
 
 #[test]
+fn a_lock_from_a_leader_with_a_wrong_clock_lasts_at_most_the_longest_duration() {
+    let mut queue = queue(&[]);
+    queue.advance_to(i64::MAX / 2);
+    receive_all(&mut queue, 1);
+    fail_over(&mut queue, &mut Progress::default(), 0);
+    assert_eq!(queue.next_timer_ms(), Some(LOCK_MS.end().cast_signed()));
+}
+
+#[test]
 fn only_the_latest_runs_of_dead_records_are_remembered() {
     let (mut queue, limit) = (queue(&[]), u64::try_from(DEAD_RANGES_MAX).unwrap());
     while let Some((offset, _)) = receive_as(&mut queue, 2 * limit + 2, WORKER) {
