@@ -67,6 +67,7 @@ const SCRIPTS: &[(&[&str], &str)] = &[
     ),
     (&["docs/operate/backup.md"], "restored"),
     (&["docs/operate/mirror.md"], "promoted"),
+    (&["docs/operate/zones.md"], "leader.rack"),
 ];
 
 /// A shell function that prints the first line of an endless command and then stops it.
