@@ -119,7 +119,7 @@ pub(super) fn check_statuses(
     };
     let lost = with_status(ReceiptStatus::LockLost).map(|receipts| {
         Failure::new(Exit::Conflict, format!("the lock is lost for {receipts}"))
-            .hint("the lock has expired, the receipt was already used, or the queue was reset")
+            .hint("the lock has ended, the record is finished or has died, or the queue was reset")
     });
     let unknown = with_status(ReceiptStatus::Unknown).map(|receipts| {
         let failure =

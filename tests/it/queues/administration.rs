@@ -11,6 +11,10 @@ async fn put_replaces_the_definition_and_patch_changes_only_its_fields() {
     let held = worker.receive(1).await;
     let view = worker.call("PATCH queues/q", json!({"deliveries_max": 7})).await;
     assert_eq!([&view["config"]["lock_ms"], &view["config"]["deliveries_max"]], [HOUR_MS, 7]);
+    for topic in [json!("dead"), Value::Null] {
+        let view = worker.call("PATCH queues/q", json!({"dead_letter_topic": topic})).await;
+        assert_eq!(view["config"]["dead_letter_topic"], topic);
+    }
     let (status, view) = worker.try_call("PUT queues/q", json!({"topics": ["t"]})).await;
     assert_eq!(
         (status, &view["overrides"]),

@@ -49,12 +49,18 @@ pub(super) struct QueueDefinition {
     #[schema(maximum = 604_800_000)]
     backoff_max_ms: Option<u64>,
     /// An existing topic that gets a copy of each dead record. An empty name means none, which is the default.
+    #[serde(default, deserialize_with = "null_as_empty")]
     dead_letter_topic: Option<String>,
     /// Whether a record waits until the earlier records with its key are acknowledged or dead. Defaults to false.
     order_by_key: Option<bool>,
     /// Settings by their names in Kafka's group configuration. Null restores a default.
     #[schema(value_type = Option<BTreeMap<String, Option<String>>>)]
     overrides: Option<BTreeMap<String, Option<SettingText>>>,
+}
+
+/// Reads null as an empty name, so that a `PATCH` can remove the dead-letter topic with either.
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    Option::<String>::deserialize(input).map(|name| Some(name.unwrap_or_default()))
 }
 
 impl QueueDefinition {
