@@ -1,13 +1,13 @@
 //! Tracks the entries stored by a leader's followers, to report which follower a proposal waited for and which follower
 //! has lost acknowledged entries.
 
-use crate::NodeId;
-use std::collections::VecDeque;
+use crate::{Member, NodeId};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use storage::{GroupId, Index, Position};
+use storage::{GroupId, Index, Position, Term};
 
 /// The maximum number of entries observed at a time, so that observers do not accumulate while a follower is offline.
 const OBSERVED_MAX: usize = 32;
@@ -37,10 +37,21 @@ pub(crate) struct Followers(Mutex<FollowersState>);
 
 /// The entries that a follower has acknowledged to the current leader.
 #[derive(Debug, Default)]
-pub(crate) struct AcknowledgedEntries {
+struct AcknowledgedEntries {
+    /// The replica that acknowledged the entries, and the term in which it did.
+    source: Option<(Member, Term)>,
     last: Option<Index>,
     /// The last index that the follower has lost and not yet recovered.
     lost: Option<Index>,
+}
+
+/// What a response shows about a follower's log.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FollowerLog {
+    /// It has all of the leader's entries up to this index.
+    Has(Index),
+    /// It lacks the leader's entry at this index.
+    Lacks(Index),
 }
 
 /// A loss or recovery of acknowledged entries on a follower.
@@ -54,13 +65,13 @@ pub(crate) enum FollowerLogChange {
 
 impl AcknowledgedEntries {
     /// Records that the follower has stored all entries up to `last`.
-    pub(crate) fn record_stored(&mut self, last: Index) -> Option<FollowerLogChange> {
+    fn record_stored(&mut self, last: Index) -> Option<FollowerLogChange> {
         self.last = self.last.max(Some(last));
         self.lost.take_if(|lost| *lost <= last).map(|_| FollowerLogChange::Recovered)
     }
 
     /// Records that the follower rejected an append because it lacks the entry at `previous`.
-    pub(crate) fn record_conflict(&mut self, previous: Index) -> Option<FollowerLogChange> {
+    fn record_conflict(&mut self, previous: Index) -> Option<FollowerLogChange> {
         let last = self.last.take_if(|last| previous <= *last)?;
         self.lost = Some(last);
         Some(FollowerLogChange::Lost(last))
@@ -73,6 +84,8 @@ struct FollowersState {
     newest: Option<(Position, NodeId)>,
     /// The follower that most recently lost acknowledged entries, and the last index it lost.
     last_loss: Option<(NodeId, Index)>,
+    /// openraft sends entries and heartbeats through separate clients, and either can be the first to see a loss.
+    acknowledged: BTreeMap<NodeId, AcknowledgedEntries>,
     observed: VecDeque<ObservedEntry>,
 }
 
@@ -124,9 +137,28 @@ impl Followers {
         });
     }
 
-    /// Records that a follower has lost acknowledged entries up to `last`.
-    pub(crate) fn record_loss(&self, follower: NodeId, last: Index) {
-        self.0.lock().expect(UNPOISONED).last_loss = Some((follower, last));
+    /// Records a follower's response to the leader of `term`, and returns the loss or recovery that it reveals.
+    pub(crate) fn record_response(
+        &self,
+        follower: Member,
+        term: Term,
+        log: FollowerLog,
+    ) -> Option<FollowerLogChange> {
+        let mut state = self.0.lock().expect(UNPOISONED);
+        let source = Some((follower, term));
+        let acknowledged = state.acknowledged.entry(follower.node).or_default();
+        if acknowledged.source != source {
+            // A new replica starts empty, and another leader may have replaced uncommitted entries.
+            *acknowledged = AcknowledgedEntries { source, ..AcknowledgedEntries::default() };
+        }
+        let change = match log {
+            FollowerLog::Has(last) => acknowledged.record_stored(last),
+            FollowerLog::Lacks(previous) => acknowledged.record_conflict(previous),
+        };
+        if let Some(FollowerLogChange::Lost(last)) = change {
+            state.last_loss = Some((follower.node, last));
+        }
+        change
     }
 
     /// Returns the follower that most recently lost acknowledged entries, and the last index it lost.
@@ -144,7 +176,6 @@ impl Followers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage::Term;
 
     #[derive(Debug, Default)]
     struct RecordingObserver(Mutex<Vec<NodeId>>);
@@ -175,6 +206,20 @@ mod tests {
         assert_eq!(follower.record_stored(index(8)), None);
         assert_eq!(follower.record_stored(index(9)), Some(FollowerLogChange::Recovered));
         assert_eq!(follower.record_stored(index(10)), None);
+    }
+
+    #[test]
+    fn conflict_is_a_loss_only_for_the_same_replica_in_the_same_term() {
+        let (original, index) = (Member::from_raft_id(2), Index::new(9));
+        let rebuilt = Member { incarnation: original.incarnation + 1, ..original };
+        for (follower, term, is_loss) in
+            [(original, 1, true), (original, 3, false), (rebuilt, 1, false)]
+        {
+            let followers = Followers::default();
+            followers.record_response(original, Term::new(1), FollowerLog::Has(index));
+            followers.record_response(follower, Term::new(term), FollowerLog::Lacks(index));
+            assert_eq!(followers.last_loss(), is_loss.then_some((original.node, index)));
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::adapter::pipeline::{
 };
 use crate::adapter::replica::Replica;
 use crate::counters::RaftCounters;
-use crate::followers::{AcknowledgedEntries, FollowerLogChange, StoredBy};
+use crate::followers::{FollowerLog, FollowerLogChange, StoredBy};
 use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{CallError, ConnectionClass, Transport};
 use crate::{Member, Timing};
@@ -36,7 +36,7 @@ use std::future::Future;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use storage::{Index, Position};
+use storage::{Index, Position, Term};
 use tokio::time::Instant;
 
 /// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may stall for seconds.
@@ -84,7 +84,6 @@ pub(crate) struct PeerClient {
 /// What the responses of a follower have shown.
 #[derive(Default)]
 struct Observed {
-    acknowledged: AcknowledgedEntries,
     service_time: ServiceTime,
     /// Whether the last request failed. openraft then delays every request that is taken before the next success.
     has_failed: bool,
@@ -149,13 +148,14 @@ impl PeerClient {
         let bounds = request.entries.first().zip(request.entries.last());
         let entries =
             bounds.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
+        let term = Term::new(request.vote.leader_id.term);
         let (sent_at, body) = (Instant::now(), codec::encode_append(request));
         let result = self.call_timed(route.class, RpcKind::Append, body, timeout).await;
         self.observed().has_failed = result.is_err();
         let (response, store_time) = result?;
         let last_index = entries.as_ref().map(|entries| entries.end().index);
         let previous = previous.map(|previous| Index::new(previous.index));
-        self.detect_lost_entries(previous, last_index, &response);
+        self.detect_lost_entries(term, previous, last_index, &response);
         if matches!(response, AppendEntriesResponse::Success) {
             self.record_timing(entries, sent_at, store_time.unwrap_or_default());
         }
@@ -209,23 +209,20 @@ impl PeerClient {
     /// Detects and logs a follower that has lost entries it had acknowledged.
     fn detect_lost_entries(
         &self,
+        term: Term,
         previous: Option<Index>,
         last: Option<Index>,
         response: &AppendEntriesResponse<Types>,
     ) {
-        let change = match response {
-            AppendEntriesResponse::Success => {
-                last.or(previous).and_then(|last| self.observed().acknowledged.record_stored(last))
-            }
-            AppendEntriesResponse::Conflict => {
-                previous.and_then(|previous| self.observed().acknowledged.record_conflict(previous))
-            }
+        let shown = match response {
+            AppendEntriesResponse::Success => last.or(previous).map(FollowerLog::Has),
+            AppendEntriesResponse::Conflict => previous.map(FollowerLog::Lacks),
             AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::HigherVote(_) => None,
         };
-        let (log, follower) = (self.network.replica.log.name(), self.target.node);
-        match change {
+        let replica = &self.network.replica;
+        let (log, follower) = (replica.log.name(), self.target.node);
+        match shown.and_then(|shown| replica.followers.record_response(self.target, term, shown)) {
             Some(FollowerLogChange::Lost(last)) => {
-                self.network.replica.followers.record_loss(follower, last);
                 tracing::error!(
                     "{log}: node {follower} lost acknowledged entries up to {last}; resending them. \
                         Its disk was restored from an older copy, or does not persist flushed data"

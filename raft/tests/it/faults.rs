@@ -87,6 +87,12 @@ async fn follower_that_lost_acked_entries_is_reported_and_catches_up() {
     let leader = cluster.leader(1).await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
     let previous_last = cluster.group(follower, 1).log().state().last.unwrap();
+    // The other two replicas can commit an entry before this follower has acknowledged it.
+    wait_until("the leader has all acknowledgements", async || {
+        let replicas = cluster.group(leader, 1).replicas()?;
+        replicas.iter().all(|it| it.matching == Some(previous_last.index)).then_some(())
+    })
+    .await;
     cluster.stop(follower).await;
     truncate_last_entry(&cluster, follower);
     cluster.start(follower).await;
