@@ -568,6 +568,11 @@ impl Node {
         self.inner.transport.reachable(node)
     }
 
+    /// Returns when the connection to the peer was last closed or reset, as it is when the peer exits. A timeout does not count.
+    pub fn last_close(&self, node: NodeId) -> Option<Instant> {
+        self.inner.transport.last_close(node)
+    }
+
     /// Returns whether a previously seen peer has sent no heartbeat for long enough to trigger a failover.
     pub fn is_silent(&self, node: NodeId) -> bool {
         let timeout = self.inner.options.timing.election_min.max(2 * HEARTBEAT_INTERVAL);

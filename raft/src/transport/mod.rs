@@ -207,6 +207,11 @@ impl Transport {
         self.peers.get(node).is_some_and(|peer| peer.is_connected(class))
     }
 
+    /// Returns when the connection to the peer was last closed or reset, as it is when the peer exits. A timeout does not count.
+    pub fn last_close(&self, node: NodeId) -> Option<Instant> {
+        self.peers.get(node)?.last_close()
+    }
+
     /// Returns when data last arrived from the peer. A running peer sends something every [`Limits::sign_of_life`].
     pub fn last_contact(&self, node: NodeId) -> Option<Instant> {
         self.peers.get(node)?.last_contact()

@@ -125,6 +125,7 @@ pub(super) struct Peer {
     /// Whether the peer has authenticated with the cluster secret.
     authenticated: AtomicBool,
     last_contact: Mutex<Option<Instant>>,
+    last_close: Mutex<Option<Instant>>,
     /// The peer process that connected to this node most recently.
     process: watch::Sender<PeerProcess>,
 }
@@ -171,6 +172,7 @@ impl Peer {
             liveness: Mutex::default(),
             authenticated: AtomicBool::new(false),
             last_contact: Mutex::default(),
+            last_close: Mutex::default(),
             process: watch::Sender::default(),
         }
     }
@@ -244,6 +246,11 @@ impl Peer {
         false
     }
 
+    /// Returns when the control connection last ended other than by a timeout.
+    pub(super) fn last_close(&self) -> Option<Instant> {
+        *self.last_close.lock().expect("nothing panics under this lock")
+    }
+
     /// Adds a fallback address.
     pub(super) fn add_fallback_address(&self, address: &str) {
         self.target.send_if_modified(|target| target.add_fallback(address));
@@ -287,6 +294,9 @@ impl Peer {
     }
 
     pub(super) fn on_disconnected(&self, class: ConnectionClass, error: &io::Error) {
+        if class == ConnectionClass::Control && error.kind() != io::ErrorKind::TimedOut {
+            *self.last_close.lock().expect("nothing panics under this lock") = Some(Instant::now());
+        }
         let was_last = self.liveness().on_broken(class, &error.to_string());
         let is_abnormal =
             [io::ErrorKind::InvalidData, io::ErrorKind::TimedOut].contains(&error.kind());

@@ -7,7 +7,11 @@ use protocol::kafka::ErrorCode;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use std::sync::Arc;
+use std::time::Duration;
 use uuid::Uuid;
+
+/// How long producers and consumers still see a broker that has exited. This is Kafka's `broker.session.timeout.ms`.
+const EXITED_BROKER_GRACE: Duration = Duration::from_secs(9);
 
 /// A topic resolved from a request, with its name.
 pub(super) struct ResolvedTopic {
@@ -73,16 +77,31 @@ impl Client {
     }
 
     /// Returns the addresses of the live brokers on this client's listener.
+    pub(super) fn brokers(&self, image: &Image) -> Vec<Address> {
+        self.brokers_with_grace(image, Duration::ZERO)
+    }
+
+    /// Returns the addresses of the live brokers, and of those that have just exited.
     ///
+    /// A transactional producer of librdkafka looks for a new group coordinator only after it has failed to connect to
+    /// the previous one. It does not connect to a broker that the metadata omits, and waits indefinitely instead.
+    /// A silent broker gets no grace, because each request to it would have to time out.
+    pub(super) fn recent_brokers(&self, image: &Image) -> Vec<Address> {
+        self.brokers_with_grace(image, EXITED_BROKER_GRACE)
+    }
+
     /// A node that reaches only a minority may be the one that is cut off, so it lists all brokers. Clients forget the
     /// brokers that a response omits, and would otherwise be left with this node alone.
-    pub(super) fn brokers(&self, image: &Image) -> Vec<Address> {
+    fn brokers_with_grace(&self, image: &Image, grace: Duration) -> Vec<Address> {
         let cluster = self.broker().cluster();
         let all: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();
         let alive: Vec<NodeId> =
             all.iter().copied().filter(|id| cluster.is_responsive(*id)).collect();
-        let listed = if 2 * alive.len() > all.len() { alive } else { all };
-        listed.into_iter().filter_map(|id| self.address(image, id)).collect()
+        let is_cut_off = 2 * alive.len() <= all.len();
+        let is_listed = |id: &NodeId| {
+            is_cut_off || alive.contains(id) || cluster.has_disconnected_within(*id, grace)
+        };
+        all.into_iter().filter(is_listed).filter_map(|id| self.address(image, id)).collect()
     }
 }
 

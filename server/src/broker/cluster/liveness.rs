@@ -123,6 +123,11 @@ impl Cluster {
             || (self.router.node().reachable(broker).is_ok() && self.liveness.has_responded(broker))
     }
 
+    /// Returns whether `broker` has closed its connection within `period`, as it does when it exits.
+    pub(crate) fn has_disconnected_within(&self, broker: NodeId, period: Duration) -> bool {
+        self.router.node().last_close(broker).is_some_and(|closed| closed.elapsed() < period)
+    }
+
     /// Returns the controller, if this node knows of one that has a quorum.
     pub(in crate::broker) fn controller(&self) -> Option<NodeId> {
         if planted!(QuorumLossUntold) {

@@ -38,6 +38,7 @@ pub(in crate::kafka) async fn metadata(
     let cluster = client.broker().cluster();
     let auto_create = request.allow_auto_topic_creation && client.state.options.auto_create_topics;
     let requested = request.topics.filter(|topics| version > 0 || !topics.is_empty());
+    let names_topics = requested.as_ref().is_some_and(|topics| !topics.is_empty());
     let mut lookups = Vec::new();
     match requested {
         None => {
@@ -81,7 +82,9 @@ pub(in crate::kafka) async fn metadata(
         topic
     });
     let topics = described.collect();
-    let brokers = client.brokers(&image).into_iter().map(|address| ResponseBroker {
+    // Admin clients name no topics, and send some requests to every broker that is listed.
+    let brokers = if names_topics { client.recent_brokers(&image) } else { client.brokers(&image) };
+    let brokers = brokers.into_iter().map(|address| ResponseBroker {
         node_id: address.node,
         host: address.host,
         port: address.port,

@@ -1,5 +1,6 @@
 //! A stalled cluster never returns an error that is fatal to a Kafka client.
 
+mod broker_list;
 mod error_codes;
 mod producers;
 
