@@ -57,6 +57,9 @@ async fn group_failure(client: &Client, name: &GroupName, error: Error) -> Failu
     if failure.exit != Exit::NotFound {
         return failure;
     }
+    if client.queue(name.as_str()).describe().await.is_ok() {
+        return failure.hint(format!("{name} is a queue; use `ottla queue` instead"));
+    }
     let groups = client.groups().await.unwrap_or_default();
     match nearest(name.as_str(), groups.iter().map(|group| group.group.as_str())) {
         Some(suggestion) => failure.hint(format!("did you mean {suggestion}?")),

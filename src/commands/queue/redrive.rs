@@ -43,6 +43,10 @@ pub(super) async fn run(
     };
     let count = client.queue(args.name).redrive(&records).await?;
     let result = serde_json::json!({ "redriven": count });
-    output.done(&result, |_| format!("queued {} again", pluralize(count, "dead record")))?;
+    output.done(&result, |_| match (count, args.offset) {
+        (0, Some(offset)) => format!("there is no dead record to redrive at offset {offset}"),
+        (0, None) => "there are no dead records to redrive".to_owned(),
+        _ => format!("queued {} again", pluralize(count, "dead record")),
+    })?;
     Ok(Exit::Done)
 }

@@ -82,6 +82,8 @@ pub(super) async fn run(
         Ok(settings) => settings,
         Err(error) => return Err(super::topic_failure(client, &name, error).await),
     };
+    let rack = changes.get("leader.rack").and_then(Option::as_ref);
+    super::leaders::warn_about_empty_rack(rack, client, output).await;
     settings.retain(|setting| changes.contains_key(&setting.name));
     output.done(&settings, |settings| {
         let mut table = Table::new(["SETTING", "VALUE", "DEFAULT"]);

@@ -79,6 +79,8 @@ pub(super) async fn run(
         format!("{prefix} topic {name}: partitions {partitions}, replicas {replication_factor}")
     })?;
     if created.created {
+        super::leaders::warn_about_empty_rack(request.config.get("leader.rack"), client, output)
+            .await;
         super::leaders::await_leaders(client, &name).await
     } else {
         Ok(Exit::Done)

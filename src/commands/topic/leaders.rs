@@ -1,7 +1,8 @@
-//! Waits for new partitions to elect leaders, because a partition accepts no records until it has one.
+//! Checks the leaders of a topic that was created or changed. A partition accepts no records until it has one.
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
+use crate::cli::output::Output;
 use crate::cli::wait::Wait;
 use client::Client;
 use protocol::TopicName;
@@ -33,5 +34,16 @@ pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<E
             let failure = Failure::new(Exit::Unavailable, message);
             return Err(failure.hint("run `ottla cluster health` for details"));
         }
+    }
+}
+
+/// Warns if no broker is in a topic's `leader.rack`. That is not an error, because such a broker may join later.
+pub(super) async fn warn_about_empty_rack(rack: Option<&String>, client: &Client, output: &Output) {
+    let Some(rack) = rack.map(|it| it.trim()).filter(|it| !it.is_empty()) else { return };
+    let Ok(cluster) = client.cluster().await else { return };
+    if !cluster.brokers.iter().any(|broker| broker.rack.as_deref() == Some(rack)) {
+        output.warn(format!(
+            "no broker is in rack {rack}, so leader.rack has no effect; `ottla broker list` shows the racks"
+        ));
     }
 }

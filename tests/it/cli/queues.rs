@@ -59,6 +59,15 @@ async fn a_script_receives_retries_and_redrives_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn group_and_topic_commands_point_to_the_queue() {
+    let site = Site::start(1, &[]).await;
+    site.create_work_queue().await;
+    site.run_failing("group describe q", 3, "q is a queue").await;
+    let warning = site.run_ok("topic delete dead").await.stderr;
+    assert!(warning.contains("dead is the dead-letter topic of queue q"), "{warning}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_gets_a_clear_error_and_changes_nothing() {
     let site = Site::start(1, &[]).await;
     site.create_work_queue().await;

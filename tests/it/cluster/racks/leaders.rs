@@ -39,3 +39,15 @@ async fn a_preferred_rack_needs_a_finalized_upgrade() {
     assert_fails(&cluster, "topic alter t --set leader.rack=b", "ottla cluster finalize").await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rack_without_brokers_is_accepted_with_a_warning() {
+    let cluster = Cluster::start_with(1, |config| config.rack = Some("a".into())).await;
+    for (action, rack) in [("create", "x"), ("alter", "a"), ("alter", "x")] {
+        let output =
+            ottla(&cluster, LEADER, &format!("topic {action} t --set leader.rack={rack}")).await;
+        let warns = String::from_utf8_lossy(&output.stderr).contains("no broker is in rack");
+        assert!(output.status.success() && warns == (rack == "x"), "{output:?}");
+    }
+    cluster.stop().await;
+}
